@@ -115,7 +115,7 @@ def test_another_nodes_directory_is_refused(start_sprawl: Start) -> None:
     assert first.stop() == 0
     second = start_sprawl("--node-id", "5")
     assert second.ended() == 1
-    assert "belongs to node 4" in second.said()
+    assert "belongs to broker 4" in second.said()
 
 
 def test_wrong_settings_are_code_2(start_sprawl: Start) -> None:

@@ -36,7 +36,7 @@ def test_a_move_from_redpanda_is_verified_before_each_step(start_broker: StartBr
         admin(source, "group seek billing --topic orders --to-offset 2 --yes")
         assert json.loads(admin(source, "group describe billing").stdout)["partitions"][0]["lag"] == 1
         assert "billing" in admin(source, "group list").output
-        assert "the source has no topic ids" in admin(here, f"link create old --from {source} --yes", 1).output
+        assert "the source has no topic IDs" in admin(here, f"link create old --from {source} --yes", 1).output
 
         relay.versions = WITH_TOPIC_IDS
         admin(here, f"link create old --from {source} --set writes=forward --yes")

@@ -45,23 +45,23 @@ def test_last_machine_becomes_the_cluster(tmp_path: Path, new_name: Callable[[],
             assert worst["command"] == f"sprawl {' '.join(map(str, command))}"
             assert "in a few seconds" not in findings
             assert "a-node-hangs" not in findings
-            assert "a running node is using" in run("sprawl", *command, "--yes")[1]
+            assert "a running broker is using" in run("sprawl", *command, "--yes")[1]
             last.stop()
             code, plan = run("sprawl", *command)
             assert code == 0, plan
             assert "no surviving replica was in sync: none" in plan
-            assert "given up for good: 1, 2" in plan
-            assert "The survivors are the cluster now" in run("sprawl", *command, "--yes")[1]
+            assert "removed permanently: 1, 2" in plan
+            assert "The surviving brokers now form the cluster" in run("sprawl", *command, "--yes")[1]
             assert "Nothing to recover" in run("sprawl", *command, "--yes")[1]
             last.start()
             load.flows()
             _, findings = run("sprawl-admin", "-b", last.bootstrap, "cluster", "doctor", "-o", "json")
-            assert "add machines until there are 3" in findings
+            assert "add hosts until there are 3" in findings
 
             for _ in range(2):  # the cluster refuses the first start, and the node itself the second
                 first.start(wait=False)
                 assert first.ended() == 78
-            assert "node 3 has given up this node" in first.said()
+            assert "broker 3 removed this broker" in first.said()
             for node in (first, second):
                 node.wipe()
                 node.format(cluster.cluster_id, cluster.secret)
@@ -80,5 +80,5 @@ def test_nodes_that_still_run_are_not_given_up(tmp_path: Path) -> None:
         last.stop()
         code, refusal = run("sprawl", "recover-quorum", "--data-dir", last.data_directory, "--yes")
         assert code == 1
-        assert "these nodes still run: 1, 2" in refusal
+        assert "these brokers are still running: 1, 2" in refusal
         last.start()

@@ -151,8 +151,8 @@ def test_the_secret_changes_as_the_doctor_says(secured):
     until_doctor_says("remove the old secret")
     for node in secured.nodes:
         secured.run(remove, node)
-    until_doctor_says("the old secret no longer counts")
-    assert not any("has lost its login as Node" in node.said() for node in secured.nodes)
+    until_doctor_says("the old secret is no longer accepted")
+    assert not any("is no longer authenticated as Node" in node.said() for node in secured.nodes)
 
 
 def test_the_authority_changes_although_one_node_is_ahead(secured):
@@ -163,7 +163,7 @@ def test_the_authority_changes_although_one_node_is_ahead(secured):
         until("renewals", lambda: all(node.said().count("new certificate or trust store") == count for node in nodes))
 
     secured.run(trust_both + renew + drop_old, hasty)
-    hasty.until_said("would refuse each other")
+    hasty.until_said("would reject each other")
     for node in others:
         secured.run(trust_both, node)
     until_renewals(others, 1)

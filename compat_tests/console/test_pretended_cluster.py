@@ -434,11 +434,11 @@ def test_a_topic_shows_why_it_has_refused_records(page: Browser) -> None:
     cluster = PretendedCluster()
     name = cluster.ask("/v1/topics")[0]["name"]
     client = {"node": 1, "client_id": "<b>shop", "principal": "User:ann", "host": "192.0.2.7"}
-    refusal = {**client, "subject": "orders-value", "reason": "value: it has no schema id", "records": 7, "latest": 0}
+    refusal = {**client, "subject": "orders-value", "reason": "value: it has no schema ID", "records": 7, "latest": 0}
     cluster.answers["/v1/topics/{name}/refusals"] = lambda name: {"validates": True, "refusals": [refusal]}
     with served(cluster) as url:
         page.open(f"{url}/console/#/topics/{quote(name)}/clients")
-        page.shows("Rejected by schema validation", "<b>shop", "orders-value, value: it has no schema id")
+        page.shows("Rejected by schema validation", "<b>shop", "orders-value, value: it has no schema ID")
 
 
 def test_a_new_version_keeps_the_references_of_the_schema(page: Browser) -> None:
@@ -613,8 +613,8 @@ def test_the_load_names_costly_clients_and_unknown_brokers(page: Browser) -> Non
     cluster = PretendedCluster()
     known, *_ = cluster.ask("/v1/load")
     known["clients"][0]["client_id"] = HOSTILE
-    cluster.answers["/v1/load"] = lambda: [known, to_builtins(load_row(2, "does not answer"))]
+    cluster.answers["/v1/load"] = lambda: [known, to_builtins(load_row(2, "does not respond"))]
     with served(cluster) as url:
         page.open(f"{url}/console/#/brokers")
-        page.shows("46%", "7.4 ms", HOSTILE, "1.2 KB", "Broker 2 does not answer")
+        page.shows("46%", "7.4 ms", HOSTILE, "1.2 KB", "Broker 2 does not respond")
         assert page.run("return document.querySelectorAll('main img, main script').length") == 0

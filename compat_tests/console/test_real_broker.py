@@ -87,7 +87,7 @@ def test_a_user_logs_in_and_sees_only_what_acls_allow(page: Browser, node: str, 
     page.go("#/topics")
     page.shows("No visible topics")
     page.go("#/topics/secret-plans")
-    page.shows("Permission denied", "User:guest may not describe topic 'secret-plans'")
+    page.shows("Permission denied", "User:guest is not authorized to describe topic 'secret-plans'")
     assert page.run("return document.cookie + JSON.stringify([localStorage, sessionStorage])") == "[{},{}]"
     page.click("button", "Log out")
     page.shows("Log in to Sprawl")

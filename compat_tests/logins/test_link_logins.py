@@ -56,5 +56,5 @@ def test_a_link_logs_in_by_a_bearer_token(logins: str, tokens: str, start_broker
         return done.exit_code, done.output
 
     assert "status 401" in create("forgotten", "kafka")[1]
-    assert "login failed" in create("open-sesame", "other")[1]
+    assert "authentication failed" in create("open-sesame", "other")[1]
     assert create("open-sesame", "kafka")[0] == 0

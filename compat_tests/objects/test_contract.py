@@ -31,7 +31,10 @@ DESCRIPTIONS = {
     "seaweedfs": replace(PLAIN, listing_order="directories"),
     "ceph": replace(PLAIN, bare_etags=True),
 }
-VERSIONING_DEFECTS = {"seaweedfs": "no order.*never had versioning", "ceph": "If-None-Match.*without versioning"}
+VERSIONING_DEFECTS = {
+    "seaweedfs": "not list its objects in order.*never had versioning",
+    "ceph": "If-None-Match.*without versioning",
+}
 """The probe rejects a versioned bucket on these stores."""
 
 

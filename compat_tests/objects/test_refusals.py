@@ -98,7 +98,7 @@ def act_as(real: RealPlace, monkeypatch: pytest.MonkeyPatch, bucket: str, *actio
 def test_unknown_credentials(real: RealPlace, only_minio: Minio, bucket: str, monkeypatch: pytest.MonkeyPatch) -> None:
     make(real, bucket)
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "nobody-here")
-    refused(real, bucket, WrongCredentials, "does not know these credentials.*AWS_ACCESS_KEY_ID")
+    refused(real, bucket, WrongCredentials, "does not recognize these credentials.*AWS_ACCESS_KEY_ID")
 
 
 def test_a_wrong_secret(real: RealPlace, only_minio: Minio, bucket: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -165,7 +165,7 @@ def test_a_right_that_is_missing_is_named_and_nothing_left(
     make(real, bucket)
     with monkeypatch.context() as as_another:
         act_as(real, as_another, bucket, *allowed)
-        refused(real, bucket, AccessDenied, f"not allowed {missing}.*Grant {missing}")
+        refused(real, bucket, AccessDenied, f"not authorized for {missing}.*Grant {missing}")
 
     async def nothing(runtime: Runtime) -> None:
         async with opened(bucket, runtime) as store:

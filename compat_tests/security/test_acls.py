@@ -80,7 +80,7 @@ def test_acl_created_by_kafka_acls_is_explained_and_enforced(start_broker: Start
     ]
     assert admin(bootstrap, "acl", "explain", "User:alice", "write", "--topic", "orders")[0]["allowed"]
     (why,) = admin(bootstrap, "acl", "explain", "User:alice", "write", "--topic", "secret", expected=DENIED)
-    assert why["why"] == "there is no entry about it, and allow.everyone.if.no.acl.found is false"
+    assert why["why"] == "no ACL matches the resource, and allow.everyone.if.no.acl.found is false"
     assert written(address, "orders") is None
     refused = written(address, "secret")
     assert refused is not None

@@ -102,4 +102,4 @@ def test_restore_from_unusable_location_names_the_reason(
     assert (code, "there is no bucket no-such-bucket" in said) == (NOT_FOUND, True), said
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "not-the-secret")
     code, said = refusal(f"s3://{bucket}/a")
-    assert (code, "does not know these credentials" in said) == (DENIED, True), said
+    assert (code, "does not recognize these credentials" in said) == (DENIED, True), said

@@ -261,21 +261,21 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} bytes of {{ $labels.instance }} wait for their upload to the cloud tier: see its log"
+          summary: "{{ $value }} bytes on {{ $labels.instance }} are waiting for upload to the cloud tier. Check its log."
       - alert: SprawlSecondRegionLagging
         expr: >-
           sprawl_tier_replica_lag_bytes > 0 and delta(sprawl_tier_replica_lag_bytes[15m]) >= 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} bytes of {{ $labels.instance }} wait for their copy to the second region: see its log"
+          summary: "{{ $value }} bytes on {{ $labels.instance }} are waiting for replication to the second region. Check its log."
       - alert: SprawlBackupOld
         expr: >-
           sprawl_backup_age_seconds > 1800 or sprawl_backup_age_seconds < 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "a restore from the bucket would lose {{ $value }} s of the records of {{ $labels.instance }} (-1: unknown): see its log"
+          summary: "A restore from the bucket would lose the last {{ $value }} s of records on {{ $labels.instance }} (-1 means unknown). Check its log."
       - alert: SprawlBackupAtRisk
         expr: >-
           sprawl_alerts_firing{alertname="SprawlBackupAtRisk"} > 0
@@ -317,7 +317,7 @@ groups:
         for: 0s
         labels: {severity: critical}
         annotations:
-          summary: "producers of diskless topics on {{ $labels.instance }} have waited for the object store for {{ $value }} s: see its log"
+          summary: "Producers of diskless topics on {{ $labels.instance }} have been waiting for the object store for {{ $value }} s. Check its log."
       - alert: SprawlFormerObjectsKept
         expr: >-
           sprawl_alerts_firing{alertname="SprawlFormerObjectsKept"} > 0
@@ -380,7 +380,7 @@ groups:
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.topic }} no longer follows its source, or is stale. See sprawl-admin link describe."
+          summary: "{{ $labels.topic }} has stopped mirroring its source, or is stale. See sprawl-admin link describe."
       - alert: SprawlLinkLeftBehind
         expr: >-
           sprawl_link_left_behind > 0

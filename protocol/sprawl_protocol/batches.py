@@ -142,7 +142,7 @@ class BatchHeader:
         try:
             return Codec(self.attributes & CODEC_MASK)
         except ValueError:
-            raise ProtocolError(f"compression codec {self.attributes & CODEC_MASK} is not known") from None
+            raise ProtocolError(f"unknown compression codec {self.attributes & CODEC_MASK}") from None
 
     @property
     def log_append_time(self) -> bool:
@@ -166,12 +166,12 @@ def read_header(buf: Buffer, pos: int = 0) -> BatchHeader:
     """The header at `pos`, whose batch lies whole in `buf`. Raises `ProtocolError`."""
     left = len(buf) - pos
     if left < HEADER_SIZE:
-        raise ProtocolError(f"a batch header takes {HEADER_SIZE} bytes, {left} are left")
+        raise ProtocolError(f"a batch header needs {HEADER_SIZE} bytes, but only {left} remain")
     header = BatchHeader(window(buf, pos, HEADER_SIZE))
     if header.magic != MAGIC:
-        raise ProtocolError(f"record batch magic {header.magic}; only version {MAGIC} is kept here")
+        raise ProtocolError(f"record batch magic {header.magic} is not supported; only version {MAGIC} is")
     if not HEADER_SIZE <= header.size <= left:
-        raise ProtocolError(f"a batch of {header.size} bytes where {left} are left")
+        raise ProtocolError(f"a batch of {header.size} bytes with only {left} left")
     if header.last_offset_delta < 0:
         raise ProtocolError(f"a last offset delta of {header.last_offset_delta}")
     return header

@@ -166,7 +166,7 @@ class DecompressedStream:
                 size -= len(piece)
         except self._damages as error:
             name = self._codec.name.lower()
-            raise ProtocolError(f"{name} data of {len(self._data)} bytes are damaged: {error}") from None
+            raise ProtocolError(f"{name} data of {len(self._data)} bytes is damaged: {error}") from None
         self._size += sum(map(len, pieces))
         if self._size > self._limit:
             raise _too_large(self._codec, self._data, self._limit)
@@ -237,7 +237,7 @@ def _decompress_into(work: Callable[[Any, Any], int], codec: Codec, data: Buffer
         raise _too_large(codec, data, limit)
     output = _in_room(work, codec, data, max(size, 1))
     if output is None:
-        raise ProtocolError(f"{codec.name.lower()} data of {len(data)} bytes have no certain size")
+        raise ProtocolError(f"{codec.name.lower()} data of {len(data)} bytes has an unknown decompressed size")
     return output
 
 
@@ -252,7 +252,9 @@ def _in_room(work: Callable[[Any, Any], int], codec: Codec, data: Buffer, room: 
 
 
 def _too_large(codec: Codec, data: Buffer, limit: int) -> TooLargeError:
-    return TooLargeError(f"{codec.name.lower()} data of {len(data)} bytes become more than the {limit} allowed")
+    return TooLargeError(
+        f"{codec.name.lower()} data of {len(data)} bytes decompresses to more than the limit of {limit}"
+    )
 
 
 def _attempt(work: Callable[[Any, Any], int], codec: Codec, data: Buffer, out: bytearray | mmap.mmap) -> Buffer | None:
@@ -262,7 +264,7 @@ def _attempt(work: Callable[[Any, Any], int], codec: Codec, data: Buffer, out: b
     except _codecs().DecompressionError as error:
         if str(error) == _NO_ROOM:
             return None
-        raise ProtocolError(f"{codec.name.lower()} data of {len(data)} bytes are damaged: {error}") from None
+        raise ProtocolError(f"{codec.name.lower()} data of {len(data)} bytes is damaged: {error}") from None
 
 
 # -- snappy ------------------------------------------------------------------------------------------------------
@@ -281,16 +283,16 @@ def _decompress_snappy(view: memoryview, limit: int) -> Buffer:
     if bytes(view[: len(XERIAL_MAGIC)]) != XERIAL_MAGIC:
         return _snappy_block(view, 0, limit)
     if len(view) < len(XERIAL_HEADER):
-        raise ProtocolError(f"snappy data of {len(view)} bytes end within their header")
+        raise ProtocolError(f"snappy data of {len(view)} bytes ends within its header")
     out = bytearray()
     pos = len(XERIAL_HEADER)
     while pos < len(view):
         if len(view) - pos < _XERIAL_LENGTH.size:
-            raise ProtocolError("snappy data end within a block's length")
+            raise ProtocolError("snappy data ends within a block's length")
         (size,) = _XERIAL_LENGTH.unpack_from(view, pos)
         pos += _XERIAL_LENGTH.size
         if not 0 < size <= len(view) - pos:
-            raise ProtocolError(f"a snappy block of {size} bytes where {len(view) - pos} are left")
+            raise ProtocolError(f"a snappy block of {size} bytes with only {len(view) - pos} left")
         out += _snappy_block(view[pos : pos + size], len(out), limit)
         pos += size
     return out
@@ -301,10 +303,10 @@ def _snappy_block(block: memoryview, before: int, limit: int) -> Buffer:
     try:
         size = before + _codecs().snappy.decompress_raw_len(block)
         if size > limit:
-            raise TooLargeError(f"snappy data become {size} bytes or more; {limit} are allowed")
+            raise TooLargeError(f"snappy data decompresses to at least {size} bytes, but the limit is {limit}")
         return memoryview(_codecs().snappy.decompress_raw(block))
     except _codecs().DecompressionError as error:
-        raise ProtocolError(f"snappy data are damaged in a block of {len(block)} bytes: {error}") from None
+        raise ProtocolError(f"snappy data is damaged in a block of {len(block)} bytes: {error}") from None
 
 
 # -- lz4 ---------------------------------------------------------------------------------------------------------

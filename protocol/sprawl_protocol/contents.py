@@ -187,7 +187,9 @@ def read_in_a_loop(content: Buffer, count: i64, limit: WorkLimit, *, gaps: bool,
             if header_count := reader.read(_INT_BYTES):
                 _skip_record_headers(reader, header_count, end, limit)
             if reader.at != end:
-                raise ProtocolError(f"record {index} ends {end - reader.at:+d} bytes from where its fields do")
+                raise ProtocolError(
+                    f"the length of record {index} differs from that of its fields by {end - reader.at:+d} bytes"
+                )
     except IndexError:
         raise ProtocolError(f"the batch ends within record {index}") from None
     if reader.at != total:
@@ -197,7 +199,7 @@ def read_in_a_loop(content: Buffer, count: i64, limit: WorkLimit, *, gaps: bool,
 
 def _skip_record_headers(reader: _VarintReader, count: i64, end: i64, limit: WorkLimit) -> None:
     if not 0 <= count <= end - reader.at:
-        raise ProtocolError(f"{count} record headers where {end - reader.at} bytes are left")
+        raise ProtocolError(f"{count} record headers with only {end - reader.at} bytes left")
     limit.spend(count * _STEP_NS)
     for _ in range(count):
         size = reader.read(_INT_BYTES)

@@ -52,5 +52,5 @@ def decompressed_size(codec: str, data: Buffer, maximum: int) -> int:
         while size <= maximum and (count := reader.readinto(piece)):
             size += count
     except damages as error:
-        raise ProtocolError(f"{codec} data of {len(data)} bytes are damaged: {error}") from None
+        raise ProtocolError(f"{codec} data of {len(data)} bytes is damaged: {error}") from None
     return size

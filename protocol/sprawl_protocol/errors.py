@@ -15,6 +15,10 @@ class ProtocolError(Exception):
     """The bytes are not a valid message, frame or record batch."""
 
 
+class ObsoleteVersionError(ProtocolError):
+    """A request has an older version than any that is supported."""
+
+
 class TooMuchWorkError(Exception):
     """A check would exceed its `WorkLimit`. The caller repeats the check in a thread."""
 

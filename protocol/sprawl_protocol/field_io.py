@@ -69,15 +69,15 @@ def uuid_of(raw: bytes) -> UUID:
 
 
 def bad_length(length: int, left: int) -> NoReturn:
-    raise ProtocolError(f"a length of {length} where {left} bytes are left")
+    raise ProtocolError(f"a length of {length} with only {left} bytes left")
 
 
 def bad_tag(tag: int, previous: int) -> NoReturn:
-    raise ProtocolError(f"tagged field {tag} behind {previous}: tags must ascend")
+    raise ProtocolError(f"tagged field {tag} after {previous}: tags must be in ascending order")
 
 
 def tag_size(tag: int, over: int) -> NoReturn:
-    raise ProtocolError(f"tagged field {tag} does not end where it says, but {over} bytes later")
+    raise ProtocolError(f"tagged field {tag} exceeds its declared size by {over} bytes")
 
 
 def too_many_objects() -> NoReturn:
@@ -85,7 +85,7 @@ def too_many_objects() -> NoReturn:
 
 
 def trailing(count: int) -> NoReturn:
-    raise ProtocolError(f"{count} bytes behind the message's end")
+    raise ProtocolError(f"{count} trailing bytes after the message")
 
 
 def _out_of_range(value: int, bits: int) -> NoReturn:

@@ -105,12 +105,12 @@ def parse_request_header(frame: Buffer) -> FrameHeader:
     if length >= 0:
         end = body + length
         if end > len(frame):
-            raise ProtocolError(f"a client id of {length} bytes where {len(frame) - body} are left")
+            raise ProtocolError(f"a client ID of {length} bytes with only {len(frame) - body} left")
         data = window(frame, 0, end)[body:end]
         client_id = data.decode("utf-8", "replace") if length <= MAX_UNCHECKED_BYTES else decode_string(data)
         body = end
     elif length != -1:
-        raise ProtocolError(f"a client id of length {length}")
+        raise ProtocolError(f"a client ID of length {length}")
     flexible = _FLEXIBLE.get(api_key)
     if flexible is not None and flexible[0] <= api_version <= flexible[1]:
         body = behind_tags(frame, body)
@@ -124,7 +124,7 @@ def behind_tags(frame: Buffer, pos: int) -> int:
             return pos + 1
         count, pos = read_varint(frame, pos)
         if count * 2 > len(frame) - pos:
-            raise ProtocolError(f"{count} tagged fields where {len(frame) - pos} bytes are left")
+            raise ProtocolError(f"{count} tagged fields with only {len(frame) - pos} bytes left")
         for _ in range(count):
             _, pos = read_varint(frame, pos)
             size, pos = read_varint(frame, pos)
@@ -279,19 +279,19 @@ class FrameReader:
         wrong = (
             f"a frame of {size} bytes"
             if size < 0
-            else f"a frame of {size} bytes; {self.max_frame} are allowed here (socket.request.max.bytes, "
-            f"less before authentication)"
+            else f"a frame of {size} bytes exceeds the limit of {self.max_frame} (socket.request.max.bytes, or less "
+            "before authentication)"
         )
         if head in PROXY_STARTS:
             return UNEXPECTED_PROXY_HEADER
         if head in _HTTP_WORDS:
-            return f"{wrong}: this is an HTTP request, and here is a Kafka listener; status pages have their own port"
+            return f"{wrong}: this is an HTTP request, but the port is a Kafka listener; HTTP has its own port"
         if head == _HTTP_ANSWER:
-            return f"{wrong}: this is an HTTP answer; Kafka listeners have their own port"
+            return f"{wrong}: this is an HTTP response; Kafka listeners have their own port"
         if head[:2] == _TLS_ALERT:
-            return f"{wrong}: this is a TLS alert; that port does not speak plaintext"
+            return f"{wrong}: this is a TLS alert; that port requires TLS"
         if head[:2] == _TLS_HANDSHAKE:
-            return f"{wrong}: this is a TLS handshake, and this listener speaks plaintext"
+            return f"{wrong}: this is a TLS handshake, but this listener uses plaintext"
         return wrong
 
 

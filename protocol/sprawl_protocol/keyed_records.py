@@ -43,7 +43,7 @@ def keyed_records(content: bytes, count: int) -> Iterator[KeyedRecords]:
         at = some.begins[-1]
         count -= len(some.keys)
     if at != len(content):
-        raise ProtocolError(f"{len(content) - at} bytes behind the last record of a batch")
+        raise ProtocolError(f"{len(content) - at} trailing bytes after the last record of a batch")
 
 
 def with_times_from(content: bytes, count: int, earlier: int) -> Buffer:

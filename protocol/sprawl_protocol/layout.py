@@ -57,12 +57,12 @@ class Tags(construct.Construct):
         values: dict[str, Any] = {}
         count = VARINT.parse_stream(stream)
         if count * 2 > bytes_left(stream):
-            raise ProtocolError(f"{count} tagged fields where {bytes_left(stream)} bytes are left")
+            raise ProtocolError(f"{count} tagged fields with only {bytes_left(stream)} bytes left")
         previous = -1
         for _ in range(count):
             tag = VARINT.parse_stream(stream)
             if tag <= previous:
-                raise ProtocolError(f"tagged field {tag} behind {previous}: tags must ascend")
+                raise ProtocolError(f"tagged field {tag} after {previous}: tags must be in ascending order")
             previous = tag
             data = take(stream, VARINT.parse_stream(stream))
             if tag in self.known:
@@ -164,7 +164,7 @@ def interpret(cls: type[Struct], buffer: bytes, version: int) -> Struct:
     stream = io.BytesIO(buffer)
     parsed: Struct | None = construct_of(cls, version).parse_stream(stream)
     if bytes_left(stream):
-        raise ProtocolError(f"{bytes_left(stream)} bytes behind the end of {cls.__name__}")
+        raise ProtocolError(f"{bytes_left(stream)} trailing bytes after {cls.__name__}")
     assert parsed is not None
     return parsed
 

@@ -48,7 +48,7 @@ def bytes_left(stream: io.BytesIO) -> int:
 def take(stream: io.BytesIO, size: int) -> bytes:
     left = bytes_left(stream)
     if not 0 <= size <= left:
-        raise ProtocolError(f"a length of {size} where {left} bytes are left")
+        raise ProtocolError(f"a length of {size} with only {left} bytes left")
     return stream.read(size)
 
 
@@ -106,7 +106,7 @@ class Length(construct.Construct):
 def _fixed(field: construct.FormatField, stream: io.BytesIO) -> Any:
     size = field.sizeof()
     if bytes_left(stream) < size:
-        raise ProtocolError(f"{size} bytes wanted where {bytes_left(stream)} are left")
+        raise ProtocolError(f"{size} bytes wanted with only {bytes_left(stream)} left")
     return field.parse_stream(stream)
 
 
@@ -219,7 +219,7 @@ class Sequence(construct.Construct):
         if count == NULL:
             return None
         if count * self.minimum > bytes_left(stream):
-            raise ProtocolError(f"{count} array elements where {bytes_left(stream)} bytes are left")
+            raise ProtocolError(f"{count} array elements with only {bytes_left(stream)} bytes left")
         return [self.element._parse(stream, context, path) for _ in range(count)]
 
     def _build(self, obj: list[Any] | None, stream: io.BytesIO, context: Any, path: str) -> list[Any] | None:

@@ -99,7 +99,7 @@ def read_produced(buf: Buffer) -> BatchHeader:
     if not check_crc(buf, 0, header):
         raise ApiError(
             ErrorCode.CORRUPT_MESSAGE,
-            f"the batch's checksum is not the {header.crc:#010x} it says: it was damaged on its way; send it again",
+            f"the batch does not match its checksum {header.crc:#010x}, so it was damaged in transit; send it again",
         )
     if header.record_count <= 0 or header.last_offset_delta != header.record_count - 1:
         raise ApiError(
@@ -110,19 +110,19 @@ def read_produced(buf: Buffer) -> BatchHeader:
         _reject_attributes(header)
     if header.record_count * MIN_RECORD_BYTES > header.size - HEADER_SIZE and not header.codec_number:
         raise ApiError(
-            ErrorCode.INVALID_RECORD, f"{header.record_count} records in {len(buf) - HEADER_SIZE} bytes cannot be"
+            ErrorCode.INVALID_RECORD, f"{header.record_count} records cannot fit into {len(buf) - HEADER_SIZE} bytes"
         )
     if header.producer_id >= 0:
         if header.base_sequence < 0 or header.producer_epoch < 0:
             raise ApiError(
                 ErrorCode.INVALID_RECORD,
-                f"producer id {header.producer_id} with epoch {header.producer_epoch} and sequence "
-                f"{header.base_sequence}; both begin at 0",
+                f"producer ID {header.producer_id} with epoch {header.producer_epoch} and sequence "
+                f"{header.base_sequence}; neither may be negative",
             )
     elif header.producer_id != -1 or header.attributes & TRANSACTIONAL:
         raise ApiError(
             ErrorCode.INVALID_RECORD,
-            f"producer id {header.producer_id}; a transactional batch has one of 0 or more, any other that or -1",
+            f"invalid producer ID {header.producer_id}: it must be at least 0, or -1 for a non-transactional batch",
         )
     return header
 
@@ -131,22 +131,26 @@ def _reject_header(buf: Buffer) -> NoReturn:
     """Raises the error for a header that is none. Checks in Kafka's order, because the order decides on the code."""
     size = len(buf)
     if size <= MAGIC_AT:
-        raise ApiError(ErrorCode.INVALID_RECORD, f"{size} bytes hold no record batch; a produce request has one")
+        raise ApiError(
+            ErrorCode.INVALID_RECORD,
+            f"{size} bytes are too few for the record batch that a Produce request must contain",
+        )
     magic = buf[MAGIC_AT]
     announced = _LENGTH.unpack_from(buf, _LENGTH_AT)[0] + LOG_OVERHEAD
     if magic > MAGIC:
-        raise ApiError(ErrorCode.CORRUPT_MESSAGE, f"record format {magic} is not known, only {MAGIC}")
+        raise ApiError(ErrorCode.CORRUPT_MESSAGE, f"unknown record format {magic}; only format {MAGIC} is supported")
     if magic < MAGIC:
         raise ApiError(
             ErrorCode.INVALID_RECORD,
-            f"record format {magic}; since Kafka 4.0 only format {MAGIC} is taken: use a newer client",
+            f"record format {magic} is not supported; as in Kafka 4.0, only format {MAGIC} is accepted: upgrade the "
+            "client",
         )
     if announced < HEADER_SIZE:
         raise ApiError(
-            ErrorCode.CORRUPT_MESSAGE, f"a batch that says it has {announced} bytes; its header alone has {HEADER_SIZE}"
+            ErrorCode.CORRUPT_MESSAGE, f"the batch declares {announced} bytes, but its header alone has {HEADER_SIZE}"
         )
     if announced > size:
-        raise ApiError(ErrorCode.INVALID_RECORD, f"a batch that says it has {announced} bytes, and only {size} came")
+        raise ApiError(ErrorCode.INVALID_RECORD, f"the batch declares {announced} bytes, but only {size} were received")
     raise ApiError(ErrorCode.INVALID_RECORD, "a batch with a negative last offset delta")
 
 
@@ -155,12 +159,10 @@ def _reject_attributes(header: BatchHeader) -> NoReturn:
     if attributes & CONTROL:
         raise ApiError(ErrorCode.INVALID_RECORD, "a client may not write control records")
     if header.codec_number >= len(_CODEC_BY_NUMBER):
-        raise ApiError(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"compression codec {header.codec_number} is not known")
+        raise ApiError(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"unknown compression codec {header.codec_number}")
     if attributes & LOG_APPEND_TIME:
-        raise ApiError(
-            ErrorCode.INVALID_TIMESTAMP, "a client may not mark a batch with log append time, only the broker"
-        )
-    raise ApiError(ErrorCode.INVALID_RECORD, f"batch attributes {attributes:#06x} have bits with no meaning here")
+        raise ApiError(ErrorCode.INVALID_TIMESTAMP, "only the broker may mark a batch with log append time")
+    raise ApiError(ErrorCode.INVALID_RECORD, f"batch attributes {attributes:#06x} have unknown bits set")
 
 
 def check_records(

@@ -54,7 +54,7 @@ def _is_one_gzip_member(data: memoryview, content_size: int) -> bool:
 def _lz4_frame_end(data: memoryview, limit: WorkLimit) -> int:
     """Returns the end of the first frame. The decompressor verifies its checksums."""
     if len(data) < _MIN_LZ4 or _LITTLE_INT.unpack_from(data, 0)[0] != _LZ4_MAGIC:
-        raise ProtocolError("lz4 data do not begin with a frame: use the frame format")
+        raise ProtocolError("lz4 data does not begin with a frame: use the frame format")
     flags = data[4]
     if not flags & _LZ4_INDEPENDENT or flags & _LZ4_DICTIONARY:
         raise ProtocolError("Java cannot read lz4 with linked blocks or a dictionary: use independent blocks")
@@ -69,10 +69,10 @@ def _lz4_frame_end(data: memoryview, limit: WorkLimit) -> int:
                 break
             return at
         if word in (1, _LZ4_STORED):
-            raise ProtocolError("lz4 data have an empty block, at which Java's consumer stops")
+            raise ProtocolError("lz4 data has an empty block, at which the Java consumer stops reading")
         at += (word & ~_LZ4_STORED) + (4 if flags & _LZ4_BLOCK_CHECKSUMS else 0)
         blocks = _count_block(blocks, limit)
-    raise ProtocolError(f"lz4 data of {len(data)} bytes end within their frame")
+    raise ProtocolError(f"lz4 data of {len(data)} bytes ends within its frame")
 
 
 def _is_snappy_header(data: memoryview, at: int) -> bool:
@@ -94,7 +94,7 @@ def _one_snappy_stream(data: memoryview, limit: WorkLimit) -> bytearray | None:
             raise ProtocolError(f"a snappy block of {size} bytes")
         blocks = _count_block(blocks, limit)
     if at > len(data):
-        raise ProtocolError(f"snappy data of {len(data)} bytes end within a block")
+        raise ProtocolError(f"snappy data of {len(data)} bytes ends within a block")
     if at == len(data) and len(runs) == 1 and bytes(data[: len(XERIAL_HEADER)]) == XERIAL_HEADER:
         return None
     return bytearray().join([XERIAL_HEADER, *runs, data[start:at]])

@@ -99,7 +99,7 @@ def records_in(content: memoryview, header: BatchHeader, count: int) -> Iterator
             size, at = read_varint(content, at)
             end = at + size
             if size < 0 or end > len(content):
-                raise ProtocolError(f"a record of {size} bytes where {len(content) - at} are left")
+                raise ProtocolError(f"a record of {size} bytes with only {len(content) - at} left")
             timestamp, at = read_varint(content, at + 1)
             timestamp += base_timestamp
             offset, at = read_varint(content, at)
@@ -120,7 +120,7 @@ def records_in(content: memoryview, header: BatchHeader, count: int) -> Iterator
     except IndexError:
         raise ProtocolError("a batch that ends within a record") from None
     if at != len(content):
-        raise ProtocolError(f"{len(content) - at} bytes behind the last record of a batch")
+        raise ProtocolError(f"{len(content) - at} trailing bytes after the last record of a batch")
 
 
 def content_of(buf: Buffer, pos: int, header: BatchHeader, limit: int = MAX_DECOMPRESSED) -> memoryview:
@@ -158,14 +158,14 @@ def _field(content: memoryview, at: int, end: int) -> tuple[memoryview | None, i
         return None, at
     after = at + size
     if after > end:
-        raise ProtocolError(f"a field of {size} bytes where {end - at} are left of its record")
+        raise ProtocolError(f"a field of {size} bytes with only {end - at} left")
     return content[at:after], after
 
 
 def read_record_headers(content: memoryview, at: int, end: int) -> tuple[list[tuple[str, Buffer | None]], int]:
     count, at = read_varint(content, at)
     if not 0 <= count <= end - at:
-        raise ProtocolError(f"{count} record headers where {end - at} bytes are left")
+        raise ProtocolError(f"{count} record headers with only {end - at} bytes left")
     record_headers: list[tuple[str, Buffer | None]] = []
     for _ in range(count):
         name, at = _field(content, at, end)

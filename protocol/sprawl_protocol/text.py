@@ -49,7 +49,7 @@ def check_text(text: str, field: str, max_bytes: int | None = MAX_TEXT_BYTES) ->
         size = len(text) if text.isascii() else len(text.encode())
     except UnicodeEncodeError as error:
         raise InvalidFieldError(
-            f"{field} is not valid Unicode: character {error.start + 1} is half a surrogate pair "
+            f"{field} is not valid Unicode: character {error.start + 1} is an unpaired surrogate "
             f"(U+{ord(text[error.start]):04X}); remove it, or send the whole character"
         ) from None
     if max_bytes is not None and size > max_bytes:

@@ -56,7 +56,7 @@ def read_marker(buf: Buffer, pos: int, header: BatchHeader) -> TransactionMarker
             return None
         _, coordinator_epoch = _VALUE.unpack_from(record.value or b"")
     except struct.error as error:
-        raise ProtocolError(f"the transaction marker at offset {header.base_offset} is cut short: {error}") from None
+        raise ProtocolError(f"the transaction marker at offset {header.base_offset} is truncated: {error}") from None
     return TransactionMarker(kind == _COMMIT, coordinator_epoch)
 
 

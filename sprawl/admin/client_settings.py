@@ -67,7 +67,7 @@ def client_settings(given: Mapping[str, str]) -> ClientSettings:
     """Raises `BadSettings`."""
     protocol = given.get("security.protocol", "PLAINTEXT").upper()
     if protocol not in PROTOCOLS:
-        raise BadSettings(f"security.protocol={protocol}: one of {', '.join(PROTOCOLS)}")
+        raise BadSettings(f"security.protocol={protocol}: must be one of {', '.join(PROTOCOLS)}")
     bootstrap = given.get("bootstrap.servers")
     try:
         for text in filter(str.strip, (bootstrap or "").split(",")):
@@ -117,7 +117,7 @@ class Profiles:
         """Raises `BadSettings`."""
         if name not in self.by_name:
             known = ", ".join(sorted(self.by_name)) or "none"
-            raise BadSettings(f"there is no profile {name}; there are: {known}")
+            raise BadSettings(f"profile {name} does not exist; available: {known}")
         return self.by_name[name]
 
 
@@ -137,10 +137,10 @@ def load(path: Path) -> Profiles:
         raise BadSettings(f"{path}: {problem}") from None
     tables = given.get("profiles", {})
     if not isinstance(tables, dict) or not all(isinstance(table, dict) for table in tables.values()):
-        raise BadSettings(f"{path}: profiles are tables, such as [profiles.prod]")
+        raise BadSettings(f"{path}: each profile must be a TOML table, such as [profiles.prod]")
     found = {name: {key: str(value) for key, value in table.items()} for name, table in tables.items()}
     if others and any(has_secrets(settings) for settings in found.values()):
-        raise BadSettings(f"{path} holds secrets and others may read it: chmod 600 {path}")
+        raise BadSettings(f"{path} contains secrets but is readable by other users: run chmod 600 {path}")
     current = given.get("current")
     return Profiles(current if isinstance(current, str) else None, found)
 

@@ -81,8 +81,9 @@ async def restore(
     owner = await owner_of(store)
     if request.execute and not request.force and (broker := await find_writer(store, runtime, owner)):
         raise ClusterRefusedError(
-            f"the cluster {owner} is still running: broker {broker} has just written to {store.url}. Stop that cluster "
-            "first. To rehearse a restore, use a copy of the bucket. To take the bucket anyway, add --force",
+            f"the cluster {owner} is still running: broker {broker} has just written to {store.url}. Stop that "
+            "cluster first. To rehearse a restore, use a copy of the bucket. To take over the bucket anyway, add "
+            "--force",
             CONFLICT,
         )
     recovery_id, now_ms = new_recovery_id(runtime.token_bytes), runtime.clock.wall_ms()
@@ -172,7 +173,11 @@ def _reject_if_used(runtime: Runtime, directory: str) -> None:
         return
     topics = sorted({partition.topic for partition in partition_directories(runtime.files, directory)})
     what = (
-        f"a node with the topics {', '.join(topics[:10])}" if topics else "a node" if STATE_FILE in there else there[0]
+        f"the data of a broker with the topics {', '.join(topics[:10])}"
+        if topics
+        else "the data of a broker"
+        if STATE_FILE in there
+        else there[0]
     )
     raise ClusterRefusedError(
         f"{directory} is not empty: it has {what}. Use another directory, or empty this one",
@@ -248,9 +253,11 @@ def _split_transactions(complete_until: str | None) -> SplitTransactions:
     when = f"after {complete_until}" if complete_until else "at any time (the backup records no limit)"
     return SplitTransactions(
         after=complete_until,
-        message=f"if your producers use transactions, one that was committed {when} may be restored in one partition "
-        "and missing in another. So may an earlier one that wrote to a topic without a backup, or to offsets "
-        "listed as missing",
+        message=(
+            f"if your producers use transactions, a transaction that was committed {when} may be restored in one "
+            "partition and missing in another. The same applies to earlier transactions that wrote to a topic "
+            "without a backup, or to offsets listed as missing"
+        ),
         advice="before consumers start, compare the topics and group offsets that your transactions write together, "
         "and produce the missing records again",
     )

@@ -57,7 +57,7 @@ class Noun(ModuleGroup):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         noun = self.name or ""
         if not ctx.resilient_parsing and (replacement := other_command(noun, args)):
-            ctx.fail(f"these flags of Kafka's tools have a command of their own: sprawl-admin {replacement}")
+            ctx.fail(f"use this command instead of these Kafka tool flags: sprawl-admin {replacement}")
         return super().parse_args(ctx, verb_first(own_verb(noun, args), lambda: self.list_commands(ctx)))
 
 

@@ -72,7 +72,7 @@ class DebugBundle:
         data = text.encode("utf-8", "replace")
         maximum = min(self._max_bytes_of_file, self._left)
         if len(data) > maximum:
-            self.miss(name, f"cut to {maximum} of {len(data)} bytes")
+            self.miss(name, f"truncated to {maximum} of {len(data)} bytes")
             data = data[:maximum]
         self._left -= len(data)
         self._files[name] = data
@@ -189,7 +189,7 @@ class BundleContents:
             self._bundle.miss(f"{folder}/", f"broker {number} is not active: nothing was read from it")
             return
         if await self._file(f"{folder}/apis.json", lambda: _apis(session, number)) is None:
-            self._bundle.miss(f"{folder}/", f"broker {number} gave no answer: it was asked nothing else")
+            self._bundle.miss(f"{folder}/", f"broker {number} did not respond, so its remaining files were skipped")
             return
         settings = partial(describe_settings, session, "broker", str(number), everything=True)
         await self._file(f"{folder}/settings.json", settings)
@@ -208,11 +208,11 @@ class BundleContents:
         """Returns the address of the broker's HTTP server. Raises `ClusterRefusedError`."""
         address = await address_at(self._session, broker)
         if address is None:
-            raise ClusterRefusedError(f"broker {broker} serves no HTTP: start it with --http HOST:PORT")
+            raise ClusterRefusedError(f"broker {broker} has no HTTP listener: start it with --http HOST:PORT")
         found = (await self._page(address, "node.json", _PAGES["node.json"]))["id"]
         if found != broker:
             raise ClusterRefusedError(
-                f"{address} is broker {found} here: run this command on the machine of broker {broker}"
+                f"{address} reaches broker {found} from this host: run this command on the host of broker {broker}"
             )
         return address
 
@@ -228,7 +228,7 @@ class BundleContents:
         try:
             found = json.loads(text)
         except ValueError:
-            raise ClusterRefusedError(f"{address}{path}: the answer is no JSON, or too long") from None
+            raise ClusterRefusedError(f"{address}{path}: the response is not JSON, or is too large") from None
         return "\n".join([*found, ""]) if name == "log.txt" else found
 
     async def _topics(self) -> list[_BundledTopic]:

@@ -121,7 +121,7 @@ def _parameter(declared: inspect.Parameter) -> click.Parameter:
     if value_type is bool:
         return click.Option(names, is_flag=True, **settings)
     click_type = _click_type(value_type, description.min, description.max, case_sensitive=description.case_sensitive)
-    return click.Option(names, type=click_type, multiple=is_list, **settings)
+    return _OptionWithRangeInWords(names, type=click_type, multiple=is_list, **settings)
 
 
 def _click_type(value_type: type, lowest: float | None, highest: float | None, *, case_sensitive: bool) -> Any:
@@ -149,17 +149,43 @@ class _Integer(click.ParamType[int]):
 
 class _IntRange(click.IntRange):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        return super().convert(_Integer().convert(value, param, ctx), param, ctx)
+        number = _Integer().convert(value, param, ctx)
+        _check_range(self, number, param, ctx)
+        return number
 
 
 class _FloatRange(click.FloatRange):
     """Also rejects NaN, which passes Click's comparisons."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        number: float = super().convert(value, param, ctx)
+        number: float = click.FLOAT.convert(value, param, ctx)
         if math.isnan(number):
             self.fail(f"{value!r} is not a number.", param, ctx)
+        _check_range(self, number, param, ctx)
         return number
+
+
+def _check_range(
+    limits: _IntRange | _FloatRange, number: float, param: click.Parameter | None, ctx: click.Context | None
+) -> None:
+    if (limits.min is not None and number < limits.min) or (limits.max is not None and number > limits.max):
+        limits.fail(f"{number} is out of range: it must be {_range_text(limits)}.", param, ctx)
+
+
+def _range_text(limits: _IntRange | _FloatRange) -> str:
+    if limits.max is None:
+        return f"at least {limits.min}"
+    return f"at most {limits.max}" if limits.min is None else f"from {limits.min} to {limits.max}"
+
+
+class _OptionWithRangeInWords(click.Option):
+    """Shows "at least 1" in the help, where Click shows `x>=1`."""
+
+    def get_help_extra(self, ctx: click.Context) -> click.types.OptionHelpExtra:
+        extra = super().get_help_extra(ctx)
+        if isinstance(self.type, _IntRange | _FloatRange):
+            extra["range"] = _range_text(self.type)
+        return extra
 
 
 class _ChoiceByValue(click.Choice[StrEnum]):

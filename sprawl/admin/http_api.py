@@ -61,20 +61,26 @@ def request(
             content = json.loads(response.read() or b"null")
     except (OSError, http.client.HTTPException, ValueError) as problem:
         may_need_tls = isinstance(problem, ConnectionResetError) and not address.startswith("https://")
-        advice = ". If the node has TLS, use --http https://HOST:PORT" if may_need_tls else ""
-        raise ClusterRefusedError(f"{address} gives no answer: {problem}{advice}", UNREACHABLE) from None
+        advice = ". If the broker has TLS, use --http https://HOST:PORT" if may_need_tls else ""
+        raise ClusterRefusedError(f"{address} does not respond: {problem}{advice}", UNREACHABLE) from None
     if response.status >= 400:
         detail = content.get("detail", content.get("message", content)) if isinstance(content, dict) else content
         exit_code = _EXITS.get(response.status, REFUSED)
         is_unknown = response.status == http.client.METHOD_NOT_ALLOWED or f"{detail}".startswith(_NO_SUCH_PATH)
         if is_unknown and all(path.split("/")[1:]):  # a path with an empty name is unknown to all versions
-            message = f"the node at {address} runs an older version, which has no {method} {path}: upgrade it first"
+            message = (
+                f"the broker at {address} runs an older version, which does not support {method} {path}: upgrade it "
+                "first"
+            )
             raise OlderNodeError(message, exit_code)
         raise ClusterRefusedError(f"{detail}", exit_code)
     try:
         typed: A = convert(content, answer, str_keys=True)
     except ValidationError as problem:
-        message = f"{address} answers {method} {path} in an unknown form ({problem}): use the node's own sprawl-admin"
+        message = (
+            f"{address} returned an unrecognized response to {method} {path} ({problem}): use the sprawl-admin of "
+            "the broker's version"
+        )
         raise ClusterRefusedError(message) from None
     return typed
 
@@ -98,7 +104,9 @@ def login_headers(where: Target, host: str, *, encrypted: bool) -> dict[str, str
     if where.credentials is None:
         return {}
     if not encrypted and not is_loopback(host):
-        raise ClusterRefusedError(f"{host}: a password needs https://, and this node serves HTTP without TLS", DENIED)
+        raise ClusterRefusedError(
+            f"{host}: password authentication requires https://, but the broker serves HTTP without TLS", DENIED
+        )
     pair = f"{where.credentials.username}:{where.credentials.password}"
     return {"Authorization": f"Basic {base64.b64encode(pair.encode()).decode()}"}
 
@@ -108,7 +116,7 @@ def connection_to(where: Target, address: str, timeout: float) -> http.client.HT
     scheme, _, place = address.rpartition("://")
     host, _, port = place.rstrip("/").rpartition(":")
     if scheme not in ("", "http", "https") or not host or not port.isdecimal() or int(port) > _LAST_PORT:
-        raise ClusterRefusedError(f"{address}: an HTTP address is host:port or https://host:port.", USAGE)
+        raise ClusterRefusedError(f"{address}: expected an HTTP address as host:port or https://host:port.", USAGE)
     if scheme != "https":
         return http.client.HTTPConnection(host.strip("[]"), int(port), timeout=timeout)
     context = where.tls or ssl.create_default_context()
@@ -123,7 +131,10 @@ async def address_at(session: Session, broker: int) -> str | None:
     except ClusterRefusedError as refusal:
         if refusal.exit_code != DENIED:
             raise
-        reason = "finding a node's HTTP address needs DESCRIBE_CONFIGS on the cluster: name it with --http HOST:PORT"
+        reason = (
+            "discovering a broker's HTTP address requires DESCRIBE_CONFIGS on the cluster: specify it with --http "
+            "HOST:PORT"
+        )
         raise ClusterRefusedError(f"{refusal.code.name}: {reason}", DENIED, code=refusal.code) from refusal
     if not address:
         return None
@@ -171,10 +182,10 @@ def read_page(
             while len(body) < max_bytes and (chunk := answer.read1(_CHUNK)):
                 body += chunk
                 if now() > deadline:
-                    told = f"{address}{path}: the answer takes longer than {seconds:.0f} s"
+                    told = f"{address}{path}: the request timed out after {seconds:.0f} s"
                     raise ClusterRefusedError(told, UNREACHABLE)
     except (OSError, http.client.HTTPException) as problem:
-        raise ClusterRefusedError(f"{address}{path}: no answer: {problem}", UNREACHABLE) from None
+        raise ClusterRefusedError(f"{address}{path}: no response: {problem}", UNREACHABLE) from None
     if answer.status >= 400:
         said = bytes(body[:500]).decode("utf-8", "replace").strip()
         exit_code = DENIED if answer.status in (401, 403) else REFUSED

@@ -84,18 +84,18 @@ _PLURAL: Final = frozenset(("--add-config", "--delete-config"))
 """Flags whose value has several parts, with commas between them."""
 _COMMAS: Final = re.compile(r",(?![^\[]*\])")
 """Matches commas outside of the brackets of a list: `a=[1,2],b=3`."""
-_SET: Final = "settings are changed by `sprawl-admin config alter topic {name} --set {value}`"
+_SET: Final = "use `sprawl-admin config alter topic {name} --set {value}`"
 _ELSEWHERE: Final = {
     ("topic alter", "--add-config"): _SET,
     ("topic alter", "--config"): _SET,
-    ("topic alter", "--delete-config"): "it is `sprawl-admin config alter topic {name} --unset {value}`",
+    ("topic alter", "--delete-config"): "use `sprawl-admin config alter topic {name} --unset {value}`",
     (
         "topic consume",
         "--group",
-    ): "it reads without a group; kafka-console-consumer takes one (`sprawl-admin shims`)",
-    ("topic consume", "--output"): "instead of -o, --from takes the position, and --format json writes JSON",
-    ("topic describe", "--unavailable-partitions"): "it is `sprawl-admin partition list --offline`",
-    ("topic describe", "--under-replicated-partitions"): "it is `sprawl-admin partition list --under-replicated`",
+    ): "this command does not join a group; use kafka-console-consumer for that (see `sprawl-admin shims`)",
+    ("topic consume", "--output"): "use --from for the start position, or --format json for JSON output",
+    ("topic describe", "--unavailable-partitions"): "use `sprawl-admin partition list --offline`",
+    ("topic describe", "--under-replicated-partitions"): "use `sprawl-admin partition list --under-replicated`",
 }
 """Answers to flags that a command does not serve, by command and flag."""
 _ACL_OPTIONS: Final = {
@@ -222,7 +222,9 @@ def translated(words: Sequence[str], command: CommandShape, path: str) -> list[s
             options += [*plain, word, *rest]
             plain = []
         elif len(word) > 2 and word[0] == "-" != word[1] and word[:2] not in command.options and command.arguments:
-            raise KafkaFlagError(f"No such option: {word}. A name that begins with a dash goes to the end: -- {word}")
+            raise KafkaFlagError(
+                f"No such option: {word}. Put a name that begins with a dash at the end, after two dashes: -- {word}"
+            )
         elif not flag.startswith("--"):
             found = [word, *islice(rest, 1 if command.takes_value(word) else 0)]
             (options if word.startswith("-") else plain).extend(found)

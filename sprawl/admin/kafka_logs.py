@@ -127,7 +127,7 @@ def _records_elsewhere(path: Path) -> str | None:
     ]
     if contents.unreadable is None and all(_segment_has(path, entry) for entry in entries):
         return None
-    return f"{path}: the newest records are only in the write-ahead log of its node"
+    return f"{path}: the newest records are only in the write-ahead log of its broker"
 
 
 @lru_cache(maxsize=1)
@@ -186,9 +186,9 @@ def _walk(segments: tuple[Path, ...], stop: tuple[Path, int] | None) -> Iterator
         if not path.exists():
             if stop == (path, 0):
                 return
-            raise _Damage(path, 0, "the file is missing, and its index is there")
+            raise _Damage(path, 0, "the file is missing, although its index exists")
         if base < due:
-            raise _Damage(path, 0, f"begins at offset {base}, and the segment before ends at {due}")
+            raise _Damage(path, 0, f"starts at offset {base}, but the previous segment ends at {due}")
         due = max(due, base)
         size = path.stat().st_size
         if size == 0:
@@ -217,9 +217,9 @@ def _next(path: Path, view: memoryview, position: int, due: int) -> BatchHeader 
     left = len(view) - position
     if left >= HEADER_SIZE and view[position + _MAGIC_AT] in (0, 1) and any(view[position : position + HEADER_SIZE]):
         raise KafkaLogError(
-            f"{path} at position {position}: message format v{view[position + _MAGIC_AT]}, of before Kafka 0.11. "
-            "Have a Kafka of version 0.11 to 3.x with log.message.format.version=0.11 or newer copy the topic into a "
-            "new one, and import that"
+            f"{path} at position {position}: message format v{view[position + _MAGIC_AT]} (before Kafka 0.11) is not "
+            "supported. Copy the topic to a new one on Kafka 0.11 to 3.x with log.message.format.version=0.11 or "
+            "newer, and import the copy"
         )
     try:
         header = read_header(view, position)
@@ -230,7 +230,7 @@ def _next(path: Path, view: memoryview, position: int, due: int) -> BatchHeader 
     if not check_crc(view, position, header):
         raise _Damage(path, position, "a batch with a wrong checksum")
     if header.base_offset < due or header.producer_id < -1 or header.magic != MAGIC:
-        raise _Damage(path, position, f"a batch at offset {header.base_offset} where {due} is due")
+        raise _Damage(path, position, f"a batch at offset {header.base_offset} where {due} was expected")
     return header
 
 
@@ -323,7 +323,7 @@ def scan_directories(
     passed_over: list[str] = []
     for directory in dict.fromkeys(directory.resolve() for directory in directories):
         if not directory.is_dir():
-            raise ClusterRefusedError(f"{directory} is no directory", NOT_FOUND)
+            raise ClusterRefusedError(f"{directory} is not a directory", NOT_FOUND)
         try:
             scanned = _scan_directory(directory, topics, partitions)
         except OSError as problem:
@@ -332,7 +332,7 @@ def scan_directories(
             other = found.setdefault((partition.topic, partition.partition), partition)
             if other.path != partition.path:
                 raise ClusterRefusedError(
-                    f"{partition} is in {other.path} and in {partition.path}: name the one to import", CONFLICT
+                    f"{partition} exists in both {other.path} and {partition.path}: specify the one to import", CONFLICT
                 )
         passed_over += scanned.passed_over
     missing = [
@@ -343,7 +343,8 @@ def scan_directories(
         raise ClusterRefusedError(f"no {' and no '.join(missing)} in {', '.join(map(str, directories))}", NOT_FOUND)
     if not found:
         raise ClusterRefusedError(
-            f"no partition in {', '.join(map(str, directories))}: name a directory such as orders-0, or the one above",
+            f"no partition found in {', '.join(map(str, directories))}: specify a directory such as orders-0, or its "
+            "parent",
             NOT_FOUND,
         )
     return KafkaDirectory(tuple(found[name] for name in sorted(found)), tuple(passed_over))
@@ -372,7 +373,8 @@ def _scan_directory(directory: Path, topics: frozenset[str], partitions: frozens
         aside = [each.name for each in path.iterdir() if each.suffix in _ASIDE]
         if aside:
             raise ClusterRefusedError(
-                f"{path / aside[0]}: the broker was stopped while it cleaned this log; start it once more, and stop it"
+                f"{path / aside[0]}: the broker stopped while it was compacting this log; start it again, then shut "
+                "it down cleanly"
             )
         found.append(
             KafkaPartition(
@@ -405,4 +407,4 @@ def _checkpoint(path: Path) -> dict[tuple[str, int], int]:
             raise ValueError
         return {(topic, int(index)): int(offset) for topic, index, offset in (line.split() for line in lines[2:])}
     except (ValueError, IndexError):
-        raise ClusterRefusedError(f"{path} is damaged: a broker that starts there writes it anew") from None
+        raise ClusterRefusedError(f"{path} is damaged: start a broker on this directory to rewrite it") from None

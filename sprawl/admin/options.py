@@ -41,38 +41,38 @@ Bootstrap = Annotated[
         "--bootstrap-server",
         "--bootstrap",
         "-b",
-        help="Addresses of brokers.",
+        help="Bootstrap servers.",
         metavar="HOST:PORT[,...]",
         show_default="SPRAWL_BOOTSTRAP, the default profile, or 127.0.0.1:9092",
     ),
 ]
 OutputOption = Annotated[
     Output | None,
-    Option("--output", "-o", help="Without it: a table on a terminal, JSON elsewhere.", show_default=False),
+    Option("--output", "-o", help="Output format. Default: a table on a terminal, otherwise JSON.", show_default=False),
 ]
 Http = Annotated[
     str,
     Option(
         "--http",
-        help="A node's HTTP address.",
+        help="A broker's HTTP address.",
         metavar="HOST:PORT",
         show_default="SPRAWL_HTTP, or from the brokers",
     ),
 ]
-Timeout = Annotated[float, Option(help="Seconds to wait for each answer.", metavar="SECONDS", min=0.1)]
+Timeout = Annotated[float, Option(help="Seconds to wait for each response.", metavar="SECONDS", min=0.1)]
 Watch = Annotated[
     float | None,
     Option("--watch", "-w", help="Repeat the output at this interval in seconds.", metavar="SECONDS", min=0.1),
 ]
 DropProtection = Annotated[
-    bool, Option("--drop-protection", help="Proceed even if masks or ACLs protect the new topic name less.")
+    bool, Option("--drop-protection", help="Proceed even if the new topic name has weaker masks or ACLs.")
 ]
 Yes = Annotated[
     bool,
-    Option("--yes/--dry-run", "-y", "--execute", help="Carry out the plan. Without it, only show the plan."),
+    Option("--yes/--dry-run", "-y", "--execute", help="Apply the plan. Without this flag, only show it."),
 ]
 Confirmed = Annotated[bool, Option("--yes", "-y", help="Do not ask for confirmation.")]
-DryRun = Annotated[bool, Option("--dry-run", help="Only check the change.")]
+DryRun = Annotated[bool, Option("--dry-run", help="Validate the change without applying it.")]
 LOCAL: Final = ""
 """No option names the brokers."""
 _CLEARED: Final = "\x1b[2J\x1b[H"
@@ -122,7 +122,7 @@ def settings_in(texts: Iterable[str]) -> dict[str, str]:
     for text in texts:
         key, separator, value = text.partition("=")
         if not separator or not key:
-            fail(f"{text}: a setting is KEY=VALUE, such as retention.ms=86400000.", USAGE)
+            fail(f"{text}: expected KEY=VALUE, such as retention.ms=86400000.", USAGE)
         found[key] = value
     return found
 
@@ -132,7 +132,7 @@ def levels_in(texts: Iterable[str]) -> dict[str, int]:
     found = settings_in(texts)
     for name, level in found.items():
         if not level.isdecimal():
-            fail(f"{name}={level}: a level is a whole number.", USAGE)
+            fail(f"{name}={level}: the level must be an integer.", USAGE)
     return {name: int(level) for name, level in found.items()}
 
 

@@ -241,7 +241,7 @@ def _escaped(value: object) -> str | float | None:
 def print_table(rows: Sequence[Cells], *, wide: bool = False) -> None:
     """Prints a table with units that fits the terminal. With `wide`, or in a pipe, it has exact values."""
     if not rows:
-        say("nothing to show")
+        say("no results")
         return
     if sys.stdout.isatty() and not wide:
         from sprawl.admin.terminal_table import print_terminal_table  # imports rich, which pipes do not need

@@ -41,7 +41,7 @@ class RegistryClient:
         try:
             typed: A = convert(self._json(method, path, body), answer)
         except ValidationError as problem:
-            fail(f"schema registry: the answer to {method} {path} has an unknown form: {problem}", REFUSED)
+            fail(f"schema registry: unrecognized response to {method} {path}: {problem}", REFUSED)
         except ClusterRefusedError as problem:
             if missing is not None and problem.exit_code == NOT_FOUND:
                 return missing

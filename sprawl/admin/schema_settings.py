@@ -23,7 +23,7 @@ RegistryOption = Annotated[
     Option(
         "--schema-registry",
         "--property",
-        help="Another schema registry than the cluster's own. Repeat the option for its settings: `NAME=VALUE`.",
+        help="URL of an external schema registry. Repeat the option with `NAME=VALUE` for its client settings.",
         metavar="URL",
         show_default="SCHEMA_REGISTRY_URL, or schema.registry.url of the profile",
     ),
@@ -73,7 +73,7 @@ def _options(texts: Sequence[str]) -> dict[str, str]:
         if text.startswith(("http://", "https://")):
             found[URL] = text
         elif name.startswith(_OF_LINES):
-            raise BadSettings(f"{name}: --format keyed has keys in its lines, --format json has all of a record")
+            raise BadSettings(f"{name}: use --format keyed for keys, or --format json for complete records")
         elif not separator or not is_registry_setting(_full(name)):
             raise BadSettings(
                 "--schema-registry accepts a URL, or NAME=VALUE such as basic.auth.user.info=USER:PASSWORD"

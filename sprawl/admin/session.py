@@ -75,16 +75,16 @@ _TRANSACTION: Final = 1
 """FindCoordinator's numbers."""
 _TLS_STEPS: Final = (
     ("certificate has expired", "Replace the certificate of the broker"),
-    ("certificate is not yet valid", "Set the clock of this machine, or replace the certificate of the broker"),
+    ("certificate is not yet valid", "Set the clock of this host, or replace the certificate of the broker"),
     (
         "mismatch, certificate is not valid for",
-        "Connect to a name that the certificate has, or issue another",
+        "Connect to a host name that the certificate covers, or issue a new certificate",
     ),
     (
         "certificate verify failed",
-        "Name the authority that issued the certificate (ssl.truststore.location)",
+        "Add the CA that issued the certificate to the trust store (ssl.truststore.location)",
     ),
-    ("WRONG_VERSION_NUMBER", "This listener does not speak TLS: use another one, or another security.protocol"),
+    ("WRONG_VERSION_NUMBER", "This listener does not use TLS: choose another listener or security.protocol"),
 )
 """Faults of a TLS handshake, by their text in OpenSSL, and the next steps. The first one that fits counts."""
 _SILENCE: Final = 2.0
@@ -216,7 +216,7 @@ class Session:
             for active in (await self.ask(DescribeClusterRequest(), DescribeClusterResponse)).brokers:
                 if active.broker_id == broker:
                     return active.host, active.port
-        raise ClusterRefusedError(f"there is no active broker {broker}; `broker list` has all", NOT_FOUND)
+        raise ClusterRefusedError(f"broker {broker} is not active; see `broker list`", NOT_FOUND)
 
     async def host_of(self, broker: int) -> str:
         """Returns the host by which this machine reaches a broker's other ports. Raises `ClusterRefusedError`."""
@@ -300,8 +300,8 @@ class Session:
         address = await self._http_address(broker)
         if address is None:
             raise ClusterRefusedError(
-                "no broker serves HTTP to this machine: start them with --http HOST:PORT (sprawl.http.listener), "
-                "or name one that does by --http",
+                "no broker is reachable over HTTP from this host: start the brokers with --http HOST:PORT "
+                "(sprawl.http.listener), or specify an address with --http",
                 USAGE,
             )
         seconds = timeout or self._timeout
@@ -403,7 +403,7 @@ class Session:
             async with asyncio.timeout(None if address == self._client.address else _DIRECT_SECONDS):
                 return await self._tunnel(broker, address, is_own=True)
         except TimeoutError:
-            direct_problem = f"{listeners.address(*address)}: no answer within {_DIRECT_SECONDS:g} s"
+            direct_problem = f"{listeners.address(*address)}: no response within {_DIRECT_SECONDS:g} s"
         except ClientError as problem:
             direct_problem = str(problem)
             if isinstance(problem, UntrustedBrokerError):
@@ -411,7 +411,10 @@ class Session:
         try:
             return await self._tunnel(broker, (await self._any()).address, is_own=False)
         except ClientError as problem:
-            message = f"broker {broker} is not reached directly ({direct_problem}), nor through a node ({problem})"
+            message = (
+                f"broker {broker} is unreachable, both directly ({direct_problem}) and through another broker "
+                f"({problem})"
+            )
             raise NotConnectedError(message) from None
 
     async def _tunnel(self, broker: int, address: tuple[str, int], *, is_own: bool) -> KafkaClient:
@@ -423,7 +426,7 @@ class Session:
         async with AsyncExitStack() as on_failure:
             on_failure.push_async_callback(client.close)
             if await open_tunnel(client, broker, self._cluster_id) is None and not is_own:
-                raise NotConnectedError("that node runs an older version")
+                raise NotConnectedError("that broker runs an older version")
             on_failure.pop_all()
         return client
 
@@ -445,7 +448,7 @@ def run(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool =
     except ClusterRefusedError as problem:
         fail_by(problem)
     except struct.error as problem:
-        fail(f"a number is too large or too small for Kafka's protocol: {problem}", USAGE)
+        fail(f"a number is out of range for the Kafka protocol: {problem}", USAGE)
 
 
 def run_or_raise(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool = False) -> T:

@@ -75,7 +75,9 @@ async def _pieces(wanted: Callable[[], int]) -> AsyncGenerator[bytes, None]:
         yield sys.stdin.buffer.read()
         return
     if was_read(source):
-        raise EncodingError("has the settings that an option names: write them to a file, and name this file")
+        raise EncodingError(
+            "is already used for the settings of an option: write them to a file, and pass that file instead"
+        )
     while True:
         await _readable(source)
         piece = os.read(source, min(wanted(), _READ))

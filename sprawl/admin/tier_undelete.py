@@ -42,7 +42,7 @@ def markers_of_topic(
         )
     if len(ids) > 1:
         raise ClusterRefusedError(
-            f"several topics had the name {topic}: name one of the ids {', '.join(ids)}", CONFLICT
+            f"several topics were named {topic}: specify one of the IDs {', '.join(ids)}", CONFLICT
         )
     return wanted
 

@@ -30,7 +30,7 @@ def typed_seconds(text: str) -> int:
     """Parses a duration such as `90s`, `30m`, `1h30m` or `2d`. Raises `ValueError`."""
     parts = re.fullmatch(r"(?:(\d+)d)?(?:(\d+)h)?(?:(\d+)m(?:in)?)?(?:(\d+)s)?", text.replace(" ", "").lower())
     if parts is None or not any(map(int, parts.groups("0"))):
-        raise ValueError(f"{text!r} is no duration above 0, such as 90s, 30m, 1h30m or 2d")
+        raise ValueError(f"{text!r} is not a positive duration, such as 90s, 30m, 1h30m or 2d")
     return sum(int(number) * unit for number, unit in zip(parts.groups("0"), (_DAY, _HOUR, _MINUTE, 1), strict=True))
 
 
@@ -88,11 +88,11 @@ def stood_still(rebalances: Sequence[Rebalance], now_ms: int) -> list[float]:
 def summary(rebalances: Sequence[Rebalance], now_ms: int) -> str:
     """Summarises the number of rebalances, their total time, and the last one."""
     if not rebalances:
-        return "none that is known"
+        return "none recorded"
     last = rebalances[-1]
     recent = sum(rebalance.began_ms >= now_ms - MINUTES * 60_000 for rebalance in rebalances)
     took = "" if last.took_ms is None else f", {lasted(last.took_ms)}"
-    what = "under way since" if last.outcome is RebalanceOutcome.UNDER_WAY else "last"
+    what = "in progress since" if last.outcome is RebalanceOutcome.UNDER_WAY else "last"
     return f"{recent} in the last hour; {what} {local(last.began_ms)}{took}: {change(last)}"
 
 

@@ -62,7 +62,7 @@ class ImportRequest:
     """Leave out topics that have records of their own."""
     needs_all: bool = False
     """Refuse a topic that has deleted any of the records, as its retention may do between two attempts."""
-    step_after_conflict: str = "import into a new topic (--to), leave it out (--skip-existing), or delete it"
+    step_after_conflict: str = "import into a new topic (--to), skip it (--skip-existing), or delete it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +85,7 @@ def examined(partitions: tuple[KafkaPartition, ...], request: ImportRequest, rea
     if damages and not request.accept_loss:
         told = "; ".join(damages)
         clean = all(source.kafka.clean for source in sources)
-        advice = "" if clean else " (the broker was not stopped in order: start it once more, and stop it)"
+        advice = "" if clean else " (the broker did not shut down cleanly: start it again, then stop it)"
         raise ClusterRefusedError(
             f"{told}{advice}. Nothing was imported. --accept-loss imports the records before the damage"
         )
@@ -136,7 +136,9 @@ async def _checked(
         return [(source, 0) for source in sources]
     missing = [source.index for source in sources if (topic, source.index) not in leaders]
     if missing:
-        raise ClusterRefusedError(f"{topic} has {len(leaders)} partitions, and none of number {missing[0]}", CONFLICT)
+        raise ClusterRefusedError(
+            f"{topic} has {len(leaders)} partitions, so partition {missing[0]} does not exist", CONFLICT
+        )
     return [(source, await _begun(session, topic, source, request)) for source in sources]
 
 
@@ -154,7 +156,7 @@ async def _begun(session: Session, topic: str, source: Source, request: ImportRe
     needed = source.found.start if request.needs_all else source.found.end - 1
     if source.found.records and start > needed:
         raise ClusterRefusedError(f"{name} starts at offset {start}, and cannot take earlier records: {step}", CONFLICT)
-    conflict = ClusterRefusedError(f"{name} has records of its own, from offset {start} to {end}: {step}", CONFLICT)
+    conflict = ClusterRefusedError(f"{name} already has other records, from offset {start} to {end}: {step}", CONFLICT)
     last = min(end, source.found.end) - 1
     header = None
     for batch in batches(source.kafka, source.found):
@@ -205,8 +207,8 @@ class _Import:
                 raise
             raise ClusterRefusedError(
                 f"{topic}-{index} must start at offset {start}, but {refusal.reason}. Give the topic "
-                "cleanup.policy=compact,delete with retention.ms=-1, or lift its protection. "
-                "Then repeat the import, and change the settings back"
+                "cleanup.policy=compact,delete with retention.ms=-1, or disable its delete protection. Then repeat "
+                "the import, and change the settings back"
             ) from None
 
     async def _send(self, chunk: bytes) -> None:

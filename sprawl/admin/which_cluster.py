@@ -76,7 +76,9 @@ def properties_for(bootstrap: str) -> Mapping[str, str]:
     if said.command_config is not None:
         settings = read_settings(said.command_config)
         if not settings and not bootstrap:
-            raise BadSettings(f"{said.command_config} has no settings, so it names no cluster: add --bootstrap-server")
+            raise BadSettings(
+                f"{said.command_config} has no settings, so the cluster is unknown: add --bootstrap-server"
+            )
         return settings
     name = _profile(said, use_current=not (bootstrap or environ.get(VARIABLE)))
     return {} if name is None else load(profiles_file()).named(name)

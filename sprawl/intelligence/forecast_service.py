@@ -91,7 +91,7 @@ class Forecasting:
             except (OSError, TimeoutError) as problem:
                 pause = self.backoff.after(self._runtime.clock.monotonic() - began)
                 log.warning("forecaster: %s; restarting it in %g s", str(problem) or "no answer", pause)
-                self._failure = f"the forecaster has failed, and starts again: {str(problem) or 'no answer'}"
+                self._failure = f"the forecaster has failed, and is restarting: {str(problem) or 'no answer'}"
                 await sleep(pause)
 
     async def _keep(self, wanted: Callable[[], bool]) -> None:
@@ -181,7 +181,5 @@ class Forecasting:
     def _log_source(self, expectation: Expectation) -> None:
         if expectation.by != self._followed:
             errors = ", ".join(f"{whose} {part:.1%}" for whose, part in expectation.errors.items())
-            log.info(
-                "forecasts now follow the %s (recent errors 15 minutes ahead: %s)", expectation.by, errors or "none"
-            )
+            log.info("forecasts now use the %s (recent errors 15 minutes ahead: %s)", expectation.by, errors or "none")
             self._followed = expectation.by

@@ -45,7 +45,7 @@ def measure_forecast(
         ]
 
     registry.table("sprawl_forecast_by", "1 for the source of forecasts: model, baseline or now.", ("by",), foreseen_by)
-    error = "Recent error of 15-minute forecasts, as a part of the actual load."
+    error = "Recent error of 15-minute forecasts, as a fraction of the actual load."
     registry.gauges_by("of", "sprawl_forecast_error_ratio", error, load_monitor.errors)
     load = "Expected load of the busiest partitions in 15 minutes, in and out."
     registry.table("sprawl_forecast_bytes_per_second", load, ("topic", "partition", "quantile"), expected)
@@ -55,7 +55,7 @@ def measure_forecast(
 def measure_balance(registry: Registry, balancer: BalancerService, scaling: ScalingService) -> None:
     registry.gauge(
         "sprawl_recommended_nodes",
-        "Nodes that the cluster needs.",
+        "Brokers that the cluster needs.",
         lambda: None if scaling.advice is None else scaling.advice.nodes,
     )
     registry.gauge(

@@ -113,7 +113,9 @@ class TrafficDropWatch:
                 stored = msgspec.msgpack.decode(data, type=dict[UUID, TrafficPast])
                 self._topics = {topic_id: UsualTraffic(past) async for topic_id, past in cooperatively(stored.items())}
         except (OSError, ValueError, msgspec.DecodeError) as problem:
-            log.warning("%s: cannot be read, so the usual traffic of topics is learned anew: %s", self._path, problem)
+            log.warning(
+                "%s: cannot be read, so the usual traffic of topics is learned from scratch: %s", self._path, problem
+            )
 
     async def _store(self) -> None:
         pasts = {topic_id: traffic.past() async for topic_id, traffic in cooperatively(self._topics.items())}
@@ -121,7 +123,7 @@ class TrafficDropWatch:
         try:
             await self._runtime.in_thread(partial(self._runtime.files.write_atomic, self._path, data))
         except OSError as problem:
-            log.warning("%s: not written, retrying in an hour: %s", self._path, problem)
+            log.warning("%s: write failed, retrying in an hour: %s", self._path, problem)
 
 
 def _drop(topic: str, level: Level, shortfall: TrafficShortfall) -> TrafficDrop:

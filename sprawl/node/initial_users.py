@@ -50,11 +50,12 @@ async def warn_if_without_effect(path: str, security: SecurityImage, runtime: Ru
         users = read_users(path, runtime) if runtime.files.exists(path) else {}
         return [name for name, password in users.items() if not can_log_in(name, password)]
 
-    no_effect = f"{_KEY} has no effect, because only the node that creates a cluster reads it"
+    no_effect = f"{_KEY} has no effect, because only the broker that creates a cluster reads it"
     try:
         if names := await runtime.in_thread(differing):
             log.warning(
-                "%s. These users lack the password in %s: %s. Use `sprawl-admin user create` or `user alter`",
+                "%s. These users do not have the password given in %s: %s. Use `sprawl-admin user create` or `user "
+                "alter`",
                 no_effect,
                 path,
                 ", ".join(names),
@@ -79,7 +80,7 @@ def parse_users(text: str, path: str) -> Mapping[str, str]:
             continue
         name, password = (part.strip() for part in (*line.split(":", 1), "")[:2])
         if not name or not password or name in users:
-            problem = f"line {number} must be NAME:PASSWORD, with each name once."
+            problem = f"line {number} must be NAME:PASSWORD, and names must be unique."
             raise ConfigError(_KEY, path, problem)
         users[name] = password
     return users

@@ -103,7 +103,7 @@ class Listeners:
             try:
                 await open_one(endpoint)
             except (ConfigError, OSError) as problem:  # the node can serve clients without it
-                log.warning("controller listener %s stays closed: %s", endpoint.name, problem)
+                log.warning("controller listener %s was not opened: %s", endpoint.name, problem)
 
     def _tls_of(self, endpoint: ListenerEndpoint) -> ListenerTls | None:
         """Raises `ConfigError`."""

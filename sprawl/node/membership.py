@@ -143,7 +143,7 @@ class Membership:
         except* _Over:
             pass
         except* Exception:
-            log.exception("gossip failed, and begins again in %g s; this is a bug", _BIND_AGAIN)
+            log.exception("gossip failed, restarting it in %g s; this is a bug", _BIND_AGAIN)
             has_failed = True
         self._gossip = None
         await gossip.stop(leave=False)
@@ -186,9 +186,9 @@ class Membership:
             except (OSError, ValueError) as problem:
                 log.log(
                     logging.DEBUG if warned else logging.WARNING,
-                    "UDP port %d of %s is not available, gossip is off: %s; trying again every %g s. Dead nodes are "
-                    "noticed only by their missing heartbeats, which takes longer, and nodes do not know each other's "
-                    "load",
+                    "UDP port %d of %s is not available, so gossip is disabled: %s; retrying every %g s. Until then, "
+                    "broker failures are only detected by missed heartbeats, which is slower, and brokers do not "
+                    "exchange load reports",
                     port,
                     host,
                     problem,
@@ -198,7 +198,7 @@ class Membership:
                 await sleep(_BIND_AGAIN)
                 continue
             if warned:
-                log.info("UDP port %d of %s is available again, gossip is on", port, host)
+                log.info("UDP port %d of %s is available again; gossip is enabled", port, host)
             return self._gossip
 
     async def _start_gossip(self) -> Gossip:
@@ -283,8 +283,8 @@ class Membership:
             self._remember_clock()
             if not before and clock.past is not None and clock.past.doubted_ms:
                 log.warning(
-                    "the clock is %s later than when this node last checked it. If it is wrong, set it within %s: "
-                    "the node then believes it, and deletes records by age",
+                    "the clock has advanced by %s since the broker last checked it. If it is wrong, correct it "
+                    "within %s: after that, time-based retention uses it to delete records",
                     duration_text(clock.past.doubted_ms / 1000),
                     duration_text(clock.past.doubt_seconds),
                 )
@@ -316,7 +316,7 @@ class Membership:
                 for node_id in doubted:
                     if node_id not in self._asking:
                         self._asking.add(node_id)
-                        group.create_task(self._ask(gossip, node_id), name=f"ask node {node_id}")
+                        group.create_task(self._ask(gossip, node_id), name=f"ask broker {node_id}")
                 await set_within(self._doubts, _ASK_AGAIN)
                 self._doubts.clear()
 
@@ -348,7 +348,7 @@ class Membership:
         if self._found_dead.get(node_id) is not dead:
             self._found_dead[node_id] = dead
             verdict = "process is gone" if dead else "silent, keeps its partitions until its session expires"
-            log.info("node %d: %s (%s)", node_id, verdict, problem)
+            log.info("broker %d: %s (%s)", node_id, verdict, problem)
 
     def _doubts_life_of(self, gossip: Gossip, node_id: int) -> bool:
         known = gossip.known(node_id)

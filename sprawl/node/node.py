@@ -93,10 +93,10 @@ RECOVERING_KEY = "recovering_to_epoch"
 SETTINGS_KEY = "settings_for_recovery"
 """Name in the state for the settings that `recover-quorum` needs, because operators run it without them."""
 _NO_CONTROLLER = (
-    "waiting for the controller: start voters until a majority runs, or repair the network between them and this "
-    "node. If they have new addresses, name these in sprawl.seeds. If the cluster has a new secret, copy it here. "
-    "`sprawl-admin cluster doctor` at another node tells more. If no other node is left, read operations.md, "
-    "'A majority of the voters is lost'"
+    "waiting for the controller: start voters until a majority is online, or repair the network between them and "
+    "this broker. If their addresses have changed, update sprawl.seeds. If the cluster secret has changed, copy it "
+    "here. For details, run `sprawl-admin cluster doctor` against another broker. If no other broker is left, see "
+    "operations.md, 'A majority of the voters is lost'"
 )
 _NO_STORE = "waiting for the object store (sprawl.tier.url), which has the metadata of this broker"
 
@@ -223,11 +223,11 @@ class BrokerNode:
     def faults(self) -> Iterator[str]:
         """Yields faults because of which clients may fail, though the node serves them."""
         if self._services is not None and self._services.logs.full:
-            yield "the disk is full, and writes are refused"
+            yield "the disk is full, and writes are rejected"
         if self._services is not None and self._services.metadata.endpoints.isolation.is_isolated:
-            yield "this node does not reach the controller or other leaders, and sends clients on"
+            yield "the broker cannot reach the controller or other leaders, and redirects clients to other brokers"
         if self._services is not None and self._services.metadata.old_rights.ends is not None:
-            yield "this node may have old ACLs, and serves no new records"
+            yield "the broker's ACLs may be stale, so it serves no new records"
         if self._listeners.admission.full:
             yield self._listeners.admission.full
         if self._config.uses_tls:
@@ -281,7 +281,7 @@ class BrokerNode:
         stored = await self._restored() if config.sprawl_diskless_node else None
         identity, state = self._open_state()
         if stored is not None:
-            self._run(self._until_taken_over(stored, state), "the watch for a successor")
+            self._run(self._until_taken_over(stored, state), "successor monitor")
         me = PeerIdentity(identity.node_id, identity.directory_id, identity.cluster_id)
         secrets = self._read_secrets()
         stamps = DirectoryStamps(
@@ -329,7 +329,7 @@ class BrokerNode:
         client_logins = ClientLogins(config.logins, runtime)
         self._undo.push_async_callback(client_logins.close)
         counts = self.metrics.counters(
-            "sprawl_logins_total", "Logins of clients and nodes.", "listener", "mechanism", "outcome"
+            "sprawl_logins_total", "Authentication attempts by clients and brokers.", "listener", "mechanism", "outcome"
         )
         delays = LoginDelays(config.connection_failed_authentication_delay_ms / 1000)
         logins = LoginHandlers(
@@ -364,12 +364,12 @@ class BrokerNode:
         )
         await logs.start()
         self._undo.push_async_callback(logs.close)
-        self._run(_completed(logs.failed), "the watch of the logs")
+        self._run(_completed(logs.failed), "log monitor")
         if GIVEN_UP_KEY in state:  # only now, because an import needs the records of the write-ahead log in segments
             self.is_given_up = True
             raise OSError(state.get(_GIVEN_UP_REASON) or given_up_by(state[GIVEN_UP_KEY]))
         if RECOVERING_KEY in state:
-            raise OSError("`sprawl recover-quorum --yes` was interrupted on this machine: run it again")
+            raise OSError("`sprawl recover-quorum --yes` was interrupted on this host: run it again")
         _remember_settings(state, config)
         return logs
 
@@ -379,8 +379,8 @@ class BrokerNode:
         """Joins or founds the cluster, unless a recovery has replaced this broker."""
         quorum = await self._start_quorum(directory, network, logs)
         await network.recovery_guard.before_serving(network.peers)
-        self._run(network.recovery_guard.run(network.peers), "the search for other recoveries")
-        self._run(save_contacts(quorum, self._runtime, self._config.data_dir), "the note of the last contact")
+        self._run(network.recovery_guard.run(network.peers), "recovery check")
+        self._run(save_contacts(quorum, self._runtime, self._config.data_dir), "last contact recorder")
         return quorum
 
     def _build_services(
@@ -422,13 +422,13 @@ class BrokerNode:
         """Catches up with the metadata, and registers with the controller, which ends the broker's previous session."""
         # Other brokers need the controller while this one opens its partitions.
         self._run(services.metadata.controller.periodic_tasks.run(), "controller")
-        self._run(services.secret.follow_file(), "the watch of the cluster's secret")
-        self._run(search.run(), "the search for other nodes")
+        self._run(services.secret.follow_file(), "cluster secret monitor")
+        self._run(search.run(), "broker discovery")
         self.start_step = self._waiting_for_metadata
         await services.quorum.caught_up()
         tokens = TokenPasswords(self._config.delegation_token_secret_key)
         client_logins.open(ScramCredentials(services.image, tokens, services.secrets, self._runtime))
-        self.start_step = "registering with the controller; the log has the reason if it refuses"
+        self.start_step = "registering with the controller; if it rejects the broker, the log shows the reason"
         await services.tiers.check_may_join()
         await services.records.lifecycle.register()
 
@@ -467,7 +467,7 @@ class BrokerNode:
         self._dispatcher.open()
         if self._is_new:
             expected = self._config.sprawl_expected_nodes
-            self.start_step = f"waiting for {expected} active nodes (sprawl.expected.nodes): start the others"
+            self.start_step = f"waiting for {expected} active brokers (sprawl.expected.nodes): start the others"
             await services.quorum.until(
                 lambda image: sum(broker.active for broker in image.brokers.values()) >= expected
             )
@@ -510,7 +510,7 @@ class BrokerNode:
         try:
             self._undo.callback(files.lock(f"{directory}/{LOCK_FILE}"))
         except BlockingIOError:
-            raise ConfigError("log.dirs", directory, "another running node is using this directory.") from None
+            raise ConfigError("log.dirs", directory, "another running broker is using this directory.") from None
         if not self._config.sprawl_diskless_node and files.exists(f"{directory}/{CACHE_FILE}"):
             raise ConfigError(
                 "log.dirs",
@@ -522,7 +522,7 @@ class BrokerNode:
         """Builds the data directory from the object store, because the node has no volume. Raises `ConfigError`."""
         from sprawl.broker.diskless.stored_node import restored_node
 
-        self.start_step = "reading this node's state from the object store (sprawl.tier.url)"
+        self.start_step = "reading this broker's state from the object store (sprawl.tier.url)"
         stored, store = await restored_node(self._config, self._runtime, self._open_store)
         self._undo.push_async_callback(store.close)
         return stored
@@ -555,7 +555,7 @@ class BrokerNode:
         identity = establish(state, self._runtime, node_id=node_id)
         deferred = DeferredState(state, self._runtime)
         self._undo.push_async_callback(deferred.until_idle)
-        self._run(_completed(deferred.failed), "the watch of the node's state")
+        self._run(_completed(deferred.failed), "broker state monitor")
         return identity, deferred
 
     def _stop_for_good(self, state: SmallState, peer: PeerIdentity, reason: str) -> None:
@@ -599,7 +599,8 @@ class BrokerNode:
             bootstrap = Bootstrap(directory.me, addresses.seeds, peers)
             self._routes.update(bootstrap_routes(bootstrap))
             self.start_step = (
-                f"looking for a cluster at {', '.join(config.sprawl_seeds)}: start these nodes, or correct sprawl.seeds"
+                f"looking for a cluster at {', '.join(config.sprawl_seeds)}: start these brokers, or correct "
+                "sprawl.seeds"
             )
             joining = not await bootstrap.founds()
         founding: list[MetadataRecord] = []
@@ -622,7 +623,7 @@ class BrokerNode:
         await quorum.start()
         metadata_read.set()
         self._undo.push_async_callback(quorum.stop)
-        self._run(quorum.failed(), "the watch of the metadata")
+        self._run(quorum.failed(), "metadata monitor")
         return quorum
 
     def _serve_here(self, me: PeerIdentity) -> ServeHere:
@@ -692,7 +693,7 @@ class BrokerNode:
                 reason = f"{name} failed: {problem!r}" if problem is not None else task.result() or f"{name} ended"
                 self._failure.set_result(reason)
             elif not is_stopping:  # a cancellation has leaked out of something that the task awaited
-                self._failure.set_result(f"{name} was cancelled unexpectedly")
+                self._failure.set_result(f"{name} was canceled unexpectedly")
 
         async def stop() -> None:
             nonlocal is_stopping

@@ -110,7 +110,7 @@ class PeerSearch:
         answering = await asyncio.gather(*map(self._node_at, known))
         if node_id in answering and answering[0] != node_id:
             found = known[answering.index(node_id)]
-            log.info("node %d answers at %s", node_id, listeners.address(*found))
+            log.info("broker %d is reachable at %s", node_id, listeners.address(*found))
             self._addresses.met(node_id, found)
 
     async def _node_at(self, address: Address) -> int | None:

@@ -61,7 +61,7 @@ class RecoveryHistory(msgspec.Struct, frozen=True):
 
 def given_up_by(node_id: int) -> str:
     return (
-        f"node {node_id} has given up this node with `sprawl recover-quorum`, and the cluster went on without it. "
+        f"broker {node_id} removed this broker with `sprawl recover-quorum`, and the cluster continued without it. "
         + _JOIN_ANEW
     )
 
@@ -120,20 +120,20 @@ class RecoveryGuard:
     def _compare_stamps(self, peer: PeerIdentity, other: RecoveryHistory) -> None:
         """Raises `PeerRefused`."""
         if not self._stamps.check(other.witnessed.get(self._me.directory_id), str(peer)):
-            raise PeerRefused("this node runs from an old copy of its data directory")
+            raise PeerRefused("this broker is running from an old copy of its data directory")
         known = self._stamps.witnessed.get(peer.directory_id)
         if known is not None and other.past is not None and not other.past.has(known):
-            raise PeerRefused(f"{peer} runs from an old copy of its data directory")
+            raise PeerRefused(f"{peer} is running from an old copy of its data directory")
 
     def _reject_rival(self, peer: PeerIdentity, own: RecoveryHistory, other: RecoveryHistory) -> PeerRefused:
         cause = (
-            f"`sprawl recover-quorum` has run on two machines: {peer} belongs to recovery {other.recoveries[-1].id}, "
-            f"and this node to recovery {own.recoveries[-1].id}"
+            f"`sprawl recover-quorum` has run on two hosts: {peer} belongs to recovery {other.recoveries[-1].id}, "
+            f"and this broker to recovery {own.recoveries[-1].id}"
         )
         if own.rank < other.rank:
-            self._stop_for_good(peer, f"{cause}. The cluster of {peer} goes on. {_JOIN_ANEW}")
+            self._stop_for_good(peer, f"{cause}. The cluster of {peer} continues. {_JOIN_ANEW}")
         else:
-            log.error("%s. This cluster goes on: make sure that %s stops", cause, peer)
+            log.error("%s. This cluster continues: make sure that %s is stopped", cause, peer)
         return PeerRefused(cause)
 
     def _why_not_to_join(self, peer: PeerIdentity, missed: Sequence[ClusterRecovery]) -> str:
@@ -144,9 +144,9 @@ class RecoveryGuard:
             return given_up_by(peer.node_id)
         if went_on_without(missed[0], image):
             return (
-                f"`sprawl recover-quorum` has run on node {missed[0].node_id}, but this node stayed longer in the "
-                "cluster. It would lose its newer records if it joined. To keep them, stop the recovered nodes, and "
-                f"run the command on this machine. Or else: {_JOIN_ANEW}"
+                f"`sprawl recover-quorum` was run on broker {missed[0].node_id}, but this broker has newer data, "
+                "which it would lose by joining. To keep that data, stop the recovered brokers, and run the command "
+                f"on this host. Otherwise: {_JOIN_ANEW}"
             )
         return ""
 

@@ -62,11 +62,13 @@ ConfigFile = Annotated[
     Option("--config", "-c", help="`sprawl.toml`, or Kafka's `server.properties`.", metavar="FILE"),
 ]
 SetOption = Annotated[
-    list[str] | None, Option("--set", "-s", help="One setting; may be repeated.", metavar="KEY=VALUE")
+    list[str] | None, Option("--set", "-s", help="Override a setting; may be repeated.", metavar="KEY=VALUE")
 ]
-NodeId = Annotated[int | None, Option(help="Id of this node; of the first node with --nodes.", metavar="N")]
-NodeHttp = Annotated[str, Option("--http", envvar=HTTP_VARIABLE, help="The node's HTTP address.", metavar="HOST:PORT")]
-DataDir = Annotated[Path | None, Option("--data-dir", "-d", help="Directory for the node's data.", metavar="DIR")]
+NodeId = Annotated[int | None, Option(help="Node ID of the broker, or of the first broker with --nodes.", metavar="N")]
+NodeHttp = Annotated[
+    str, Option("--http", envvar=HTTP_VARIABLE, help="The broker's HTTP address.", metavar="HOST:PORT")
+]
+DataDir = Annotated[Path | None, Option("--data-dir", "-d", help="Directory for the broker's data.", metavar="DIR")]
 
 
 class OutputFormat(enum.StrEnum):
@@ -84,8 +86,10 @@ def start(
     http: Annotated[
         str | None,
         Option(
-            help="Address for the console, the HTTP API, the schema registry and metrics; empty: none. Default: "
-            "127.0.0.1, 552 ports above the first listener (9644 for 9092), if that port is free.",
+            help=(
+                "Address for the console, HTTP API, schema registry and metrics; an empty value disables them. "
+                "Default: 127.0.0.1 with the first listener's port plus 552 (9644 for 9092), if that port is free."
+            ),
             metavar="HOST:PORT",
         ),
     ] = None,
@@ -94,46 +98,48 @@ def start(
     node_id: NodeId = None,
     seeds: Annotated[
         list[str] | None,
-        Option(help="Addresses of other nodes of the cluster; may be repeated.", metavar="HOST:PORT[,...]"),
+        Option(help="Addresses of other brokers of the cluster; may be repeated.", metavar="HOST:PORT[,...]"),
     ] = None,
     secret_file: Annotated[
-        Path | None, Option(help="The cluster's secret, the same file on all machines.", metavar="FILE")
+        Path | None, Option(help="File with the cluster secret, which must be the same on all hosts.", metavar="FILE")
     ] = None,
     bucket: Annotated[
         str | None,
         Option(
-            help="Give each new topic the cloud tier, and the cluster a backup, in s3://, gs://, az:// or a directory.",
+            help="Enable tiered storage for new topics and back up the cluster to s3://, gs://, az:// or a directory.",
             metavar="URL|DIR",
         ),
     ] = None,
     follow: Annotated[
         str | None,
         Option(
-            help="Follow all topics of another Kafka cluster, from the first start on. Names its brokers.",
+            help="Bootstrap servers of another Kafka cluster. All of its topics are mirrored from the first start.",
             metavar="HOST:PORT[,...]",
         ),
     ] = None,
     follow_config: Annotated[
         Path | None,
-        Option(help="Properties file of a client of that cluster, with its TLS and login.", metavar="FILE"),
+        Option(help="Client properties file with the TLS and SASL settings for that cluster.", metavar="FILE"),
     ] = None,
     nodes: Annotated[
         str | None,
         Option(
-            help="Run N nodes, each as a process, on consecutive ports; `auto`: one for each core.", metavar="N|auto"
+            help="Run N brokers as separate processes on consecutive ports; `auto` runs one per core.", metavar="N|auto"
         ),
     ] = None,
-    restart: Annotated[bool, Option("--restart", help="With --nodes: restart a node that has died.")] = False,
+    restart: Annotated[bool, Option("--restart", help="With --nodes: restart brokers that crash.")] = False,
     temporary: Annotated[
         bool,
         Option(
             "--temporary",
-            help="For tests: use free ports and a temporary directory, print the addresses as JSON, offer faults over "
-            "HTTP, and end with the parent process.",
+            help=(
+                "For tests: use free ports and a temporary directory, print the addresses as JSON, enable fault "
+                "injection over HTTP, and exit with the parent process."
+            ),
         ),
     ] = False,
     insecure: Annotated[
-        bool, Option("--insecure", help="Allow listening beyond this machine without TLS and authentication.")
+        bool, Option("--insecure", help="Allow listeners that other hosts can reach without TLS and authentication.")
     ] = False,
     summary: Annotated[
         bool, Option("--summary", help="Print the addresses and the data directory first. The default on a terminal.")
@@ -143,20 +149,24 @@ def start(
 
     Example: `sprawl start --data-dir /var/lib/sprawl --listeners PLAINTEXT://127.0.0.1:9092 --http 127.0.0.1:9644`
 
-    Start a cluster on this machine: `sprawl start --nodes 3 --data-dir /var/lib/sprawl` runs nodes on ports 9092, 9093
+    Start a cluster on this host: `sprawl start --nodes 3 --data-dir /var/lib/sprawl` runs brokers on ports 9092, 9093
     and 9094, with their data in /var/lib/sprawl/node-1 and so on. `--nodes auto` runs one for each core, and restarts
     dead ones.
 
-    Join a cluster, which chooses the ids of the new nodes:
+    Join a cluster, which assigns the IDs of the new brokers:
     `sprawl start --nodes auto --data-dir /var/lib/sprawl --seeds 192.0.2.7:9092 --secret-file cluster.secret`
     """
     if temporary:
         others = (data_dir, listeners, http, node_id, seeds, secret_file, bucket, follow, follow_config)
         if restart or insecure or any(option is not None for option in others):
-            fail("--temporary takes only --nodes, --set and --config: it chooses ports and directories itself.", USAGE)
+            fail(
+                "--temporary can only be combined with --nodes, --set and --config, because it chooses its own ports "
+                "and directories.",
+                USAGE,
+            )
         _run_temporary(nodes or "1", config, set_ or [])
     if restart and nodes is None:
-        fail("--restart needs --nodes: a single node is restarted by its service manager.", USAGE)
+        fail("--restart requires --nodes. Use a service manager to restart a single broker.", USAGE)
     loaded = _load(
         config,
         set_,
@@ -176,8 +186,8 @@ def start(
         click.echo(start_summary(loaded.config, data_directory=directory, admin_program=_admin_program()))
     if nodes == "auto" and has_single_node(loaded.config):
         click.echo(
-            f"Warning: {loaded.config.data_dir} holds the data of a single node, so only that node runs. To use all "
-            "cores, start it once with their number: --nodes N.",
+            f"Warning: {loaded.config.data_dir} holds the data of a single broker, so only that broker starts. To "
+            "use all cores, start it once with --nodes N, where N is the number of cores.",
             err=True,
         )
         nodes = None
@@ -188,7 +198,7 @@ def start(
     from sprawl.server import supervisor
 
     if nodes != "auto" and not (nodes.isdecimal() and int(nodes) > 0):
-        fail(f"--nodes {nodes}: must be a number from 1 on, or `auto`.", USAGE)
+        fail(f"--nodes {nodes}: must be a positive integer or `auto`.", USAGE)
     with wrong_usage(ConfigError):
         raise CommandExit(supervisor.run(loaded, "auto" if nodes == "auto" else int(nodes), restart=restart))
 
@@ -204,7 +214,7 @@ def _admin_program() -> str:
 def _run_temporary(nodes: str, file: Path | None, pairs: list[str]) -> NoReturn:
     """Replaces this process with a test cluster, because `sprawl.testing` lies above this package."""
     if not (nodes.isdecimal() and int(nodes) > 0):
-        fail(f"--nodes {nodes}: with --temporary, it must be a number from 1 on.", USAGE)
+        fail(f"--nodes {nodes}: must be a positive integer with --temporary.", USAGE)
     program = [sys.executable, "-P", "-m", "sprawl.testing.temporary"]
     os.execv(sys.executable, [*program, str(os.getppid()), nodes, _text(file) or "", *pairs])  # noqa: S606
 
@@ -212,7 +222,10 @@ def _run_temporary(nodes: str, file: Path | None, pairs: list[str]) -> NoReturn:
 @commands.command("demo")
 def demo(
     port: Annotated[
-        int, Option(help="First of four ports for Kafka clients; HTTP is 552 above.", min=1, max=64_000)
+        int,
+        Option(
+            help="First of four consecutive ports for Kafka clients. The HTTP ports are 552 higher.", min=1, max=64_000
+        ),
     ] = 9092,
     keep: Annotated[bool, Option("--keep", help="Keep the cluster running at the end, until Ctrl-C.")] = False,
 ) -> None:
@@ -239,17 +252,17 @@ def demo(
 def format_(
     data_dir: DataDir = None,
     node_id: NodeId = None,
-    cluster_id: Annotated[str, Option(help="Join this cluster instead of creating a new id.", metavar="ID")] = "",
+    cluster_id: Annotated[str, Option(help="Join this cluster instead of creating a new ID.", metavar="ID")] = "",
     secret_file: Annotated[
         Path | None,
-        Option(help="The cluster's secret: a copy of another node's `cluster.secret`.", metavar="FILE"),
+        Option(help="File with the cluster secret: a copy of another broker's `cluster.secret`.", metavar="FILE"),
     ] = None,
     nodes: Annotated[int | None, Option(help="Prepare for `sprawl start --nodes N`.", metavar="N", min=1)] = None,
     release_version: Annotated[
-        str, Option(help="Begin with the feature levels of this release of Kafka.", metavar="VERSION")
+        str, Option(help="Use the feature levels of this Kafka release.", metavar="VERSION")
     ] = "",
     feature: Annotated[
-        list[str] | None, Option(help="First level of a feature; may be repeated.", metavar="NAME=LEVEL")
+        list[str] | None, Option(help="Initial level of a feature; may be repeated.", metavar="NAME=LEVEL")
     ] = None,
     config: ConfigFile = None,
     set_: SetOption = None,
@@ -260,7 +273,7 @@ def format_(
 
     Example: `sprawl format --data-dir /var/lib/sprawl --node-id 1`
 
-    Prepare a node that joins a cluster on other machines:
+    Prepare a broker that joins a cluster on other hosts:
     `sprawl format --data-dir /var/lib/sprawl --node-id 4 --cluster-id ID --secret-file cluster.secret`
 
     Create a cluster with the features of Kafka 3.9, until `sprawl-admin feature alter` raises their levels:
@@ -290,7 +303,9 @@ def format_(
 @commands.command("accept-loss")
 def accept_loss(
     data_dir: DataDir = None,
-    yes: Annotated[bool, Option("--yes", "-y", help="Change the files; without it, only show the loss.")] = False,
+    yes: Annotated[
+        bool, Option("--yes", "-y", help="Apply the change. Without this flag, only show which records would be lost.")
+    ] = False,
     config: ConfigFile = None,
     set_: SetOption = None,
 ) -> None:
@@ -308,29 +323,40 @@ def accept_loss(
     for loss in losses:
         parts = [f"offsets {offsets[0]} to {offsets[-1]} are lost" for offsets in loss.lost]
         if loss.may_lack_end:
-            parts.append(f"records from offset {loss.end_offset} on may be lost, and new ones get their offsets")
+            parts.append(
+                f"records from offset {loss.end_offset} onward may be lost, and new records will reuse their offsets"
+            )
         click.echo(f"{loss.directory.topic}-{loss.directory.partition}: {'; '.join(parts) or 'no record is lost'}")
     if not losses:
-        click.echo("The node has found no damage in a partition without another replica.")
+        click.echo("The broker has not detected damage in any partition that has only one replica.")
     else:
-        click.echo("The loss is accepted: start the node." if yes else "No record was given up yet: add --yes.")
+        click.echo(
+            "The loss was accepted. You can now start the broker."
+            if yes
+            else "Nothing was changed. Add --yes to discard these records."
+        )
 
 
 @commands.command("recover-quorum")
 def recover_quorum(
     data_dir: DataDir = None,
-    yes: Annotated[bool, Option("--yes", "-y", help="Change the files; without it, only show the plan.")] = False,
+    yes: Annotated[
+        bool, Option("--yes", "-y", help="Apply the recovery. Without this flag, only show the plan.")
+    ] = False,
     keep: Annotated[
-        str, Option(help="Surviving nodes of other machines. They keep their records.", metavar="ID[,...]")
+        str, Option(help="IDs of surviving brokers on other hosts, which keep their records.", metavar="ID[,...]")
     ] = "",
     accept_loss: Annotated[
-        bool, Option("--accept-loss", help="Go on even if the bucket has more than the recovery can use.")
+        bool, Option("--accept-loss", help="Proceed even if the bucket has newer data that the recovery cannot use.")
     ] = False,
     force: Annotated[
-        bool, Option("--force", help="Take the bucket without checking that the other brokers have stopped.")
+        bool, Option("--force", help="Take over the bucket without checking that the other brokers have stopped.")
     ] = False,
     secret_file: Annotated[
-        Path | None, Option(help="The cluster's secret, to check that no lost node runs.", metavar="FILE")
+        Path | None,
+        Option(
+            help="File with the cluster secret, used to check that no lost broker is still running.", metavar="FILE"
+        ),
     ] = None,
     config: ConfigFile = None,
     set_: SetOption = None,
@@ -347,7 +373,7 @@ def recover_quorum(
 
     kept = [node.strip() for node in keep.split(",") if node.strip()]
     if not all(node.isdecimal() for node in kept):
-        fail(f"--keep {keep}: must be ids of nodes, such as 101,102.", USAGE)
+        fail(f"--keep {keep}: must be a list of broker IDs, such as 101,102.", USAGE)
     settings = _load(config, set_, data_dir=_text(data_dir), secret_file=_text(secret_file)).config
     try:
         run(settings, set(map(int, kept)), click.echo, execute=yes, accept_loss=accept_loss, force=force)
@@ -358,7 +384,7 @@ def recover_quorum(
 @commands.command("status")
 def status(
     address: NodeHttp = HTTP_ADDRESS,
-    timeout: Annotated[float, Option(help="Seconds to wait for an answer.", metavar="SECONDS")] = STATUS_TIMEOUT,
+    timeout: Annotated[float, Option(help="Seconds to wait for a response.", metavar="SECONDS")] = STATUS_TIMEOUT,
 ) -> None:
     """Check whether a broker is ready. Exits with code 0 if it is, 7 if it is not, and 5 if it does not respond.
 
@@ -371,9 +397,9 @@ def status(
 @commands.command("prepare-stop")
 def prepare_stop(
     address: NodeHttp = HTTP_ADDRESS,
-    wait: Annotated[float, Option(min=0, help="Seconds to wait at most.", metavar="SECONDS")] = 900,
+    wait: Annotated[float, Option(min=0, help="Maximum number of seconds to wait.", metavar="SECONDS")] = 900,
     leave: Annotated[
-        bool, Option("--leave", help="Drain the machine first. Its nodes are unregistered after their stop.")
+        bool, Option("--leave", help="Drain the host first. Its brokers are unregistered after they stop.")
     ] = False,
     data_dir: DataDir = None,
 ) -> None:
@@ -384,7 +410,7 @@ def prepare_stop(
 
     Example: `sprawl prepare-stop --wait 600`
 
-    Leave for good, unless the nodes start again: `sprawl prepare-stop --leave --data-dir /var/lib/sprawl`
+    Leave the cluster permanently, unless the brokers restart: `sprawl prepare-stop --leave --data-dir /var/lib/sprawl`
     """
     if not leave:
         raise CommandExit(health_check.prepare_stop(address, wait))
@@ -406,7 +432,7 @@ def version() -> None:
 @config_commands.command("list")
 def config_list(
     pattern: Annotated[str, Argument(help="Show only keys that contain this text.")] = "",
-    everything: Annotated[bool, Option("--all", help="Include Kafka's keys without effect.")] = False,
+    everything: Annotated[bool, Option("--all", help="Include Kafka settings that have no effect in Sprawl.")] = False,
     output: Annotated[OutputFormat, Option("--output", "-o")] = OutputFormat.TABLE,
 ) -> None:
     """List a broker's settings with their type, default and meaning.
@@ -462,7 +488,7 @@ def config_check(
     file: Annotated[Path, Argument(help="`sprawl.toml` or `server.properties`.")],
     insecure: Annotated[
         bool,
-        Option("--insecure", help="Check as for `start --insecure`: open to other machines."),
+        Option("--insecure", help="Validate as for `start --insecure`, which allows unprotected listeners."),
     ] = False,
 ) -> None:
     """Check a settings file, and list all errors and ineffective keys. Exits with code 1 if it is unusable.
@@ -487,9 +513,9 @@ def config_check(
         click.echo(f"no effect: {notice}")
     for error in errors:
         click.echo(f"Error: {error}", err=True)
-    counts = f"{found.acting} settings act, {len(found.notices)} have no effect"
+    counts = f"{found.acting} settings are effective, {len(found.notices)} have no effect"
     if errors:
-        fail(f"{file} is not usable: {len(errors)} wrong, {counts}", FAILED)
+        fail(f"{file} is not usable: {len(errors)} invalid, {counts}", FAILED)
     click.echo(f"{file}: usable; {counts}")
 
 

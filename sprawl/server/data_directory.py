@@ -61,7 +61,11 @@ def prepare(
             if levels and identity_in(state) is None:
                 state[INITIAL_KEY] = levels
             if levels not in (None, state.get(INITIAL_KEY)):
-                raise ConfigError("data directory", config.data_dir, "is formatted with other levels; use another one.")
+                raise ConfigError(
+                    "data directory",
+                    config.data_dir,
+                    "is already formatted with different feature levels; use another directory.",
+                )
             found = establish(state, runtime, node_id=config.id if config.id_given else None, cluster_id=cluster_id)
         if missing:
             runtime.files.write_atomic(config.secret_file, missing)
@@ -84,8 +88,9 @@ def prepare_all(
         raise ConfigError(
             "log.dirs",
             base.data_dir,
-            f"holds the data of one node; several use {directory_of(base.data_dir, members[0].id)} and so on. "
-            "Use another directory, or let `sprawl start --nodes N` move the node there.",
+            "holds the data of a single broker, but multiple brokers use subdirectories such as "
+            f"{directory_of(base.data_dir, members[0].id)}. Use another directory, or run `sprawl start --nodes N` "
+            "to move the data there.",
         )
     known = [found for found in (_identity_at(one, runtime) for one in members) if found is not None]
     if not known and not cluster_id and base.seeds:
@@ -129,7 +134,7 @@ def check_single(config: BrokerConfig) -> None:
     runtime, top = RealRuntime(), config.data_dir
     _check_not_moving(top, runtime)
     if not has_state(runtime, top) and (below := directories_below(top, runtime)):
-        raise ConfigError("log.dirs", top, f"holds the data of several nodes. Add --nodes {len(below)}.")
+        raise ConfigError("log.dirs", top, f"holds the data of several brokers. Add --nodes {len(below)}.")
 
 
 def _check_not_moving(top: str, runtime: Runtime) -> None:
@@ -180,7 +185,11 @@ def accept_losses(config: BrokerConfig, *, dry_run: bool) -> list[LogLoss]:
     runtime = RealRuntime()
     _check_not_moving(config.data_dir, runtime)
     if not has_state(runtime, config.data_dir):
-        raise ConfigError("log.dirs", config.data_dir, "has no node's data. With --nodes, name the directory of one.")
+        raise ConfigError(
+            "log.dirs",
+            config.data_dir,
+            "contains no broker data. If you use --nodes, specify the subdirectory of one broker.",
+        )
     _check_owner(config.data_dir)
     with locked(config, runtime), closing(runtime):
         return run(salvage_logs(runtime, config.data_dir, dry_run=dry_run))
@@ -193,10 +202,13 @@ def directories_of_machine(config: BrokerConfig) -> list[str]:
     if has_state(runtime, top):
         directories, path = [top], Path(top).resolve()
         if re.fullmatch(_NODE_DIRECTORY, path.name) and len(directories_below(str(path.parent), runtime)) > 1:
-            reason = f"is one of several nodes. Name {path.parent}, and move the directories of lost nodes out of it."
+            reason = (
+                f"belongs to one of several brokers. Specify {path.parent} instead, and move the directories of lost "
+                "brokers out of it."
+            )
             raise ConfigError("log.dirs", top, reason)
     elif not (directories := directories_below(top, runtime)):
-        raise ConfigError("log.dirs", top, "has no node's data. Name the directory that `sprawl start` had.")
+        raise ConfigError("log.dirs", top, "contains no broker data. Specify the --data-dir of `sprawl start`.")
     for directory in directories:
         _check_owner(directory)
     return directories
@@ -207,7 +219,7 @@ def node_directories(top: str) -> list[str]:
     runtime = RealRuntime()
     directories = [top] * has_state(runtime, top) + directories_below(top, runtime)
     if not directories:
-        raise ConfigError("log.dirs", top, "has no node's data. Name the directory that `sprawl start` had.")
+        raise ConfigError("log.dirs", top, "contains no broker data. Specify the --data-dir of `sprawl start`.")
     return directories
 
 
@@ -220,7 +232,7 @@ def _check_owner(directory: str) -> None:
     """Goes by the node's own files, because a volume of Kubernetes belongs to root."""
     state = next(file for name in (STATE_FILE, COPY_FILE) if (file := Path(directory, name)).exists())
     if (owner := state.stat().st_uid) != os.geteuid():
-        reason = f"belongs to user {owner}. Run the command as this user, so that the node can open the new files."
+        reason = f"belongs to user {owner}. Run the command as this user, so that the broker can open the new files."
         raise ConfigError("log.dirs", directory, reason)
 
 
@@ -249,7 +261,7 @@ def locked(config: BrokerConfig, runtime: Runtime) -> Iterator[None]:
         try:
             release = runtime.files.lock(f"{config.data_dir}/{LOCK_FILE}")
         except BlockingIOError:
-            raise ConfigError("log.dirs", config.data_dir, "a running node is using this directory.") from None
+            raise ConfigError("log.dirs", config.data_dir, "a running broker is using this directory.") from None
         try:
             yield
         finally:
@@ -268,8 +280,8 @@ def _missing_secret(config: BrokerConfig, runtime: Runtime, secret: bytes | None
             raise ConfigError(
                 "cluster secret",
                 path,
-                "differs from the given secret; the file is not changed. To change the secret, first give both, as "
-                "`OLD next: NEW`. If the other nodes have the given secret already, delete this file.",
+                "differs from the given secret, and was not changed. To rotate the secret, first specify both as "
+                "`OLD next: NEW`. If the other brokers already use the given secret, delete this file.",
             )
         return secret  # a step of a rotation, in a container that is formatted at each start
     if config.sprawl_cluster_secret_file:
@@ -302,9 +314,9 @@ def _not_in_cluster(config: BrokerConfig) -> ConfigError:
     return ConfigError(
         "sprawl.seeds",
         ",".join(config.sprawl_seeds),
-        "this directory lacks the id and secret of the cluster that the node should join. "
-        f"Copy {SECRET_FILE} from the data directory of a node in that cluster, and add --secret-file {SECRET_FILE}. "
-        "To prepare a node while that cluster is down, run: "
-        f"sprawl format --data-dir {config.data_dir} --node-id N --cluster-id ID --secret-file {SECRET_FILE}",
+        f"this directory lacks the ID and secret of the cluster that the broker should join. Copy {SECRET_FILE} from "
+        f"the data directory of a broker in that cluster, and add --secret-file {SECRET_FILE}. To prepare a broker "
+        f"while that cluster is down, run: sprawl format --data-dir {config.data_dir} --node-id N --cluster-id ID "
+        f"--secret-file {SECRET_FILE}",
         config.sources.get("sprawl.seeds", ""),
     )

@@ -43,7 +43,7 @@ def become_first_member(config: BrokerConfig, nodes: int) -> None:
             _check_movable(top, staying)
         with locked(config, runtime):
             move_below(runtime, top, node_id, staying)
-    log.info("node %d: moved to %s; start with --nodes from now on", node_id, directory_of(top, node_id))
+    log.info("broker %d: data moved to %s; use --nodes for all future starts", node_id, directory_of(top, node_id))
 
 
 def move_below(runtime: Runtime, top: str, node_id: int, staying: Collection[str]) -> None:
@@ -67,21 +67,23 @@ async def _checked_id(config: BrokerConfig, nodes: int, runtime: Runtime) -> int
     """Returns the id of the single node, if the cluster has none of the ids that follow it."""
     top = config.data_dir
     if others := directories_below(top, runtime):
-        raise _refusal(top, f"{others[0]} has the data of another node. Move that directory away")
+        raise _refusal(top, f"{others[0]} has the data of another broker. Move that directory away")
     try:
         async with stopped_nodes(runtime, [top]) as stopped:
             if not stopped:
-                raise _refusal(top, "the node has no id yet. Start it once without --nodes")
+                raise _refusal(top, "the broker has no ID yet. Start it once without --nodes")
             node_id, metadata = stopped[0].identity.node_id, stopped[0].metadata
     except (RecoveryRefusedError, ApiError) as problem:
         raise _refusal(top, str(problem)) from problem
     first, *added = members_of(with_first_id(config, first_of_block(node_id)), nodes, "")
     if first.id != node_id:
-        raise _refusal(top, f"its id is {node_id}. Add --node-id {node_id} to this start and all later ones")
+        raise _refusal(top, f"its ID is {node_id}. Add --node-id {node_id} to this start and all later ones")
     if metadata is None:
-        raise _refusal(top, "the node does not know its cluster. Start it once without --nodes")
+        raise _refusal(top, "the broker has not joined a cluster yet. Start it once without --nodes")
     if taken := [member.id for member in added if member.id in metadata.image.brokers]:
-        raise _refusal(top, f"the cluster has a node {taken[0]}. Join with an empty directory, and drain this node")
+        raise _refusal(
+            top, f"the cluster already has a broker {taken[0]}. Join with an empty directory, and drain this broker"
+        )
     return node_id
 
 
@@ -101,12 +103,14 @@ def _check_movable(top: str, staying: Collection[str]) -> None:
         if entry.name in (SECRET_FILE, *staying):
             continue
         if setting := _SHARED.get(entry.name):
-            raise _refusal(top, f"all nodes need {entry} where it is. Set {setting}=file://{entry.absolute()}")
+            raise _refusal(
+                top, f"{entry} cannot move, because all brokers share it. Set {setting}=file://{entry.absolute()}"
+            )
         if entry.is_mount() or (entry.is_symlink() and not entry.readlink().is_absolute()):
             raise _refusal(top, f"{entry} is a mount or a relative link. Replace it with an absolute link")
 
 
 def _refusal(top: str, reason: str) -> ConfigError:
     return ConfigError(
-        "log.dirs", top, f"holds the data of one node, which cannot become the first of several: {reason}."
+        "log.dirs", top, f"holds the data of one broker, which cannot become the first of several: {reason}."
     )

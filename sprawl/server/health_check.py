@@ -82,8 +82,12 @@ def prepare_stop(address: str, seconds: float, path: str = "/grantz") -> int:
                 print(f"{address}: may stop{words.removeprefix('ok')}")  # noqa: T201 - the command's answer
                 return 0
             if code != StopVerdict.WAIT:
-                reason = words if code == StopVerdict.UNKNOWN else f"{path} answers {code}, as nodes before 0.4.0 do"
-                return _failed(f"{address}: cannot tell whether a stop is safe: {reason}", NOT_READY)
+                reason = (
+                    words
+                    if code == StopVerdict.UNKNOWN
+                    else f"{path} returned status {code}, so the broker may be older than 0.4.0"
+                )
+                return _failed(f"{address}: cannot determine whether it is safe to stop: {reason}", NOT_READY)
             if answered_at >= deadline:
                 return _failed(f"{address}: must not stop yet: {words}", NOT_READY)
             if words != printed:
@@ -107,7 +111,7 @@ def _parsed(address: str) -> tuple[str, int, bool]:
 
 
 def _no_answer(address: str, problem: OSError) -> int:
-    return _failed(f"{address}: no answer ({problem}). Is a node running there with --http {address}?", UNREACHABLE)
+    return _failed(f"{address}: no response ({problem}). Is a broker running there with --http {address}?", UNREACHABLE)
 
 
 def _failed(message: str, code: int) -> int:
@@ -130,7 +134,7 @@ def ask_page(host: str, port: int, path: str, timeout: float, *, encrypted: bool
     if status_line := re.match(rb"HTTP/\S+ (\d{3})", answer):
         return int(status_line[1]), answer.partition(b"\r\n\r\n")[2].decode("utf-8", "replace").strip()
     if encrypted:
-        raise ConnectionError("no HTTP answer")
+        raise ConnectionError("no HTTP response")
     return ask_page(host, port, path, timeout, encrypted=True)
 
 

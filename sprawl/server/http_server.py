@@ -284,11 +284,11 @@ def _admission(config: BrokerConfig, services: Services) -> ConsoleAdmission | N
     rules = config.openid
     if rules is None:
         return None
-    log.info("people log in to the console with %s", rules.issuer)
+    log.info("console single sign-on is enabled with %s", rules.issuer)
     if config.has_authorizer:
         return ConsoleAdmission(rules.allowed, config.super_principals, lambda: services.quorum.image.security.acls)
     if not rules.allowed:
-        log.warning("no person of %s may log in: set sprawl.openid.allowed, such as Group:operators", rules.issuer)
+        log.warning("no user of %s can log in: set sprawl.openid.allowed, for example to Group:operators", rules.issuer)
     return ConsoleAdmission(rules.allowed, frozenset(), dict)
 
 

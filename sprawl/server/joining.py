@@ -52,7 +52,7 @@ def join(config: BrokerConfig, nodes: int | None) -> BrokerConfig:
         prepare(config, cluster_id, secret)
     else:
         prepare_all(config, members_of(config, nodes, ""), cluster_id, secret)
-    log.info("joining cluster %s with node ids from %d on", cluster_id, first_id)
+    log.info("joining cluster %s with node IDs starting at %d", cluster_id, first_id)
     return config
 
 
@@ -75,7 +75,7 @@ async def ask_seeds(config: BrokerConfig, runtime: Runtime, secrets: ClusterSecr
             await sleep(_PAUSE)
     finally:
         await peers.close()
-    raise _not_joined(config, f"no answer for {_WAIT_LIMIT_SECONDS:g} s: {'; '.join(problems.values())}")
+    raise _not_joined(config, f"no response for {_WAIT_LIMIT_SECONDS:g} s: {'; '.join(problems.values())}")
 
 
 def newcomer_connections(config: BrokerConfig, runtime: Runtime, secrets: ClusterSecrets) -> PeerConnections:

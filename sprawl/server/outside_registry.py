@@ -68,7 +68,10 @@ class OutsideRegistry:
             else:
                 _require(access, method, path)
                 if method == "PUT" and _sets_alias(request.body):
-                    raise RegistryRefusal(403, "an alias may show schemas of others: set it in the registry itself")
+                    raise RegistryRefusal(
+                        403,
+                        "aliases could expose other users' schemas: set the alias directly in the external registry",
+                    )
             status, found = await self._ask(method, f"{path}?{query}" if query else path, request.body)
         except RegistryRefusal as refusal:
             error = {"error_code": refusal.code, "message": refusal.message}
@@ -96,7 +99,7 @@ class OutsideRegistry:
         except RegistryError as problem:
             raise RegistryRefusal(50003, str(problem)) from None
         if is_retriable(answer.status):
-            raise RegistryRefusal(50003, f"the other schema registry answers with HTTP status {answer.status}")
+            raise RegistryRefusal(50003, f"the external schema registry returned HTTP status {answer.status}")
         return answer.body.decode(errors="replace") if answer.status == 200 else "[]"
 
     async def _ask(self, method: str, target: str, body: str = "") -> tuple[int, Any]:
@@ -116,7 +119,9 @@ def _require(access: SubjectAccess, method: str, path: str) -> None:
             if operation is not None:
                 access.require(operation, unquote(found[1]) if found[1] else None)
             return
-    raise RegistryRefusal(404, f"{method} {path} is not passed on to the other schema registry: ask it directly")
+    raise RegistryRefusal(
+        404, f"{method} {path} is not forwarded to the external schema registry: send it there directly"
+    )
 
 
 def _sets_alias(body: str) -> bool:

@@ -95,7 +95,10 @@ def run(loaded: Loaded, lifeline: int | None = None) -> int:
         try:
             code = run_on_loop(_serve(config, RealRuntime(), lifeline))
         except _DefaultHttpRefused as refusal:
-            log.warning("no console, schema registry, SQL and metrics: %s. Choose another address with --http", refusal)
+            log.warning(
+                "the console, schema registry, SQL and metrics are unavailable: %s. Choose another address with --http",
+                refusal,
+            )
             config = config.without_http()
             continue
         if code is not None:
@@ -132,8 +135,8 @@ def allow_open_files() -> int:
 
 
 _BANNER: Final = (
-    "INSECURE: other machines reach listeners of this node that lack protection: %s. Anyone who can connect there can "
-    "read records, or also write and delete them. docs/security.md has a safe set-up"
+    "INSECURE: unprotected listeners are reachable from other hosts: %s. Anyone who can connect can read records, "
+    "and may be able to write and delete them. See docs/security.md for a secure setup"
 )
 
 
@@ -147,7 +150,7 @@ async def _serve(config: BrokerConfig, runtime: Runtime, lifeline: int | None) -
     except _DefaultHttpRefused:
         raise
     except Exception:
-        log.exception("node failed unexpectedly; this is a bug")
+        log.exception("broker failed unexpectedly; this is a bug")
         return await process.fail()
     finally:
         await process.close()
@@ -184,7 +187,7 @@ class _NodeProcess:
         self._http_server.watch_start(self._step)
         self._process_metrics.start()
         if not await unless_stopped(self._node.start(), self._stop):
-            log.info("stop requested during the start")
+            log.info("stop requested during startup")
             return False
         self._started = True
         await self._http_server.start()
@@ -205,7 +208,7 @@ class _NodeProcess:
             return await self.stop()
         if self._node.successor or self._node.may_start_again:
             return await self._replaced()
-        log.error("node failed; stopping")
+        log.error("broker failed; stopping")
         return await self.fail()
 
     async def stop(self) -> int:
@@ -214,7 +217,7 @@ class _NodeProcess:
             async with asyncio.timeout(self._config.sprawl_shutdown_timeout_ms / 1000 + _STOP_GRACE):
                 await self._node.stop()
         except TimeoutError:
-            log.error("node did not stop in time; the next start recovers its logs")
+            log.error("broker did not stop in time; the next start recovers its logs")
             return 1
         log.info("stopped")
         return 0
@@ -248,7 +251,7 @@ class _NodeProcess:
         if DiskReserve(self._runtime.files, directory).give_up():
             log.error("disk of %s is full: starting with the reserved space", directory)
             return None
-        log.error("disk of %s is full: free some space, and this node starts by itself", directory)
+        log.error("disk of %s is full: the broker will start automatically once you free up space", directory)
         self._waiting = "waiting for free disk space"
         if not await unless_stopped(_room(self._config, self._runtime), self._stop):
             return code
@@ -281,7 +284,7 @@ class _NodeProcess:
         from sprawl.server.console.pages import PATH, console_pages, with_prefix
 
         status = status_pages(
-            live=lambda: HealthStatus(not self._failed, "the node has failed"),
+            live=lambda: HealthStatus(not self._failed, "the broker has failed"),
             started=lambda: HealthStatus(self._started, f"starting: {self._step()}"),
             ready=self._ready,
             registry=self._node.metrics,
@@ -318,7 +321,7 @@ async def tell_long_start(step: Callable[[], str], clock: Clock) -> None:
         await sleep(_LONG_START)
         if (present := step()) != told:
             told = present
-            log.info("starting for %.0f s now: %s", clock.monotonic() - began, present)
+            log.info("still starting after %.0f s: %s", clock.monotonic() - began, present)
 
 
 async def _room(config: BrokerConfig, runtime: Runtime) -> None:
@@ -341,7 +344,7 @@ def _on_signals(*, supervised: bool) -> asyncio.Event:
         if stop.is_set():
             if supervised:
                 return
-            log.warning("%s again: ending immediately; the next start recovers the logs", number.name)
+            log.warning("received %s again: exiting immediately; the next start recovers the logs", number.name)
             os._exit(1)
         log.info("%s", number.name)
         stop.set()
@@ -360,7 +363,7 @@ def _watch(lifeline: int, stop: asyncio.Event) -> None:
             return
         loop.remove_reader(lifeline)
         if not stop.is_set():
-            log.warning("the supervisor is gone; stopping")
+            log.warning("the supervisor has exited; stopping")
             stop.set()
 
     loop.add_reader(lifeline, readable)

@@ -83,7 +83,7 @@ async def recover_nodes(
 
         plan = await plan_recovery(runtime, nodes, kept, open_bucket if url else None)
         if plan is None:
-            say("Nothing to recover: the surviving nodes are a majority of the voters. Start them.")
+            say("Nothing to recover: the surviving brokers are a majority of the voters. Start them.")
             return None
         for line in describe(plan):
             say(line)
@@ -91,8 +91,8 @@ async def recover_nodes(
         if plan.obstacles and not accept_loss:
             raise RecoveryRefusedError(
                 f"{'; '.join(plan.obstacles)}. Compare this plan with that of `sprawl-admin cluster restore`, which "
-                "uses all of the bucket. To recover anyway, add --accept-loss: objects that the recovery does not "
-                "use stay in the bucket"
+                "uses all data in the bucket. To recover anyway, add --accept-loss: objects that the recovery does "
+                "not use stay in the bucket"
             )
         if execute:
             await _execute(runtime, plan, say, force=force)
@@ -107,55 +107,55 @@ async def _execute(runtime: Runtime, plan: RecoveryPlan, say: Callable[[str], No
             store = plan.bucket.store
             if broker := await find_writer(store, runtime, plan.image.cluster_id, plan.kept):
                 raise RecoveryRefusedError(
-                    f"the cluster is still running: broker {broker} has just written to {store.url}. Let this machine "
-                    "rejoin it, or stop it first. To take the bucket anyway, add --force"
+                    f"the cluster is still running: broker {broker} has just written to {store.url}. Rejoin this "
+                    "host to that cluster, or stop it first. To take over the bucket anyway, add --force"
                 )
         recovery_id = await recover(runtime, plan)
     except StoreError as problem:
-        raise RecoveryRefusedError(f"the bucket cannot be written, and no node has changed: {problem}") from problem
-    say(f"Recovery {recovery_id} is done. Do not run this command on another machine.")
+        raise RecoveryRefusedError(f"the bucket cannot be written, and no broker has changed: {problem}") from problem
+    say(f"Recovery {recovery_id} is done. Do not run this command on another host.")
     if plan.bucket is not None:
-        say(f"The bucket keeps the former backup, as cluster {former_backup(recovery_id)}.")
-    say("The survivors are the cluster now. Start them as before, then add machines with empty directories.")
+        say(f"The previous backup remains in the bucket as cluster {former_backup(recovery_id)}.")
+    say("The surviving brokers now form the cluster. Start them as before, then add hosts with empty directories.")
 
 
 def describe(plan: RecoveryPlan) -> Iterator[str]:
     """Yields the lines of the plan, the losses first."""
     for fate, heading in (
         (PartitionFate.MAY_LACK_RECORDS, "Partitions that may lack records, because no surviving replica was in sync"),
-        (PartitionFate.NO_REPLICA, "Partitions without a replica left"),
+        (PartitionFate.NO_REPLICA, "Partitions without a surviving replica"),
     ):
         partitions = plan.with_fate(fate)
         yield f"{heading}: {len(partitions) or 'none'}"
         yield from _losses(partitions)
     if any(part.fate is not PartitionFate.COMPLETE for part in plan.partitions):
-        yield "Warning: committed transactions may be split, from the time of the last record in such a partition."
+        yield "Warning: transactions committed after the last record of such a partition may be incomplete."
         yield "  Other partitions keep their part. Before consumers start, compare the topics and group offsets that"
         yield "  your transactions write together, and produce the missing records again."
-        yield "Warning: new records get the offsets of lost ones. Groups and share groups that have passed these"
-        yield "  would skip them: move such groups back with `sprawl-admin group seek`, before producers start."
+        yield "Warning: new records reuse the offsets of lost ones. Groups and share groups that are past these offsets"
+        yield "  would skip them: rewind such groups with `sprawl-admin group seek` before producers start."
     yield f"Partitions with a replica that was in sync: {len(plan.with_fate(PartitionFate.COMPLETE))}"
     heard = moment_text(plan.heard_ms) if plan.heard_ms else "an unknown time"
     yield f"  They have all records that were acknowledged with acks=all before {heard}."
-    yield f"This machine last heard a controller at {heard}. All that came later is unknown."
-    yield "  If the other machines went on, their later records, offsets, schemas, topics and settings may be lost,"
-    yield "  and what they committed together may be split. Transactional producers must initialize again."
+    yield f"This host last had contact with a controller at {heard}. Later changes are unknown."
+    yield "  If the other hosts kept running, their later records, offsets, schemas, topics and settings may be lost,"
+    yield "  and their atomic commits may be incomplete. Transactional producers must initialize again."
     if plan.bucket is not None:
         taken = sum(part.from_bucket for part in plan.partitions)
-        yield f"Bucket: {plan.bucket.store.url} adds {taken} offsets to the logs of this machine"
+        yield f"Bucket: {plan.bucket.store.url} adds {taken} offsets to the logs of this host"
         for (group, topic, index), offset in sorted(plan.logs.moved_offsets.items()):
-            yield f"  Group {group!r} goes back to offset {offset} of {topic}-{index}, as in a restore."
+            yield f"  Group {group!r} is rewound to offset {offset} of {topic}-{index}, as in a restore."
     elif plan.obstacles:
         yield "Bucket: not read. Tiered and diskless topics may lack any record that has moved there since that time."
     yield from plan.defaults.report
     for obstacle in plan.obstacles:
         yield f"Warning: {obstacle}"
     yield (
-        f"Metadata: epoch {plan.image.epoch}, offset {plan.image.offset}, from node {plan.source.key.node_id}; "
-        f"its voters are {_listed(plan.voters.ids)}"
+        f"Metadata: epoch {plan.image.epoch}, offset {plan.image.offset}, from broker {plan.source.key.node_id}; its "
+        f"voters are {_listed(plan.voters.ids)}"
     )
-    yield f"Nodes that become the cluster: {_listed([*plan.nodes, *plan.kept])}"
-    yield f"Nodes that are given up for good: {_listed({key.node_id for key in plan.lost}) or 'none'}"
+    yield f"Brokers that form the new cluster: {_listed([*plan.nodes, *plan.kept])}"
+    yield f"Brokers that are removed permanently: {_listed({key.node_id for key in plan.lost}) or 'none'}"
 
 
 def _losses(partitions: Sequence[SurvivingPartition]) -> Iterator[str]:
@@ -166,11 +166,11 @@ def _losses(partitions: Sequence[SurvivingPartition]) -> Iterator[str]:
         if part.topic.name in STATE_TOPICS:
             internal[part.topic.name].append(part.index)
         elif part.end_offset is None:
-            yield f"  {name}: continues with the records on node {' or '.join(map(str, part.eligible))}"
+            yield f"  {name}: continues with the records on broker {' or '.join(map(str, part.eligible))}"
         elif part.end_offset:
             yield f"  {name}: has the records before offset {part.end_offset}, and continues there"
             if part.may_diverge:
-                yield "    A later leader may have acknowledged other records at the last of these offsets."
+                yield "    A later leader may have acknowledged different records at the last of these offsets."
         else:
             yield f"  {name}: begins empty, at offset 0"
     for name, indexes in internal.items():
@@ -182,7 +182,7 @@ async def _check_lost(config: BrokerConfig, runtime: Runtime, plan: RecoveryPlan
     paths = (config.secret_file, f"{plan.source.directory}/{SECRET_FILE}")
     path = next((path for path in paths if runtime.files.exists(path)), None)
     if path is None:
-        say("  Not checked whether they still run, because the cluster's secret is not here: add --secret-file.")
+        say("  Cannot check whether they are still running without the cluster secret: add --secret-file.")
         return
     peers = newcomer_connections(config, runtime, ClusterSecrets(*secrets_in(runtime.files.read_bytes(path), path)))
 
@@ -203,13 +203,16 @@ async def _check_lost(config: BrokerConfig, runtime: Runtime, plan: RecoveryPlan
         await peers.close()
     if running := [str(key.node_id) for key, verdict in verdicts.items() if verdict]:
         raise RecoveryRefusedError(
-            f"these nodes still run: {', '.join(running)}. Stop them. To keep their records, add "
-            f"--keep {','.join(running)}"
+            f"these brokers are still running: {', '.join(running)}. Stop them. To keep their records, add --keep "
+            f"{','.join(running)}"
         )
     if unknown := [key.node_id for key, verdict in verdicts.items() if verdict is None]:
-        say(f"  Warning: a process listens at the last address of {_listed(unknown)}. Check that it is no lost node.")
+        say(
+            f"  Warning: a process is listening at the last known address of {_listed(unknown)}. Check that it is "
+            "not a lost broker."
+        )
     else:
-        say("  None of them answers at its last address.")
+        say("  None of them responds at its last known address.")
 
 
 async def _accepts_connections(runtime: Runtime, address: Address) -> bool:

@@ -71,7 +71,7 @@ class RegistryHttp:
             raise Problem(415, f"the body must not be compressed ({coding})", Accept_Encoding="identity")
         registry = self._registry()
         if registry is None:
-            raise Problem(503, "this node is still starting", Retry_After="1")
+            raise Problem(503, "this broker is still starting", Retry_After="1")
         caller = RegistryCaller(await self._identify(request), request.client_host, "http")
         path = request.path.removeprefix(self._prefix)
         try:

@@ -83,14 +83,14 @@ def _check_value(config: BrokerConfig, key: str, reader: Callable[[str], object]
 
 def _check_server_urls(urls: str) -> None:
     if registry_settings({"schema.registry.url": urls}) is None:
-        raise ValueError("it names no address")
+        raise ValueError("it contains no address")
 
 
 def _tier_problems(config: BrokerConfig) -> Iterator[ConfigError]:
     if not config.remote_log_storage_system_enable:
         return
     if config.seeds and not config.sprawl_tier_url:
-        yield _error(config, "sprawl.tier.url", "use a URL that all nodes of the cluster can reach.")
+        yield _error(config, "sprawl.tier.url", "use a URL that all brokers of the cluster can reach.")
     if config.sprawl_tier_url and config.sprawl_tier_url.rstrip("/") == config.sprawl_tier_replica_url.rstrip("/"):
         yield _error(config, "sprawl.tier.replica.url", "must differ from sprawl.tier.url.")
 
@@ -102,7 +102,7 @@ def _port_problems(config: BrokerConfig) -> Iterator[ConfigError]:
     for (first_key, first_host, first_port), (key, host, port) in combinations(bound, 2):
         overlap = host == first_host or host in _ALL_ADDRESSES or first_host in _ALL_ADDRESSES
         if port and port == first_port and overlap:
-            yield _error(config, key, f"{first_key} has the port {port} already.")
+            yield _error(config, key, f"{first_key} already uses port {port}.")
 
 
 def _error(config: BrokerConfig, key: str, problem: str) -> ConfigError:

@@ -76,7 +76,9 @@ def run(loaded: Loaded, nodes: int | Literal["auto"], *, restart: bool = False) 
     if loaded.warning:
         log.warning("%s", loaded.warning)
     if len(members[0].controller_endpoints) < len(config.controller_endpoints):
-        told = "controller listeners stay closed: their ports must be %d apart from those of the other listeners"
+        told = (
+            "controller listeners are disabled: their ports must be at least %d away from those of the other listeners"
+        )
         log.warning(told, nodes)
     if not _in_child(partial(_prepare, config, members)):
         return 1
@@ -134,19 +136,19 @@ class Supervisor:
         clean = await asyncio.gather(*(self._keep(one) for one in self._members))
         self._manager.close()
         if not self._stop.is_set():
-            log.error("no node is left")
+            log.error("all brokers have exited")
         else:
-            log.info("stopped" if all(clean) else "stopped, but not all nodes ended cleanly")
+            log.info("stopped" if all(clean) else "stopped, but not all brokers exited cleanly")
         if len(self._given_up) == len(self._members):
             return GIVEN_UP_EXIT_CODE
         return 0 if all(clean) else 1
 
     def _on_signal(self, number: signal.Signals) -> None:
         if self._stop.is_set():
-            log.warning("%s again: killing the nodes; their next start recovers the logs", number.name)
+            log.warning("received %s again: killing the brokers; their next start recovers the logs", number.name)
             self._kill.set()
         else:
-            log.info("%s: stopping the nodes", number.name)
+            log.info("%s: stopping the brokers", number.name)
             self._stop.set()
             self._manager.stopping()
 
@@ -156,7 +158,7 @@ class Supervisor:
         self._has_served |= ready
         if self._has_served and not self._starting and not self._is_ready and not self._stop.is_set():
             self._is_ready = True
-            self._manager.ready(f"{len(self._members)} nodes")
+            self._manager.ready(f"{len(self._members)} brokers")
 
     async def _keep(self, member: BrokerConfig) -> bool:
         """Runs a node until it is no longer needed. Returns True if its last run ended cleanly."""
@@ -174,7 +176,7 @@ class Supervisor:
                 log.warning("%s stopped on request after %.1f s; not restarting it", name, lived, extra=_LOUD)
                 return True
             if code == GIVEN_UP_EXIT_CODE:
-                log.error("%s was given up by its cluster; not restarting it", name, extra=_LOUD)
+                log.error("%s was removed from its cluster; not restarting it", name, extra=_LOUD)
                 self._given_up.add(member.id)
                 return False
             if not self._restart:
@@ -219,7 +221,7 @@ class Supervisor:
             relaying.cancel()  # another process may still hold the pipe
 
     def _kill_hung(self, node: Process, member: BrokerConfig) -> None:
-        log.error("%s gave no sign of life for %g s; killing it", _name(member), self._watchdog, extra=_LOUD)
+        log.error("%s has not responded for %g s; killing it", _name(member), self._watchdog, extra=_LOUD)
         with suppress(ProcessLookupError):
             node.kill()
 
@@ -292,10 +294,10 @@ def _prepare(config: BrokerConfig, members: Sequence[BrokerConfig]) -> bool:
     first, *_ = prepare_all(config, members)
     if not _has_ports(members):
         return False
-    log.info("cluster %s: %d nodes below %s", first.cluster_id, len(members), config.data_dir)
+    log.info("cluster %s: %d brokers in %s", first.cluster_id, len(members), config.data_dir)
     another = directory_of(config.data_dir, member_id(config, len(members)))
     if Path(another).exists():
-        log.warning("%s exists, but its node is not started: --nodes is too low", another)
+        log.warning("%s exists, but its broker was not started: increase --nodes", another)
     return True
 
 
@@ -321,7 +323,7 @@ def ports_in_use(members: Sequence[BrokerConfig]) -> str:
 
 def _ending(code: int) -> str:
     if code >= 0:
-        return f"ended with exit code {code}"
+        return f"exited with code {code}"
     try:
         return f"was killed by {signal.Signals(-code).name}"
     except ValueError:

@@ -69,7 +69,7 @@ class Cluster:
         **keywords: object,
     ) -> None:
         if nodes < 1:
-            raise ValueError(f"a cluster needs at least one node, not {nodes}")
+            raise ValueError(f"a cluster needs at least one broker, not {nodes}")
         self.faults = Faults()
         """Injects faults for clients."""
         self._size = nodes
@@ -167,7 +167,7 @@ class Cluster:
     def directory(self) -> str:
         """The directory with the data of all nodes. Raises `NotReadyError` before the start and after the stop."""
         if self._directory is None:
-            raise NotReadyError("the cluster does not run")
+            raise NotReadyError("the cluster is not running")
         return str(self._directory)
 
     @property
@@ -187,7 +187,7 @@ class Cluster:
     def _any_node(self) -> ClusterNode:
         connected = self._connected()
         if not connected:
-            raise NotReadyError("no node is running")
+            raise NotReadyError("no broker is running")
         return connected[0]
 
     @property
@@ -199,7 +199,9 @@ class Cluster:
         try:
             return self._nodes[number]
         except KeyError:
-            raise ValueError(f"node {number} does not exist; nodes are {', '.join(map(str, self._nodes))}") from None
+            raise ValueError(
+                f"broker {number} does not exist; brokers are {', '.join(map(str, self._nodes))}"
+            ) from None
 
     def wait_until_ready(self, timeout: float | None = None) -> None:
         """Returns once every running node serves clients, sees exactly the running nodes, and has all replicas in sync.
@@ -306,7 +308,7 @@ class Cluster:
             seen = _partition(view, topic, partition)
             return seen.replicas == tuple(wanted) and target in seen.in_sync
 
-        what = f"partition {partition} of {topic} is led by node {target}"
+        what = f"partition {partition} of {topic} is led by broker {target}"
         self._wait_for(moved, what, deadline)
         self._ask(lambda control: control.elect_first_replica(topic, partition))
         self._wait_for(lambda view: _partition(view, topic, partition).leader == target, what, deadline)
@@ -345,7 +347,7 @@ class Cluster:
         except ApiError as refusal:
             raise RefusedError(refusal.code.name, refusal.message) from None
         except (ClientError, TimeoutError) as problem:
-            raise NotReadyError(f"no answer; some records may have been written: {problem}") from problem
+            raise NotReadyError(f"no response; some records may have been written: {problem}") from problem
 
     def records(self, topic: str, at_least: int = 0, timeout: float = 30.0) -> list[RecordView]:
         """Returns the committed records of a topic, by partition and offset, once there are `at_least` that many.
@@ -426,14 +428,14 @@ class Cluster:
         """Asks a node, or any running one. Raises `RefusedError`, `NotReadyError`."""
         candidates = [node] if node is not None else self._connected()
         if not candidates:
-            raise NotReadyError("no node is running")
+            raise NotReadyError("no broker is running")
         problem: Exception | None = None
         for candidate in candidates:
             try:
                 return candidate.ask(question, _ASK_TIMEOUT)
             except (ClientError, TimeoutError, NotReadyError) as trouble:
                 problem = trouble
-        raise NotReadyError(f"no answer: {problem}") from problem
+        raise NotReadyError(f"no response: {problem}") from problem
 
     def _wait_for_voters(self, running: Mapping[int, UUID], limit: int, deadline: float) -> None:
         """Waits until the metadata quorum has its full number of voters. Before, losing one node could lose the
@@ -512,5 +514,5 @@ def _partition(view: ClusterView, topic: str, partition: int) -> PartitionView:
 def _next_leader(partition: PartitionView) -> int:
     others = [replica for replica in partition.in_sync if replica != partition.leader]
     if not others:
-        raise ValueError("no other replica is in sync; pass the target node as `to`")
+        raise ValueError("no other replica is in sync; pass the target broker as `to`")
     return others[0]

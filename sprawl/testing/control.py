@@ -114,7 +114,7 @@ class Control:
     async def ask(self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None) -> R:
         """Asks a leader over a new connection, for a `TopicClient`. Raises `ClientError`."""
         if broker not in self._brokers:
-            raise NotConnectedError(f"node {broker} does not run")
+            raise NotConnectedError(f"broker {broker} is not running")
         async with AsyncExitStack() as connection:
             try:
                 leader = await connection.enter_async_context(Control(self._runtime, *self._brokers[broker]))

@@ -165,7 +165,7 @@ class ControlRoutes:
                 return self._clear(cluster.heal)
             case ["POST", "reset"]:
                 return self._clear(cluster.reset)
-        raise Problem(404, f"{route[0]} /{'/'.join(route[1:])} is no route. Routes: {_ROUTES}")
+        raise Problem(404, f"{route[0]} /{'/'.join(route[1:])} is not a route. Routes: {_ROUTES}")
 
     def _inject(self, kind: str, inject: Callable[..., Fault], body: _FaultFilters) -> object:
         if body.node is not None:
@@ -183,7 +183,7 @@ class ControlRoutes:
 
 def _act(node: ClusterNode, action: str) -> object:
     if action not in _NODE_ACTIONS:
-        raise Problem(404, f"{action!r} is no action of a node. Actions: {', '.join(_NODE_ACTIONS)}")
+        raise Problem(404, f"{action!r} is not a broker action. Actions: {', '.join(_NODE_ACTIONS)}")
     _NODE_ACTIONS[action](node)
     return _described_node(node)
 
@@ -202,5 +202,5 @@ def _parsed(body: bytes, kind: type[B]) -> B:
 
 def _number(text: str) -> int:
     if not text.isdecimal():
-        raise ValueError(f"{text!r} is not a number of a node or partition")
+        raise ValueError(f"{text!r} is not a valid broker ID or partition number")
     return int(text)

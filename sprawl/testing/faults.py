@@ -110,7 +110,7 @@ class Faults:
         key, error = _api(api), _code(code)
         assert key is not None
         if key is not ApiKey.METADATA and not can_refuse(REQUESTS[key]):
-            raise ValueError(f"{api} has no response that refuses the whole request; use drop or delay")
+            raise ValueError(f"{api} has no response that rejects the whole request; use drop or delay")
         return self._order(Fault(key, topic, node, client_id, times, _FaultKind.FAIL, self, code=error))
 
     def delay(

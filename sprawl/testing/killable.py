@@ -57,7 +57,7 @@ class Life:
 
     def check(self) -> None:
         if self.over:
-            raise OSError(errno.ESHUTDOWN, "this node was killed")
+            raise OSError(errno.ESHUTDOWN, "this broker was killed")
 
 
 def _is_not_killed(_: logging.LogRecord) -> bool:

@@ -86,7 +86,7 @@ class ClusterNode:
     def http_url(self) -> str:
         """Address of the node's console, HTTP API and schema registry. Raises `ClusterError` without a console."""
         if not self._console or self._config.http is None:
-            raise ClusterError("the nodes serve no HTTP: use Cluster(console=True), or pytest --sprawl-console")
+            raise ClusterError("the brokers serve no HTTP: use Cluster(console=True), or pytest --sprawl-console")
         return f"http://{self.host}:{self._config.http.port}"
 
     @property
@@ -233,7 +233,7 @@ class ClusterNode:
         """Raises `NotReadyError`: another thread may have stopped the node just now."""
         run = self._current_run
         if run is None:
-            raise NotReadyError(f"node {self.id} does not run")
+            raise NotReadyError(f"broker {self.id} is not running")
         return run
 
     def _join(self) -> None:
@@ -304,7 +304,7 @@ class _NodeRun:
             self._loop.call_soon_threadsafe(stop)
             if not stopped.wait(_STOP_GRACE):
                 self.resume()  # otherwise it would pause later and never resume
-                raise NotReadyError(f"node {self._config.node_id} could not be paused within {_STOP_GRACE:g} s")
+                raise NotReadyError(f"broker {self._config.node_id} could not be paused within {_STOP_GRACE:g} s")
 
     def resume(self) -> None:
         resumed, self._resumed = self._resumed, None
@@ -352,12 +352,12 @@ class _NodeRun:
 
     def _built_services(self) -> Services:
         if self._services is None:
-            raise NotReadyError(f"node {self._config.node_id} still starts")
+            raise NotReadyError(f"broker {self._config.node_id} is still starting")
         return self._services
 
     def _wait_for(self, work: Coroutine[Any, Any, R], timeout: float) -> R:
         """Runs `work` on the node's thread. Raises `TimeoutError`, and `NotReadyError` if the node ends meanwhile."""
-        ended = NotReadyError(f"node {self._config.node_id} has ended")
+        ended = NotReadyError(f"broker {self._config.node_id} has exited")
         try:
             future = asyncio.run_coroutine_threadsafe(work, self._loop)
         except RuntimeError:  # its loop is closed
@@ -374,7 +374,7 @@ class _NodeRun:
     def join(self, timeout: float) -> None:
         self._thread.join(timeout)
         if self._thread.is_alive():
-            raise NotReadyError(f"node {self._config.node_id} did not end within {timeout:g} s")
+            raise NotReadyError(f"broker {self._config.node_id} did not exit within {timeout:g} s")
 
     # -- on the node's thread -----------------------------------------------------------------------------------------
 
@@ -387,7 +387,7 @@ class _NodeRun:
         except BaseException as problem:  # noqa: BLE001 - reported to the threads that wait for the node
             if not self._runtime.life.over:
                 self._problem = problem
-                log.error("node %d: %r", self._config.node_id, problem)
+                log.error("broker %d: %r", self._config.node_id, problem)
         finally:
             self._runtime.release()
             self._ready.set()
@@ -409,7 +409,7 @@ class _NodeRun:
                     await http.start()
                 self._ready.set()
                 if await unless_stopped(node.failed(), self._ending) and not self._ending.is_set():
-                    raise NodeFailedError("the node has failed; see its log for the reason")
+                    raise NodeFailedError("the broker has failed; see its log for the reason")
         finally:
             if not self._runtime.life.over:
                 if self._registry is not None:
@@ -489,7 +489,7 @@ async def delete_subjects(services: Services) -> None:
         try:
             return await services.registry.service.answer(RegistryCaller(ANONYMOUS), request)
         except (ApiError, ClientError) as problem:
-            raise NotReadyError(f"the schema registry does not answer: {problem}") from problem
+            raise NotReadyError(f"the schema registry does not respond: {problem}") from problem
 
     listed = await ask("GET", "/subjects", "deleted=true")
     if listed.status != HTTPStatus.OK:
@@ -504,7 +504,7 @@ async def delete_subjects(services: Services) -> None:
             if answer.status != HTTPStatus.OK:
                 refusals[subject] = answer.body
         if len(refusals) == len(subjects):
-            raise ClusterError(f"the schema registry refuses to delete subjects: {refusals}")
+            raise ClusterError(f"the schema registry could not delete subjects: {refusals}")
         subjects = list(refusals)
 
 

@@ -54,7 +54,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addini("sprawl_session_nodes", "number of nodes of the sprawl_session cluster", default="1")
+    parser.addini("sprawl_session_nodes", "number of brokers of the sprawl_session cluster", default="1")
     parser.addini("sprawl_session_settings", "its broker settings, one KEY=VALUE on each line", type="linelist")
     parser.addini("sprawl_session_reset", "delete its topics, groups and schemas after each test", type="bool")
     parser.addoption(
@@ -76,7 +76,7 @@ def pytest_exception_interact(node: pytest.Item | pytest.Collector) -> None:
     capture = node.config.pluginmanager.getplugin("capturemanager")
     if capture is not None:
         capture.suspend(in_=True)  # pytest resumes it for the test's teardown
-    sys.stdout.write(f"\n{node.nodeid} failed. Sprawl's console: {' '.join(addresses)}\nPress Enter to go on.\n")
+    sys.stdout.write(f"\n{node.nodeid} failed. Sprawl's console: {' '.join(addresses)}\nPress Enter to continue.\n")
     sys.stdout.flush()
     with suppress(OSError):  # there is no standard input
         sys.stdin.readline()

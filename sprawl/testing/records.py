@@ -61,7 +61,7 @@ async def write_records(
         raise ValueError(f"partition {partition} of topic {name!r} does not exist")
     for batch in _in_batches(records):
         answer = await topic.produce(partition, build_batch(batch), wait_limit=wait_limit)
-        check(answer.error_code, answer.error_message or f"{name}-{partition} refused the records")
+        check(answer.error_code, answer.error_message or f"{name}-{partition} rejected the records")
 
 
 async def read_records(control: Control, name: str) -> list[RecordView]:

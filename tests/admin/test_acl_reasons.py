@@ -60,7 +60,7 @@ def test_acl_explain_refuses_a_host_that_is_no_address(host: str) -> None:
 
 def test_acl_explain_mentions_entry_for_another_host() -> None:
     answer = answered(replace(ASKED, host="10.0.0.2"), [replace(ALLOW, host="10.0.0.1")], Settings())
-    assert answer.why == "no entry allows it from here, but allow User:alice write on topic orders from 10.0.0.1"
+    assert answer.why == "no ACL allows it from here, but allow User:alice write on topic orders from 10.0.0.1"
     assert answer.commands == (f"{CREATE} --host 10.0.0.2",)
 
 
@@ -69,9 +69,9 @@ def test_acl_explain_mentions_entry_for_another_host() -> None:
     [
         (Settings(), False, "no.acl.found is false"),
         (Settings(everyone=True), True, "no.acl.found is true"),
-        (Settings(everyone=None), None, "brokers do not tell"),
-        (Settings(super_users=None), False, "super users still may"),
-        (Settings(super_users=frozenset({"User:alice"})), True, "one of the super.users"),
+        (Settings(everyone=None), None, "brokers do not report"),
+        (Settings(super_users=None), False, "super users are still allowed"),
+        (Settings(super_users=frozenset({"User:alice"})), True, "listed in super.users"),
     ],
 )
 def test_acl_explain_names_authorizer_setting_if_no_entry_matches(
@@ -95,7 +95,9 @@ def test_cluster_create_acl_allows_creating_any_topic() -> None:
 
 
 def test_acl_explain_refuses_operation_that_resource_type_lacks() -> None:
-    with pytest.raises(ClusterRefusedError, match="what is done to a cluster is create, alter") as refusal:
+    with pytest.raises(
+        ClusterRefusedError, match="does not apply to a cluster; valid operations: create, alter"
+    ) as refusal:
         questions([Rule(THE_CLUSTER, "User:alice", Operation.READ)])
     assert refusal.value.exit_code == USAGE
     of_all = questions([Rule(What(ResourceType.TRANSACTIONAL_ID, "pay"), "User:alice")])
@@ -135,7 +137,7 @@ async def test_the_screen_shows_each_operation_and_why() -> None:
     view = view_of("security User:ann topic news 10.0.0.1")
     found = await rows(view, access(authorizer_class_name="some", super_users=""))
     assert found["read"] == found["describe"] == ("yes", "allow User:ann read on topic news")
-    assert found["write"] == ("no", "no entry allows it")
+    assert found["write"] == ("no", "no ACL allows it")
     assert view.command == "acl explain User:ann --topic news --host 10.0.0.1"
 
 

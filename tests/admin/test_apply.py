@@ -123,12 +123,12 @@ def test_only_prune_removes_and_only_within_the_claims(apply, admin):
 def test_a_topic_grows_with_a_warning_and_never_shrinks(apply):
     plan(apply("topics: {growing: {partitions: 2, replicas: 1}}", "--yes"))
     larger = "topics: {growing: {partitions: 3, replicas: 2}}"
-    assert "keys get another partition" in apply(larger, "--yes").stdout
+    assert "keys will map to a different partition" in apply(larger, "--yes").stdout
     assert plan(apply(larger)) == []
     narrower = "topics: {growing: {replicas: 1}}"
     assert plan(apply(narrower, "--yes")) == [("keep", "growing", "replicas")]
     assert plan(apply(larger)) == []
-    assert "copies of the records are deleted" in apply(narrower, "--prune").stdout
+    assert "replicas are deleted" in apply(narrower, "--prune").stdout
     assert apply("topics: {growing: {partitions: 1}}", "--yes", "--prune").exit_code == CONFLICT
 
 
@@ -187,16 +187,16 @@ def test_names_stay_text_and_defaults_can_be_merged():
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("topics:\n  a:\n    partition: 3", "line 3: 'partition' is not known here; write partitions"),
+        ("topics:\n  a:\n    partition: 3", "line 3: unknown key 'partition'; use partitions"),
         ("topics:\n  a:\n  a:", "line 3: a occurs twice"),
         ("topics: {a: }\n---\ntopics: {a: }", "line 3: topic a is declared twice"),
         ("topics:\n\ta:", "line 2: invalid YAML.*indent with spaces"),
-        ("topics:\n  a: {partitions: 0}", "line 2: '0' is no whole number"),
+        ("topics:\n  a: {partitions: 0}", "line 2: '0' is not an integer"),
         ("topics:\n  a:\n    settings:\n      retention.ms:", "line 4: the setting has no value"),
         ("acls:\n  - {allow: read, topic: a}", "line 2: principal is missing"),
-        ("acls:\n  - {principal: 'User:a', allow: eat, topic: a}", "line 2: eat: an operation is one of"),
-        ("quotas:\n  - {user: a, producer_byte_rate: 1 MB}", "line 2: '1 MB' is no number"),
-        ("acls:\n  - {principal: \u201cUser:a\u201d, allow: read, topic: a}", "line 2: .* word processor"),
+        ("acls:\n  - {principal: 'User:a', allow: eat, topic: a}", "line 2: eat: the operation must be one of"),
+        ("quotas:\n  - {user: a, producer_byte_rate: 1 MB}", "line 2: '1 MB' is not a positive number"),
+        ("acls:\n  - {principal: \u201cUser:a\u201d, allow: read, topic: a}", "line 2: .* typographic quotes"),
         ("topics:\n  a.b:\n  a_b:", "line 3: a_b and a.b differ only"),
         ("# nothing", "is empty"),
     ],

@@ -169,7 +169,7 @@ def test_plan_names_the_end_of_a_protection_and_of_a_throttle(admin, monkeypatch
     monkeypatch.setattr("sprawl.admin.operations.declared.cluster_state._replicas_after_moves", one_move)
     notes = admin.apply([{"topics": {"t": None}}], "--prune").stdout
     assert "ends the topic's delete protection" in notes
-    assert "loses its throttle" in notes
+    assert "removes the throttle" in notes
 
 
 @pytest.mark.parametrize(

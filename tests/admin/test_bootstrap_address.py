@@ -23,5 +23,5 @@ def test_an_address_may_have_the_name_of_its_listener(text: str, expected: tuple
 
 @pytest.mark.parametrize("text", ["localhost", "localhost:kafka", ":9092", "localhost:70000", "localhost:٩٠"])
 def test_an_address_without_a_port_is_refused_before_it_is_stored(text: str) -> None:
-    with pytest.raises(BadSettings, match="a bootstrap address is host:port"):
+    with pytest.raises(BadSettings, match="a bootstrap address as host:port"):
         client_settings({"bootstrap.servers": f"broker-1:9092, {text}"})

@@ -75,7 +75,7 @@ def test_a_broker_is_drained_and_resumes(cluster: Cluster) -> None:
     assert sum(row["replicas"] for row in found.values()) >= 12
     assert [row["drained"] for row in found.values()] == [False, True, False, False]
     code, said = ask(cluster, "broker", "resume", "2")
-    assert (code, "drain cancelled" in said) == (0, True), said
+    assert (code, "drain canceled" in said) == (0, True), said
     code, said = ask(cluster, "broker", "resume", "3")
     assert (code, "was not drained" in said) == (0, True), said
 
@@ -85,7 +85,7 @@ def test_a_drain_that_could_not_end_is_refused(cluster: Cluster) -> None:
     cluster.create_topic("Everywhere", partitions=1, replication_factor=4)
     code, said = ask(cluster, "broker", "drain", "3")
     assert code == REFUSED
-    assert "Everywhere-0 has 4 replicas, and without broker 3 there are 3 active brokers" in said
+    assert "Everywhere-0 has 4 replicas, but only 3 active brokers remain without broker 3" in said
 
 
 def test_the_brokers_tell_why_a_drain_would_wait() -> None:

@@ -149,14 +149,14 @@ def test_a_flag_of_another_command_is_answered_with_that_command() -> None:
 def test_a_property_of_kafkas_lines_is_answered_with_the_format() -> None:
     done = CliRunner().invoke(cli.app, ["topic", "consume", "a", "-b", "a:1", "--property", "print.key=true"])
     assert done.exit_code == 2
-    assert "print.key: --format keyed" in done.stderr
+    assert "print.key: use --format keyed" in done.stderr
 
 
 @pytest.mark.parametrize("words", ["topic describe -weird", "topic produce -weird --value a"])
 def test_usage_error_explains_names_with_leading_dash(words: str) -> None:
     done = CliRunner().invoke(cli.app, words.split())
     assert done.exit_code == 2
-    assert "A name that begins with a dash goes to the end: -- -weird" in " ".join(done.stderr.split())
+    assert "Put a name that begins with a dash at the end, after two dashes: -- -weird" in " ".join(done.stderr.split())
 
 
 @pytest.mark.parametrize(

@@ -122,7 +122,7 @@ async def test_a_topic_is_described_by_metadata_if_the_broker_is_older() -> None
     class OlderSession(Session):
         async def ask(self, message: Request, answer: type[R]) -> R:
             if answer is DescribeTopicPartitionsResponse:
-                raise refusal_of(UnsupportedError("the broker does not offer DescribeTopicPartitions"))
+                raise refusal_of(UnsupportedError("the broker does not support DescribeTopicPartitions"))
             return await super().ask(message, answer)
 
     settings = DescribeConfigsResponse(results=[DescribeConfigsResult(resource_name="a")])
@@ -220,7 +220,7 @@ def test_tables_for_people_and_json_for_programs(answers: dict[str, Any]) -> Non
     assert "settings: a=b" in said
     assert "1,2" in said
     answers["answer"] = []
-    assert admin("topic", "list", "-o", "table").stdout == "nothing to show\n"
+    assert admin("topic", "list", "-o", "table").stdout == "no results\n"
 
 
 def test_a_change_is_told_in_the_format_that_was_asked_for(answers: dict[str, Any]) -> None:

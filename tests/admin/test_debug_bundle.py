@@ -45,8 +45,8 @@ def test_debug_bundle_is_bounded_and_lists_missing_files() -> None:
         "late.txt": 46,
     }
     assert files["errors.txt"].splitlines() == [
-        "late.txt: cut to 46 of 90 bytes",
-        "long.txt: cut to 100 of 1000 bytes",
+        "late.txt: truncated to 46 of 90 bytes",
+        "long.txt: truncated to 100 of 1000 bytes",
         "nodes/2/: broker 2 is not active http://(hidden)@b",
     ]
 

@@ -64,7 +64,8 @@ def test_values_have_their_declared_types(line, values):
 @pytest.mark.parametrize(
     ("line", "cause"),
     [
-        ("send --count 0", "not in the range"),
+        ("send --count 0", "0 is out of range: it must be at least 1"),
+        ("send --wait 0", "0.0 is out of range: it must be at least 0.1"),
         ("send --count 2.5", "not a valid integer"),
         ("send --wait nan", "not a number"),
         ("send --codec no_compression", "is not one of"),

@@ -482,7 +482,7 @@ def test_the_secrets_file_is_found_from_any_directory(
     assert asyncio.run(listings.secret_file(cast(Session, None), 1)) == path
 
 
-@pytest.mark.parametrize(("machines", "step"), [("aaa", "add machines until there are 3"), ("abc", "wait while")])
+@pytest.mark.parametrize(("machines", "step"), [("aaa", "add hosts until there are 3"), ("abc", "wait while")])
 def test_wording_joins_topics_that_wait_for_their_former_replicas(machines: str, step: str) -> None:
     waiting = {"min.insync.replicas": "2", "sprawl.former.replicas": "3"}
     facts = replace(

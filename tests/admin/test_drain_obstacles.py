@@ -33,7 +33,9 @@ def disk(usable: int, *held: int) -> list[Disk]:
 def test_a_drain_waits_for_disk_space() -> None:
     disks = {1: disk(900), 2: disk(130), 3: disk(500, 100)}
     told = obstacle([placed(3, 1)], 3, [1, 2], disks)
-    assert told.startswith("orders-0 has 100 MB, and the disk of broker 2 has no room for it (5% of a disk stay free)")
+    assert told.startswith(
+        "orders-0 has 100 MB, and the disk of broker 2 has no room for it (5% of each disk is kept free)"
+    )
     assert "free or add disk space there, or add a broker" in told
     assert not obstacle([placed(3, 1)], 3, [1, 2], {**disks, 2: disk(151)}), "it fits"
     assert not obstacle([placed(3, 1)], 3, [1, 2], {**disks, 2: disk(-1)}), "the free space is unknown"

@@ -33,5 +33,5 @@ def test_levels_are_planned_changed_and_advised() -> None:
         assert "feature alter --yes" in {each["remedy"] for each in ask("cluster", "doctor") if each["remedy"]}.pop()
         ask("feature", "alter", "--yes")
         assert level() == 1
-        assert "there are:" in ask("feature", "alter", "nothing=1", code=NOT_FOUND)
+        assert "available:" in ask("feature", "alter", "nothing=1", code=NOT_FOUND)
         assert [each["version"] for each in ask("broker", "list")] == [__version__]

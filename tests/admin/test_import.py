@@ -203,7 +203,7 @@ def test_a_topic_with_other_records_is_left_alone(cluster: Cluster, tmp_path: Pa
     assert producer.flush(60) == 0
     refused = ask(cluster, "--kafka-log-dir", str(where), "--yes")
     assert refused.exit_code == CONFLICT
-    assert "records of its own" in refused.output
+    assert "already has other records" in refused.output
     assert ends(cluster, "other") == (0, 1)
     kafka(tmp_path / "another-0", s0=batch(0, "a"))
     done = ask(cluster, "--kafka-log-dir", str(tmp_path), "--skip-existing", "--yes")

@@ -111,5 +111,5 @@ def test_a_query_without_a_partition_warns_first_and_ends_with_8(monkeypatch: py
     answer = SqlResult([SqlColumn("n", "BIGINT")], False, [sql_topic(report)], [report.summary()], 1, [[2]])
     monkeypatch.setattr("sprawl.features.sql.commands.ask", lambda *_, **__: answer)
     done = CliRunner().invoke(cli.app, ["sql", "FROM orders", "--http", "127.0.0.1:23999", "-o", "csv"])
-    warning = "Warning: orders: only 2 records; partitions 1 are missing, because their leaders do not answer."
+    warning = "Warning: orders: only 2 records; partitions 1 are missing, because their leaders do not respond."
     assert (done.exit_code, done.output) == (PARTIAL, f"{warning}\nn\n2\n")

@@ -126,11 +126,11 @@ def test_offsets_are_printed_as_far_as_leaders_tell(
     monkeypatch.setattr(topics, "meant", meant)
     monkeypatch.setattr(topics, "run", lambda target, work: asyncio.run(work(HalfLed())))
     topics.get_offsets(["--bootstrap-server", "a:1"])
-    assert capsys.readouterr() == ("orders:0:12\n", "orders-1 has no leader, and is left out\n")
+    assert capsys.readouterr() == ("orders:0:12\n", "orders-1 has no leader, and was skipped\n")
     with pytest.raises(ClusterRefusedError, match="--partitions 7,8"):
         topics.get_offsets(["--bootstrap-server", "a:1", "--partitions", "7,8"])
 
 
 def test_a_partition_that_cannot_be_read_leads_to_the_doctor() -> None:
-    with pytest.raises(ClusterRefusedError, match="orders-1 has no leader; `cluster doctor` says why"):
+    with pytest.raises(ClusterRefusedError, match="orders-1 has no leader; run `cluster doctor` to find the cause"):
         asyncio.run(offsets_at(cast(Session, HalfLed()), [("orders", 1)], EARLIEST))

@@ -110,8 +110,8 @@ def test_dead_letters_are_redriven_only_with_yes(cluster: Cluster) -> None:
     assert [row["problem"] for row in json.loads(plan.stdout)] == [
         None,
         None,
-        "orders-2@99 is not there any more",
-        "no header says where it came from: name a topic",
+        "orders-2@99 no longer exists",
+        "it has no header with its original topic: specify a target topic",
     ]
     assert "nothing was written" in plan.stderr
     assert len(orders(cluster)) == 1

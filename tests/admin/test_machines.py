@@ -203,7 +203,7 @@ def test_a_broker_or_a_machine_must_be_named(cluster: Cluster) -> None:
     ask(cluster, "broker", "drain", "1", "--machine", "m1", code=USAGE)
     assert "existing: m0, m1, m2" in ask(cluster, "broker", "drain", "--machine", "m9", code=NOT_FOUND)
     assert "existing: m0, m1, m2" in ask(cluster, "cluster", "doctor", "--machine", "m9", "--wait", code=NOT_FOUND)
-    assert "broker 1 is active" in ask(cluster, "broker", "unregister", "--machine", "m1", code=CONFLICT)
+    assert "broker 1 is still active" in ask(cluster, "broker", "unregister", "--machine", "m1", code=CONFLICT)
 
 
 def test_further_replicas_go_to_other_machines(cluster: Cluster) -> None:
@@ -224,7 +224,7 @@ def test_a_machine_is_drained_and_gets_its_replicas_back(cluster: Cluster, monke
     may_stop = ("cluster", "doctor", "--machine", "m2", "-o", "table")
     assert "machine m2: if it fails, the cluster stays available" in ask(cluster, *may_stop, "--wait")
     output = ask(cluster, "broker", "drain", "--machine", "m1")
-    assert "not checked for the last copies of deleted topics" in output, "test clusters serve no HTTP API"
+    assert "not check whether it holds the last copy of deleted topics" in output, "test clusters serve no HTTP API"
     assert "machine m1 is empty" in output
     assert [broker for broker, count in replicas_by_broker(cluster).items() if not count] == [1, 4]
     assert "acks=all is rejected" in ask(cluster, *may_stop, code=UNHEALTHY)

@@ -65,4 +65,4 @@ def broker_without(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_command_names_api_that_broker_does_not_offer(cluster: Cluster, command: str) -> None:
     done = CliRunner().invoke(cli.app, [*command.split(), "-b", cluster.bootstrap_servers])
     assert done.exit_code == USAGE
-    assert f"does not offer {COMMANDS[command]}" in done.stderr
+    assert f"does not support {COMMANDS[command]}" in done.stderr

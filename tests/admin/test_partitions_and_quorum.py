@@ -146,13 +146,13 @@ async def test_voters_are_named_by_their_numbers() -> None:
         2,
     )
     assert (remove.voter_id, remove.voter_directory_id) == (2, DIRECTORY)
-    with pytest.raises(ClusterRefusedError, match="node 9"):
+    with pytest.raises(ClusterRefusedError, match="broker 9"):
         await add_voter(session, 9)  # type: ignore[arg-type]
 
 
 async def test_a_voter_that_is_refused_says_why() -> None:
     session = Session(quorum(), AddRaftVoterResponse(error_code=ErrorCode.DUPLICATE_VOTER, error_message="it votes"))
-    with pytest.raises(ClusterRefusedError, match="node 2: DUPLICATE_VOTER: it votes"):
+    with pytest.raises(ClusterRefusedError, match="broker 2: DUPLICATE_VOTER: it votes"):
         await add_voter(session, 2)  # type: ignore[arg-type]
 
 

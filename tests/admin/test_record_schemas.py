@@ -73,7 +73,7 @@ def test_records_are_written_shown_and_copied_by_their_schema(cluster: Cluster, 
     assert copy == raw | {"topic": "copy"}, "the same bytes"
     refused = ask(cluster, "produce", "copy", "--format", "json", given=said)
     assert refused.exit_code == USAGE
-    assert "name a registry by --schema-registry" in refused.stderr
+    assert "specify a registry with --schema-registry" in refused.stderr
 
 
 def test_other_records_are_shown_as_they_are_with_the_reason(cluster: Cluster, registry: str) -> None:
@@ -83,8 +83,8 @@ def test_other_records_are_shown_as_they_are_with_the_reason(cluster: Cluster, r
     done = ask(cluster, "consume", "mixed", SCHEMA_REGISTRY_URL=registry.replace("//", "//alice:s3cret@"))
     assert done.stdout == "plain\nplain too\n\0\0\0\0\x09x\n"
     first, second = done.stderr.splitlines()
-    assert first.startswith("mixed-0@0: the value is shown as it is: it names no schema")
-    assert second.startswith("mixed-0@2: the value is shown as it is: schema 9: schema registry http://127.0.0.1:")
+    assert first.startswith("mixed-0@0: the value is shown undecoded: it has no schema reference")
+    assert second.startswith("mixed-0@2: the value is shown undecoded: schema 9: schema registry http://127.0.0.1:")
     assert "s3cret" not in done.output
 
 
@@ -93,17 +93,17 @@ def test_produce_stops_at_first_value_that_violates_its_schema(cluster: Cluster,
     login = {"SCHEMA_REGISTRY_URL": registry, "SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO": "alice:s3cret"}
     done = ask(cluster, "produce", "strict", "--value-schema", "2", given=f'{VALUE}\n{{"id":"x"}}\n', **login)
     assert done.exit_code == USAGE
-    assert "record 2: the value does not fit schema 2: id: 'x' is no whole number" in done.stderr
+    assert "record 2: the value does not match schema 2: id: 'x' is not a 64-bit integer" in done.stderr
     assert ask(cluster, "consume", "strict", **login).stdout == f"{VALUE}\n"
 
 
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (("--value-schema", "7"), "the cluster keeps no schemas"),
+        (("--value-schema", "7"), "the cluster has no schemas"),
         (("--schema-registry", "localhost:8081"), "--schema-registry accepts a URL"),
         (("--schema-registry", "ftp://localhost"), "--schema-registry accepts a URL"),
-        (("--schema-registry", "http://localhost:port"), "is no address"),
+        (("--schema-registry", "http://localhost:port"), "is not a valid URL"),
     ],
 )
 def test_settings_that_cannot_be_used_are_said(cluster: Cluster, words: tuple[str, ...], said: str) -> None:

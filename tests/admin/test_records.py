@@ -60,7 +60,7 @@ def test_habits_of_rpk_and_kcat_work(cluster: Cluster) -> None:
     assert ask(cluster, "produce", "-t", "habits", "-p", "1", given="a\nb\nc\n").exit_code == 0
     assert ask(cluster, "consume", "habits", "-n", "2", "--offset", "beginning").stdout == "a\nb\n"
     assert ask(cluster, "consume", "-t", "habits", "-p", "1", "-e", "--offset", "-1").stdout == "c\n"
-    assert "--from takes the position" in ask(cluster, "consume", "habits", "-o", "end").stderr
+    assert "--from for the start position" in ask(cluster, "consume", "habits", "-o", "end").stderr
     described = json.loads(ask(cluster, "describe", "habits").stdout)
     assert described["settings"] == {"retention.ms": "60000"}
     assert [(row["start"], row["end"]) for row in described["partitions"]] == [(0, 0), (0, 3)]
@@ -194,14 +194,14 @@ def test_json_is_taken_as_other_programs_write_it(line: str, expected: RecordLin
 @pytest.mark.parametrize(
     ("more", "words"),
     [
-        ('"headers": [{"name": null, "value": "1"}]', "its name must be a text"),
-        ('"headers": ["a", "1"]', "its name must be a text"),
-        ('"partition": 0.5', "partition is 0.5: a whole number from 0 on"),
+        ('"headers": [{"name": null, "value": "1"}]', "its name must be a string"),
+        ('"headers": ["a", "1"]', "its name must be a string"),
+        ('"partition": 0.5', "partition is 0.5, but must be a 64-bit integer of at least 0"),
         ('"partition": true', "partition is true"),
         ('"partition": -1', "partition is -1"),
         ('"timestamp": "2026-01-31"', 'timestamp is "2026-01-31"'),
         ('"timestamp": NaN', "timestamp is NaN"),
-        ('"timestamp": 9223372036854775808', "at most 64 bits"),
+        ('"timestamp": 9223372036854775808', "must be a 64-bit integer"),
     ],
 )
 def test_json_record_with_invalid_field_is_refused(more: str, words: str) -> None:
@@ -213,7 +213,7 @@ def test_lines_before_a_wrong_one_are_written(cluster: Cluster) -> None:
     cluster.create_topic("begun", partitions=1)
     done = ask(cluster, "produce", "begun", "--format", "json", given='{"value": "1"}\n\n{"value": "2"}\nno\n')
     assert done.exit_code == USAGE
-    assert "line 4: 'no' is no JSON" in done.stderr
+    assert "line 4: 'no' is not valid JSON" in done.stderr
     assert ask(cluster, "consume", "begun").stdout == "1\n2\n"
 
 
@@ -241,8 +241,8 @@ def test_records_may_be_a_json_list_or_take_several_lines(text: str) -> None:
     [
         ('{"value": {"a": 1}\n{"value": 2}\n{"value": 3}', "Expecting ',' delimiter"),
         ('{"value": "a\n{"value": 2}', "Unterminated string"),
-        ('[{"value": 1}', "its ] is missing"),
-        ('[{"value":\n', "ends within an object"),
+        ('[{"value": 1}', "the closing ] is missing"),
+        ('[{"value":\n', "ends inside a JSON object"),
     ],
 )
 def test_json_without_its_end_is_refused(text: str, words: str) -> None:

@@ -41,7 +41,7 @@ def test_files_become_versions_that_can_be_compared(cluster: Cluster, tmp_path: 
         assert registered["version"] == version, "a known schema keeps its version"
     compared = schema(cluster, "compare", "orders-value", "1", "2", "-o", "table").stdout
     assert '+      "name": "note"' in compared
-    assert "version 2 may follow version 1" in compared
+    assert "version 2 is compatible with version 1" in compared
     rows = json.loads(schema(cluster, "list").stdout)
     assert [(row["subject"], row["version"], row["type"]) for row in rows] == [("orders-value", 2, "avro")]
 

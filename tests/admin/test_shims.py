@@ -146,7 +146,7 @@ def test_what_streams_have_counted_is_read_by_the_flags_of_kafkas_quickstart(
     assert shim(cluster, "kafka-console-consumer", *read, *formatter, *as_number) == 0
     assert capsys.readouterr().out == "kafka\t3\n"
     assert shim(cluster, "kafka-console-consumer", *read, "--value-deserializer", "IntegerDeserializer") == USAGE
-    assert "8 bytes are no Integer" in capsys.readouterr().err
+    assert "8 bytes are not a valid Integer" in capsys.readouterr().err
     assert shim(cluster, "kafka-console-consumer", *read, "--key-deserializer", "AvroDeserializer") == USAGE
 
 

@@ -73,5 +73,5 @@ def test_settings_from_standard_input_are_no_records(monkeypatch: pytest.MonkeyP
     with os.fdopen(reading) as pipe:
         assert read_file(f"/dev/fd/{reading}")
         monkeypatch.setattr("sys.stdin", pipe)
-        with pytest.raises(EncodingError, match="has the settings"):
+        with pytest.raises(EncodingError, match="is already used for the settings"):
             first_line()

@@ -278,7 +278,7 @@ def test_a_directory_that_has_topics_is_refused_and_they_are_named(place: Place)
     assert restore(place, "--yes")[0] == 0
     code, _, said = restore(place)
     assert code == CONFLICT
-    assert re.search(r"is not empty: it has a node with the topics .*orders", said)
+    assert re.search(r"is not empty: it has the data of a broker with the topics .*orders", said)
 
 
 def test_a_backup_of_a_future_format_is_refused(place: Place) -> None:
@@ -432,7 +432,7 @@ def test_groups_return_to_the_last_time_with_complete_logs(
     is_rewound = restored < 15
     assert (report["moment"], report["moment_set_by"]) == ("1970-01-01T00:02:00+00:00", "orders-0")
     assert [commit["restored"] for commit in report["commits_rewound"]] == [restored] * is_rewound
-    assert (f"group audit reads {15 - restored} offsets again" in said) is is_rewound
+    assert (f"group audit will reprocess {15 - restored} offsets" in said) is is_rewound
     assert report["groups_that_may_skip"] == []
     _, report, _ = restore(place, "--newest-offsets")
     assert (report["commits_rewound"], report["groups_that_may_skip"]) == ([], ["audit"] * is_rewound)
@@ -452,7 +452,7 @@ def test_undelete_brings_records_from_the_trash_of_a_lost_cluster_with_their_off
         undelete = ("tier", "undelete", "orders", "--from", place.url, "-b", cluster.bootstrap_servers)
         assert "nothing was changed" in ask(*undelete)[2]
         for _ in range(2):
-            assert "10 records are back" in ask(*undelete, "--yes")[2]
+            assert "10 record(s) to" in ask(*undelete, "--yes")[2]
         assert [record.offset for record in cluster.records("orders-undeleted")] == list(range(10, 20))
         for start in ("15", "20"):
             trim = ("topic", "trim", "orders-undeleted", "--partition", "0", "--before", start, "--yes")

@@ -17,8 +17,8 @@ from tools.certificates import Authority, trusting
     ("host", "days", "known", "step"),
     [
         ("127.0.0.1", -0.5, True, "Replace the certificate of the broker"),
-        ("127.0.0.2", 30, True, "Connect to a name that the certificate has"),
-        ("127.0.0.1", 30, False, "Name the authority that issued the certificate"),
+        ("127.0.0.2", 30, True, "Connect to a host name that the certificate covers"),
+        ("127.0.0.1", 30, False, "Add the CA that issued the certificate"),
     ],
 )
 async def test_the_next_step_fits_the_fault(tmp_path: Path, host: str, days: float, known: bool, step: str) -> None:
@@ -42,5 +42,5 @@ async def test_a_listener_without_tls_is_named(tmp_path: Path) -> None:
     listener = await asyncio.start_server(greet, "127.0.0.1", 0)
     async with listener:
         target = Target((f"127.0.0.1:{listener.sockets[0].getsockname()[1]}",), 10.0, tls=trusting(Authority()))
-        with pytest.raises(ClusterRefusedError, match="This listener does not speak TLS"):
+        with pytest.raises(ClusterRefusedError, match="This listener does not use TLS"):
             await connected(target)

@@ -127,7 +127,7 @@ def test_settings_from_a_pipe_select_the_cluster_for_the_whole_command(
 def test_an_empty_settings_file_selects_no_cluster(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SPRAWL_BOOTSTRAP", cluster.bootstrap_servers)
     done = admin("topic", "list", "--command-config", "/dev/null")
-    assert (done.exit_code, "names no cluster" in done.stderr) == (USAGE, True)
+    assert (done.exit_code, "the cluster is unknown" in done.stderr) == (USAGE, True)
     assert admin("topic", "list", "--command-config", "/dev/null", "-b", cluster.bootstrap_servers).exit_code == 0
 
 
@@ -177,7 +177,7 @@ def test_credentials_are_read_from_jaas() -> None:
 @pytest.mark.parametrize(
     ("changed", "says"),
     [
-        ({"sasl.mechanism": "GSSAPI"}, "know PLAIN"),
+        ({"sasl.mechanism": "GSSAPI"}, "support PLAIN"),
         ({"sasl.jaas.config": ""}, "username"),
         ({"security.protocol": "TLS"}, "one of PLAINTEXT"),
         ({"security.protocol": "SSL", "ssl.keystore.key": "x"}, "neither PEM nor PKCS12"),

@@ -92,4 +92,4 @@ def test_controller_listener_serves_the_apis_of_controllers_only() -> None:
 def test_node_starts_if_the_port_of_its_controller_listener_is_taken(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.WARNING):
         play(start_without_port)
-    assert "controller listener CONTROLLER stays closed: " in caplog.text
+    assert "controller listener CONTROLLER was not opened: " in caplog.text

@@ -40,7 +40,7 @@ async def test_records_that_could_not_be_cancelled_keep_the_partitions(tmp_path:
     async with delaying(tmp_path, "compact") as api:
         await send(api, (b"a", b"reminder", FAR))
         await waiting(api, 1)
-        assert "wait in later could not be replaced or cancelled" in await refusal_of_growth(api)
+        assert "Pending records in later could not be replaced or canceled" in await refusal_of_growth(api)
         await send(api, (b"a", None, FAR))
         await waiting(api, 0)
         assert await refusal_of_growth(api) == ""
@@ -58,13 +58,13 @@ async def test_unfinished_and_delayed_records_of_a_group_with_an_order_keep_the_
     async with delaying(tmp_path) as api:
         await api.world.produce("orders", 5)
         await read_in_order(api, 3)
-        assert "group invoices keeps the order of keys, and has not finished 2 " in await refusal_of_growth(api)
+        assert "group invoices uses key ordering, and has 2 " in await refusal_of_growth(api)
         await read_in_order(api, 5, state_epoch=2)
         await waiting(api, 0)
         assert await refusal_of_growth(api, 2) == ""
         await send(api, (b"a", b"reminder", FAR))
         await waiting(api, 1)
-        assert "wait in later would not keep the order" in await refusal_of_growth(api)
+        assert "Pending records in later would not keep the order" in await refusal_of_growth(api)
 
 
 async def test_a_silent_leader_is_not_taken_for_an_empty_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -73,7 +73,7 @@ async def test_a_silent_leader_is_not_taken_for_an_empty_one(tmp_path: Path, mon
 
     async with delaying(tmp_path, "compact") as api:
         monkeypatch.setattr(api.world.built[0].metadata.calls, "ask_node", silent)
-        assert "It is not known" in await refusal_of_growth(api)
+        assert "Cannot determine" in await refusal_of_growth(api)
 
 
 @pytest.mark.long
@@ -93,7 +93,7 @@ async def test_a_group_that_has_not_fetched_yet_keeps_the_partitions(
         if has_joined:
             await read_in_order(api, -1)
         refusal = await refusal_of_growth(api)
-        assert f"has not finished {lag} records" in refusal if lag else not refusal
+        assert f"has {lag} unfinished records" in refusal if lag else not refusal
 
 
 async def test_a_group_that_reads_another_topic_lets_the_topic_grow(tmp_path: Path) -> None:
@@ -114,7 +114,7 @@ async def test_a_group_without_a_topic_keeps_only_the_partitions_of_topics_with_
         await order_without_a_topic(api)
         assert await refusal_of_growth(api, 2) == ""
         await send_batch(api, "orders", (b"ada", b"order"))
-        assert "has no topic yet" in await refusal_of_growth(api)
+        assert "has not subscribed to a topic yet" in await refusal_of_growth(api)
 
 
 async def test_the_command_in_the_refusal_gives_a_group_its_topic(tmp_path: Path) -> None:

@@ -150,6 +150,6 @@ def test_wording_of_a_users_file_without_effect(caplog) -> None:
         assert "has no effect" not in caplog.text
         runtime.files.write_atomic(USERS, b"admin:nimda\nalice:another\nbob:bob\n")
         await (await started(runtime)).stop()
-        assert f"lack the password in {USERS}: alice, bob." in caplog.text
+        assert f"do not have the password given in {USERS}: alice, bob." in caplog.text
 
     with_users(story)

@@ -198,7 +198,7 @@ def test_a_node_that_gossip_accuses_is_not_fenced_while_its_heartbeats_arrive(
         world.links.block(f"n{victim}", f"n{accuser}")
         caplog.clear()
         assert await fenced_after(world, f"n{leader}", victim, 30) == float("inf")
-        assert any(f"node {victim} (n{victim}:9092) suspected" in each.getMessage() for each in caplog.records)
+        assert any(f"broker {victim} (n{victim}:9092) suspected" in each.getMessage() for each in caplog.records)
 
     with Simulation(2, strict=False) as world:
         cluster = SimulatedCluster(world, 3, SLOW)
@@ -217,7 +217,7 @@ def test_a_node_that_refuses_connections_is_not_fenced_while_its_heartbeats_arri
         del world.network.listening[f"n{victim}", PORT]  # no new connections; it goes on with those it has
         caplog.clear()
         assert await fenced_after(world, f"n{leader}", victim, 30) == float("inf")
-        assert any(f"node {victim}: process is gone" in each.getMessage() for each in caplog.records)
+        assert any(f"broker {victim}: process is gone" in each.getMessage() for each in caplog.records)
 
     with Simulation(2, strict=False) as world:
         cluster = SimulatedCluster(world, 3, SLOW)
@@ -244,7 +244,7 @@ def test_without_its_udp_port_a_node_goes_on_and_says_what_that_costs(caplog: py
         world.run(story(), limit=200)
     said = [each.getMessage() for each in caplog.records if each.getMessage().startswith("UDP port 9092")]
     assert len(said) == 3
-    assert "noticed only by their missing heartbeats" in said[0]
+    assert "only detected by missed heartbeats" in said[0]
 
 
 def test_a_node_on_its_own_has_no_socket_for_gossip_until_there_is_another() -> None:

@@ -56,7 +56,7 @@ def test_no_task_stays_down_in_a_running_node() -> None:
     with Simulation(1, strict=False) as world:
         broken, down = world.run(break_each_task(PairedStage(world, "any")))
     assert {"gossip timers", "retention", "heartbeats", "sweep SASL_PLAINTEXT"} <= set(broken)
-    assert any(name.startswith("follow node") for name in broken)
+    assert any(name.startswith("follow broker") for name in broken)
     assert not down
 
 
@@ -71,4 +71,4 @@ def test_broker_fails_if_one_of_its_tasks_is_cancelled_by_accident() -> None:
         return failure
 
     with Simulation(1, strict=False) as world:
-        assert world.run(story(PairedStage(world, "any"))) == "membership was cancelled unexpectedly"
+        assert world.run(story(PairedStage(world, "any"))) == "membership was canceled unexpectedly"

@@ -204,7 +204,7 @@ def test_output_may_be_as_large_as_the_limit_and_not_larger(codec: Codec) -> Non
     for size in (1000, 100_000, 5 * MIB):
         packed = compress(codec, bytes(size))
         assert decompress(codec, packed, size) == bytes(size)
-        with pytest.raises(TooLargeError, match=f"{size - 1} (are )?allowed"):
+        with pytest.raises(TooLargeError, match=f"limit (of|is) {size - 1}"):
             decompress(codec, packed, size - 1)
 
 

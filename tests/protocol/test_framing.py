@@ -125,7 +125,7 @@ def test_a_length_out_of_bounds_is_refused_by_number(size: int) -> None:
 
 
 def test_the_limit_is_told() -> None:
-    with pytest.raises(ProtocolError, match=r"1001 bytes; 1000 are allowed.*socket\.request\.max\.bytes"):
+    with pytest.raises(ProtocolError, match=r"1001 bytes exceeds the limit of 1000.*socket\.request\.max\.bytes"):
         feed(FrameReader(1000), struct.pack(">i", 1001))
     assert feed(FrameReader(1000), framed([bytes(1000)])) == [bytes(1000)]
 
@@ -150,7 +150,7 @@ def test_tls_is_recognised() -> None:
 
 @pytest.mark.parametrize(
     ("answer", "named"),
-    [(b"HTTP/1.1 400 Bad Request\r\n", "HTTP answer"), (b"\x15\x03\x03\x00\x02\x02\x46", "TLS alert")],
+    [(b"HTTP/1.1 400 Bad Request\r\n", "HTTP response"), (b"\x15\x03\x03\x00\x02\x02\x46", "TLS alert")],
 )
 def test_a_client_is_told_what_it_reached_instead_of_a_broker(answer: bytes, named: str) -> None:
     with pytest.raises(ProtocolError, match=named):

@@ -253,7 +253,7 @@ GOOD = content(batch(b"a", b"bb"))
         "one too many",
         "far too many",
         "a negative number",
-        "bytes behind the last",
+        "trailing bytes after the last",
         "cut short",
         "nothing",
         "a record of negative length",
@@ -284,7 +284,7 @@ def test_an_unknown_codec_is_refused() -> None:
 def test_what_a_batch_may_decompress_to_is_bounded() -> None:
     data = batch(bytes(100_000), compression=Codec.ZSTD)
     assert len(list(records_of(data))) == 1
-    with pytest.raises(ProtocolError, match="50000 allowed"):
+    with pytest.raises(ProtocolError, match="limit of 50000"):
         list(records_of(data, limit=50_000))
 
 

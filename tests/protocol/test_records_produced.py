@@ -77,16 +77,16 @@ def test_batches_of_ordinary_producers_are_accepted(data: bytearray) -> None:
 @pytest.mark.parametrize(
     ("data", "code", "why"),
     [
-        (bytearray(), INVALID, "0 bytes hold no record batch"),
-        (batch(b"x")[:16], INVALID, "16 bytes hold no record batch"),
-        (batch(b"x")[:17], INVALID, "only 17 came"),
+        (bytearray(), INVALID, "0 bytes are too few for the record batch"),
+        (batch(b"x")[:16], INVALID, "16 bytes are too few for the record batch"),
+        (batch(b"x")[:17], INVALID, "only 17 were received"),
         (batch(b"x")[:-1], INVALID, "only"),
         (changed(batch(b"x"), magic=0), INVALID, "record format 0"),
-        (changed(batch(b"x"), magic=1), INVALID, "use a newer client"),
+        (changed(batch(b"x"), magic=1), INVALID, "upgrade the client"),
         (changed(batch(b"x"), magic=3), CORRUPT, "record format 3"),
         (changed(batch(b"x"), magic=-1), CORRUPT, "record format 255"),
-        (changed(batch(b"x"), batch_length=-5), CORRUPT, "says it has 7 bytes"),
-        (changed(batch(b"x"), batch_length=48), CORRUPT, "says it has 60 bytes"),
+        (changed(batch(b"x"), batch_length=-5), CORRUPT, "declares 7 bytes"),
+        (changed(batch(b"x"), batch_length=48), CORRUPT, "declares 60 bytes"),
         (changed(batch(b"x"), batch_length=2**31 - 1), INVALID, "only"),
         (batch(b"x") + batch(b"y"), INVALID, "exactly one batch"),
         (batch(b"x") + b"\0", INVALID, "1 bytes follow"),
@@ -97,15 +97,19 @@ def test_batches_of_ordinary_producers_are_accepted(data: bytearray) -> None:
         (changed(batch(b"x"), record_count=2), INVALID, "last offset delta is 0"),
         (changed(batch(b"x"), last_offset_delta=1), INVALID, "last offset delta is 1"),
         (changed(batch(b"x"), last_offset_delta=-1), INVALID, "negative last offset delta"),
-        (changed(batch(b"x"), last_offset_delta=10**6 - 1, record_count=10**6), INVALID, "1000000 records in 8 bytes"),
+        (
+            changed(batch(b"x"), last_offset_delta=10**6 - 1, record_count=10**6),
+            INVALID,
+            "1000000 records cannot fit into 8 bytes",
+        ),
         (changed(batch(b"x"), attributes=0x20), INVALID, "control records"),
         (changed(batch(b"x"), attributes=0x08), ErrorCode.INVALID_TIMESTAMP, "log append time"),
         (changed(batch(b"x"), attributes=5), ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "codec 5"),
         (changed(batch(b"x"), attributes=7), ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "codec 7"),
-        (changed(batch(b"x"), attributes=0x40), INVALID, "no meaning"),
-        (changed(batch(b"x"), attributes=-0x8000), INVALID, "no meaning"),
+        (changed(batch(b"x"), attributes=0x40), INVALID, "unknown bits"),
+        (changed(batch(b"x"), attributes=-0x8000), INVALID, "unknown bits"),
         (changed(batch(b"x"), attributes=0x10), INVALID, "transactional"),
-        (changed(batch(b"x"), producer_id=-2), INVALID, "producer id -2"),
+        (changed(batch(b"x"), producer_id=-2), INVALID, "producer ID -2"),
         (changed(batch(b"x"), producer_id=5), INVALID, "sequence -1"),
         (changed(batch(b"x"), producer_id=5, base_sequence=0), INVALID, "epoch -1"),
         (changed(batch(b"x"), producer_id=5, producer_epoch=0), INVALID, "sequence -1"),
@@ -222,7 +226,7 @@ def test_data_that_do_not_decompress_are_refused() -> None:
 def test_records_that_become_too_large_are_refused_so_that_producers_divide_them(monkeypatch) -> None:
     monkeypatch.setattr("sprawl_protocol.produced.MAX_DECOMPRESSED", 1000)
     data = batch(bytes(1001), compression=Codec.ZSTD)
-    with pytest.raises(ApiError, match="1000 allowed: send smaller batches") as refusal:
+    with pytest.raises(ApiError, match="limit of 1000: send smaller batches") as refusal:
         check(data)
     assert refusal.value.code == ErrorCode.MESSAGE_TOO_LARGE
 

@@ -68,15 +68,15 @@ def test_codecs_refuse_the_same_fields_of_other_versions(cls, version):
 @pytest.mark.parametrize(
     ("tags", "refusal"),
     [
-        ("02 0500 0500", "must ascend"),
-        ("02 0600 0500", "must ascend"),
-        ("01 0002 0100", "does not end where it says"),
-        ("01 0001 0261", "does not end where it says"),
+        ("02 0500 0500", "must be in ascending order"),
+        ("02 0600 0500", "must be in ascending order"),
+        ("01 0002 0100", "exceeds its declared size by"),
+        ("01 0001 0261", "exceeds its declared size by"),
         ("01 0509 00", "a length of 9"),
         ("7f 0500", "a length of 127"),
         ("01 ffffffff10 00", "more than 32 bits"),
         ("01 808080808000 00", "more than 32 bits"),
-        ("00 00", "behind the message's end"),
+        ("00 00", "after the message"),
         ("", "ends too early"),
     ],
 )

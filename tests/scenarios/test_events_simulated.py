@@ -89,7 +89,7 @@ def test_a_death_and_a_return_are_told_with_their_leaders() -> None:
         (elected,) = of(found, "leader", f"{TOPIC}-0")
         assert fenced["reason"] == "session expired: no heartbeat in time"
         assert (elected["before"], elected["after"]) == (1, 2)
-        assert elected["reason"] == "leader node 1: fenced"
+        assert elected["reason"] == "leader broker 1: fenced"
         cluster.members[1].start()
         await operator.until(lambda now: now.leader_id == 1)
         found = await until_told(operator, lambda found: len(of(found, "leader", f"{TOPIC}-0")) == 2)
@@ -116,7 +116,7 @@ def test_a_node_that_goes_for_good_is_told_to_the_end() -> None:
         cluster.members[3].kill()
         found = await until_told(operator, lambda found: bool(of(found, "voter-removed", "node 3")))
         (added,) = of(found, "voter-added", "node 4")
-        assert added["reason"] == "replaces node 3: fenced"
+        assert added["reason"] == "replaces broker 3: fenced"
         assert of(found, "voter-removed", "node 3")[0]["voters"] == [1, 2, 4]
         await operator.until(lambda now: sorted(now.replica_nodes) == [1, 2, 4])
         await operator.ask(UnregisterBrokerRequest(broker_id=3), UnregisterBrokerResponse)

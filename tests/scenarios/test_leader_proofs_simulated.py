@@ -167,7 +167,7 @@ def test_isolated_node_names_no_leader_and_closes_connections_that_keep_asking()
         assert (row.leader_id, row.error_code) == (-1, ErrorCode.LEADER_NOT_AVAILABLE)
         found = await client.request(m.FindCoordinatorRequest(key=group), 3)
         assert found.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
-        assert "sends clients on" in "".join(victim.node.faults())
+        assert "redirects clients to other brokers" in "".join(victim.node.faults())
         await asyncio.sleep(2)
         assert victim.node_id in [broker.node_id for broker in (await client.request(metadata, 12)).brokers]
         with pytest.raises(ClientError):

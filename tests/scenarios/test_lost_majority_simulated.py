@@ -173,7 +173,7 @@ def test_survivor_keeps_all_records_takes_new_ones_and_new_machines_get_replicas
             lambda: all(len(part.isr) == 3 for topic in disaster.image.topics.values() for part in topic.partitions)
         )
         lost = disaster.lose_all_but(*disaster.here)
-        with pytest.raises(RecoveryRefusedError, match="a running node is using /data"):
+        with pytest.raises(RecoveryRefusedError, match="a running broker is using /data"):
             await disaster.command()
         await asyncio.gather(*(member.stop() for member in disaster.here))
         plan = await disaster.command()
@@ -227,7 +227,10 @@ def test_plan_names_partitions_whose_survivor_was_not_in_sync_and_those_without_
         assert len(behind) == PARTITIONS
         lines = list(describe(plan))
         assert lines[0].startswith("Partitions that may lack records")
-        assert any("committed transactions may be split" in line for line in lines)
+        assert any(
+            "transactions committed after the last record of such a partition may be incomplete" in line
+            for line in lines
+        )
         assert f"  alone-{elsewhere[0]}: begins empty, at offset 0" in lines
         await disaster.restart(disaster.survivor)
         for part, seen in zip(behind, disaster.seen, strict=True):
@@ -386,8 +389,8 @@ def test_nodes_with_newer_records_refuse_to_join_a_stale_survivor() -> None:
         kept.restart()
         unknown.restart()
         await eventually(lambda: kept.endings and unknown.endings)
-        assert "this node stayed longer in the cluster" in kept.endings[0]
-        assert "node 1 has given up this node" in unknown.endings[0]
+        assert "this broker has newer data, which it would lose" in kept.endings[0]
+        assert "broker 1 removed this broker" in unknown.endings[0]
 
     tell(story, nodes=4)
 
@@ -473,7 +476,7 @@ def test_kept_nodes_of_other_machines_stay_with_their_records() -> None:
         disaster.lose_all_but(disaster.survivor, other)
         await asyncio.gather(disaster.survivor.stop(), other.stop())
         assert await disaster.command(kept=[4, 5]) is None, "three of five voters need no recovery"
-        with pytest.raises(RecoveryRefusedError, match="no such node"):
+        with pytest.raises(RecoveryRefusedError, match="no such broker; registered brokers:"):
             await disaster.command(kept=[9])
         plan = await disaster.command(kept=[5])
         assert plan is not None
@@ -516,7 +519,7 @@ def test_lost_voters_that_return_stop_for_good(went_on: int) -> None:
         await eventually(lambda: not disaster.cluster.up)
         for member in lost:
             assert len(member.endings) == 2
-            assert all("node 1 has given up this node" in ending for ending in member.endings)
+            assert all("broker 1 removed this broker" in ending for ending in member.endings)
 
     tell(story, nodes=4)
 

@@ -82,7 +82,7 @@ PLANTED_BUGS = [
     (
         Mutant("an error quotes half a pair", "sprawl.server.registry_http:_page", '"backslashreplace"', '"strict"'),
         "POST /subjects/{subject}",
-        "answered with status 500",
+        "responded with status 500",
     ),
     (
         Mutant(

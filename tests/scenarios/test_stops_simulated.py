@@ -102,7 +102,7 @@ def test_one_of_all_nodes_gets_the_grant_and_keeps_it_under_the_next_controller(
         await until(controller, StopsFeature.is_available)
         await asyncio.sleep(2)
         for question in (StopsFeature.may_stop, StopsFeature.request_stop):
-            assert f"broker {holder.node_id} stops first" in (await ask(waiting, question)).reason
+            assert f"broker {holder.node_id} must stop first" in (await ask(waiting, question)).reason
         await holder.stop()
         holder.start()
         await until(waiting, StopsFeature.request_stop)
@@ -120,7 +120,7 @@ def test_survivors_that_start_together_are_available_but_may_not_stop() -> None:
         await asyncio.sleep(15)
         for survivor in (first, second):
             await until(survivor, StopsFeature.is_available)
-            assert "other replicas are down" in (await ask(survivor, StopsFeature.may_stop)).reason
+            assert "other replicas are offline" in (await ask(survivor, StopsFeature.may_stop)).reason
         second.kill()
         await until(first, StopsFeature.may_stop, StopVerdict.UNKNOWN)
         second.start()
@@ -163,7 +163,7 @@ def test_a_departure_needs_its_file_and_enough_nodes_and_ends_with_a_start() -> 
             assert (await ask(member, StopsFeature.may_leave)).verdict is StopVerdict.UNKNOWN
             ask_to_leave(member)
         assert (await ask(fourth, StopsFeature.may_leave)).reason == "the drain has begun"
-        assert "2 would stay" in (await ask(third, StopsFeature.may_leave)).reason
+        assert "2 would remain" in (await ask(third, StopsFeature.may_leave)).reason
         assert list(departing(image_of(witness))) == [4]
         fourth.restart()
         while departing(image_of(witness)):

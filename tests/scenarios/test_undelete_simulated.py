@@ -78,7 +78,7 @@ def test_only_replica_is_named_while_it_is_down_and_keeps_what_was_deleted_meanw
         holder.crash()
         await world.delete_topic()
         await asyncio.sleep(10)
-        with pytest.raises(ApiError, match=f"partition 0: node {holder.node_id} does not answer"):
+        with pytest.raises(ApiError, match=f"partition 0: broker {holder.node_id} does not respond"):
             await order(world, UNDELETE_TOPIC)
         holder.start()
         await asyncio.sleep(10)
@@ -101,7 +101,7 @@ def test_full_disks_free_deleted_topics_and_the_other_replicas_lead(full) -> Non
             member.machine.disk.capacity = member.machine.disk.used + 1_000_000
         await world.until(lambda: not any(map(kept_on, members)))
         if full == 3:
-            with pytest.raises(ApiError, match=r"partition 0: node \d no longer has its records"):
+            with pytest.raises(ApiError, match=r"partition 0: broker \d no longer has its records"):
                 await order(world, UNDELETE_TOPIC)
             return
         await order(world, UNDELETE_TOPIC)
@@ -157,12 +157,12 @@ def test_kept_topics_are_given_up_when_an_older_version_registers() -> None:
         image = services.image()
         present = image.brokers[1]
         older = brokers.BrokerRegistration(2, image.cluster_id, present.incarnation, present.listeners, ())
-        for features, obstacle in ((present.features, ""), (SUPPORTED, "broker 2 has run an older version")):
+        for features, obstacle in ((present.features, ""), (SUPPORTED, "broker 2 has since run an older version")):
             records = brokers.register(
                 image, replace(older, features=features), leadership_rules(services.settings, image)
             )
             (deleted,) = deleted_topics(apply(image, records, offset=image.offset + len(records)))
-            assert deleted.obstacle.partition(" since")[0] == obstacle
+            assert deleted.obstacle.partition(", which")[0] == obstacle
 
     tell(6, story, settings=KEEPING)
 

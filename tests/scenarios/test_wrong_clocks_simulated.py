@@ -113,9 +113,9 @@ def test_a_node_alone_tells_when_it_will_believe_a_jump(
         only.machine.jump_clock(days * DAY_MS)
         if not running:
             only.start()
-        while f"is {days} days later" not in caplog.text:
+        while f"has advanced by {days} days" not in caplog.text:
             await asyncio.sleep(0.1)
-        assert f"set it within {left}" in caplog.text
+        assert f"correct it within {left}" in caplog.text
         cluster.stop()
 
     with Simulation(3, strict=False) as world:

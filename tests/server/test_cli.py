@@ -109,9 +109,9 @@ def test_variables_reach_a_start(started: list[Loaded], monkeypatch: pytest.Monk
         (["--config", "/no/such/file"], "/no/such/file"),
         (["--nonsense"], "--nonsense"),
         (["--seeds", "192.0.2.7"], "must be host:port"),
-        (["--restart"], "--restart needs --nodes"),
+        (["--restart"], "--restart requires --nodes"),
         (["--nodes", "0"], "--nodes"),
-        (["--nodes", "2", "--listeners", "PLAINTEXT://127.0.0.1:0"], "several nodes need ports"),
+        (["--nodes", "2", "--listeners", "PLAINTEXT://127.0.0.1:0"], "multiple brokers need fixed ports"),
     ],
 )
 def test_wrong_usage_is_told_in_one_message_and_code_2(started: list[Loaded], arguments: list[str], words: str) -> None:
@@ -138,7 +138,7 @@ def test_format_keeps_the_levels_that_a_new_cluster_begins_with(tmp_path: Path) 
         assert sprawl("format", "--data-dir", str(tmp_path), *repeated).exit_code == 0
     refused = sprawl("format", "--data-dir", str(tmp_path), "--release-version", "4.0")
     assert refused.exit_code == 1
-    assert "formatted with other levels" in refused.stderr
+    assert "formatted with different feature levels" in refused.stderr
 
 
 @pytest.mark.parametrize("arguments", [["--node-id", "5"], ["--cluster-id", "AAAAAAAAAAAAAAAAAAAAAA"]])
@@ -154,7 +154,7 @@ def test_format_refuses_a_directory_in_use(tmp_path: Path) -> None:
     try:
         result = sprawl("format", "--data-dir", str(tmp_path))
         assert result.exit_code == 1
-        assert "running node" in result.stderr
+        assert "running broker" in result.stderr
     finally:
         release()
 
@@ -237,7 +237,7 @@ def test_seeds_without_the_clusters_secret_are_refused_with_the_way_out(tmp_path
 def test_status_of_unreachable_broker_exits_with_code_5() -> None:
     result = sprawl("status", "--http", "127.0.0.1:1", "--timeout", "1")
     assert result.exit_code == 5
-    assert "no answer" in result.stderr
+    assert "no response" in result.stderr
 
 
 def test_status_of_a_wrong_address_is_wrong_usage() -> None:
@@ -253,7 +253,7 @@ def test_config_list_shows_keys_with_their_meaning() -> None:
 
 def test_config_list_all_shows_what_does_not_act_and_why() -> None:
     (row,) = json.loads(sprawl("config", "list", "num.io.threads", "--all", "-o", "json").stdout)
-    assert row["meaning"].startswith("No effect: each node has one event loop")
+    assert row["meaning"].startswith("No effect: each broker has one event loop")
 
 
 def test_config_show_tells_where_a_value_comes_from(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -282,13 +282,13 @@ def test_config_check_names_what_has_no_effect(tmp_path: Path) -> None:
     file.write_text("num.partitions=3\nnum.io.threads=8\n")
     result = sprawl("config", "check", str(file))
     assert result.exit_code == 0
-    assert f"no effect: num.io.threads ({file}:2): each node has one event loop" in result.stdout
-    assert "1 settings act, 1 have no effect" in result.stdout
+    assert f"no effect: num.io.threads ({file}:2): each broker has one event loop" in result.stdout
+    assert "1 settings are effective, 1 have no effect" in result.stdout
     file.write_text("num.partitions=many\nlisteners=PLAINTEXT://:9092\n")
     result = sprawl("config", "check", str(file))
     assert result.exit_code == 1
     assert result.stderr.count("Error: ") == 3
-    assert f"{file} is not usable: 2 wrong, 0 settings act" in result.stderr
+    assert f"{file} is not usable: 2 invalid, 0 settings are effective" in result.stderr
     file.write_text("listeners=PLAINTEXT://:9092\n")
     assert sprawl("config", "check", "--insecure", str(file)).exit_code == 0
 
@@ -322,14 +322,14 @@ def test_config_check_reads_the_files_that_a_start_reads(tmp_path: Path) -> None
     assert result.exit_code == 1
     assert "keytool -importkeystore" in result.stderr
     assert "line 1 must be NAME:PASSWORD" in result.stderr
-    assert "is not usable: 2 wrong" in result.stderr
-    assert "TLSv1.1 are left out" in result.stdout
+    assert "is not usable: 2 invalid" in result.stderr
+    assert "TLSv1.1 are ignored" in result.stdout
     ca = Authority()
     ca.sign("broker").pem(tmp_path / "node.pem")
     file.write_text(f"listeners=SSL://127.0.0.1:9092\nssl.keystore.location={tmp_path}/node.pem\n")
     assert sprawl("config", "check", str(file)).exit_code == 0
     file.write_text(f"{file.read_text()}ssl.client.auth=required\n")
-    assert "must name the authorities" in sprawl("config", "check", str(file)).stderr
+    assert "must specify the CAs" in sprawl("config", "check", str(file)).stderr
 
 
 TIER = "remote.log.storage.system.enable=true\n"
@@ -372,7 +372,7 @@ def test_a_listener_without_a_host_is_advertised_by_the_name_of_the_machine(monk
     config = load_start(None, [], options).config
     (endpoint,) = config.endpoints
     assert (endpoint.host, endpoint.advertised_host, endpoint.advertised_port) == ("", "broker.example", 9092)
-    assert config.sources["advertised.listeners"] == "the name of this machine"
+    assert config.sources["advertised.listeners"] == "the name of this host"
     assert config.with_dynamic({}).endpoints == config.endpoints
     monkeypatch.setattr(socket, "getfqdn", lambda: "localhost.localdomain")
     assert load_start(None, [], options).config.endpoints[0].advertised_host == os.uname().nodename

@@ -43,12 +43,15 @@ class WithoutHttpOption(SprawlServer):
 @pytest.mark.long
 def test_a_node_serves_the_console_by_default_and_needs_no_free_port_for_it(tmp_path: Path) -> None:
     with taken_port() as http_port, WithoutHttpOption(tmp_path / "taken", port=http_port - ABOVE) as node:
-        assert f"no console, schema registry, SQL and metrics: 127.0.0.1:{http_port} is not available" in node.said()
+        assert (
+            f"the console, schema registry, SQL and metrics are unavailable: 127.0.0.1:{http_port} is not available"
+            in node.said()
+        )
         ask = [str(Path(sys.executable).with_name("sprawl-admin")), "alert", "list"]
         done = subprocess.run(
             [*ask, "-b", f"127.0.0.1:{http_port - ABOVE}"], capture_output=True, text=True, check=False
         )
-        assert "no broker serves HTTP" in done.stderr, "commands must not ask the other program"
+        assert "no broker has an HTTP listener" in done.stderr, "commands must not ask the other program"
     with WithoutHttpOption(tmp_path / "free", port=http_port - ABOVE):
         for path in ("/console/", "/subjects", "/v1/topics"):
             with urllib.request.urlopen(f"http://127.0.0.1:{http_port}{path}") as answer:

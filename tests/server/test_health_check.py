@@ -82,5 +82,5 @@ def test_a_password_is_never_sent_to_another_machine_without_tls() -> None:
     where = Target((), 1.0, None, Credentials("PLAIN", "ann", "secret"))
     assert http_api.login_headers(where, "broker.example", encrypted=True) != {}
     assert http_api.login_headers(where, "127.0.0.1", encrypted=False) != {}
-    with pytest.raises(ClusterRefusedError, match="needs https"):
+    with pytest.raises(ClusterRefusedError, match="requires https"):
         http_api.login_headers(where, "broker.example", encrypted=False)

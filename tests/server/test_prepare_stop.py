@@ -36,8 +36,8 @@ async def prepare_stop(pages: Pages, *flags: str) -> tuple[int, str]:
     [
         ([503, 503, 200], 900, 0, "waiting: reason"),
         ([503], 0, 7, "must not stop yet: reason"),
-        ([503, 409], 900, 7, "cannot tell"),
-        ([404], 900, 7, "before 0.4.0"),
+        ([503, 409], 900, 7, "cannot determine"),
+        ([404], 900, 7, "older than 0.4.0"),
     ],
 )
 async def test_the_hook_waits_while_that_helps(statuses: list[int], wait: int, code: int, words: str) -> None:

@@ -138,7 +138,7 @@ def test_a_node_that_fails_ends_the_process_with_1(node: type[StandIn]) -> None:
 def test_a_node_that_was_taken_over_waits_and_tells_the_reason(
     node: type[StandIn], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    node.fails, node.successor = True, "another node has taken over"
+    node.fails, node.successor = True, "another broker has taken over"
     reasons = list[str]()
 
     async def stop(stopped: StandIn) -> None:
@@ -150,8 +150,8 @@ def test_a_node_that_was_taken_over_waits_and_tells_the_reason(
 
     node.stop = stop  # type: ignore[method-assign, assignment]
     assert run() == 0
-    assert reasons == ["another node has taken over"]
-    assert "node failed" not in capsys.readouterr().err
+    assert reasons == ["another broker has taken over"]
+    assert "broker failed" not in capsys.readouterr().err
 
 
 def test_stalled_controller_is_not_ready(node):
@@ -173,7 +173,7 @@ def test_a_node_that_is_taken_over_during_its_start_takes_nothing_back(node: typ
     """Two nodes that start for long would take over from each other for ever."""
 
     def reject() -> None:
-        node.successor = "another node has taken over"
+        node.successor = "another broker has taken over"
         asyncio.get_running_loop().call_later(0.01, os.kill, os.getpid(), signal.SIGTERM)
         raise OSError(node.successor)
 
@@ -250,8 +250,8 @@ def test_a_long_start_tells_once_what_it_waits_for(caplog: pytest.LogCaptureFixt
     with Simulation(1) as world:
         node = world.node("localhost")
         world.run(story(), on=node)
-    assert caplog.text.count("starting for 10 s now: waiting for the controller") == 1
-    assert caplog.text.count("starting for") == 1
+    assert caplog.text.count("still starting after 10 s: waiting for the controller") == 1
+    assert caplog.text.count("still starting after") == 1
 
 
 def test_the_supervisor_gives_nodes_more_time_than_they_take() -> None:
@@ -344,7 +344,7 @@ def test_a_node_stops_when_its_lifeline_ends(node: type[StandIn], capsys: pytest
     finally:
         os.close(end)
     assert node.made[0].stopped
-    assert "the supervisor is gone; stopping" in capsys.readouterr().err
+    assert "the supervisor has exited; stopping" in capsys.readouterr().err
 
 
 def test_a_supervised_node_leaves_the_second_signal_to_its_supervisor(node: type[StandIn]) -> None:
@@ -383,7 +383,7 @@ def test_a_new_node_gets_a_secret_and_one_with_seeds_needs_one(
     assert not (tmp_path / "other").exists()
     secret.write_text("short")
     assert run() == 1
-    assert "cluster secret=data/cluster.secret: must be base64" in capsys.readouterr().err
+    assert "cluster secret=data/cluster.secret: must be at least 16 bytes in base64" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -426,5 +426,5 @@ def test_a_node_that_finds_the_disk_full_starts_once_there_is_room(
     assert run() == 0
     assert [each.stopped for each in node.made] == [True, True]
     said = capsys.readouterr().err
-    assert "free some space" in said
+    assert "free up space" in said
     assert "ready in" in said

@@ -180,7 +180,7 @@ def test_a_node_that_dies_leaves_the_others_running_and_stays_dead(logged: pytes
 def test_with_restart_a_node_that_dies_is_started_again_each_time_later(logged: pytest.LogCaptureFixture) -> None:
     cluster = Watched('say("up"); sys.exit(7)', 1, restart=True).when("up", stop, times=4)
     cluster.run()
-    waits = re.findall(r"node-1 ended with exit code 7 after [\d.]+ s; restarting it in ([\d.]+) s", logged.text)
+    waits = re.findall(r"node-1 exited with code 7 after [\d.]+ s; restarting it in ([\d.]+) s", logged.text)
     assert waits[:3] == ["0.01", "0.02", "0.04"]
 
 
@@ -216,12 +216,12 @@ def test_supervisor_does_not_restart_node_that_exited_normally(logged: pytest.Lo
     cluster = Watched('say("up")', restart=True)
     assert cluster.run() == 0
     assert cluster.lines() == ["node-1 | up", "node-2 | up"]
-    assert "no node is left" in logged.text
+    assert "all brokers have exited" in logged.text
 
 
 def test_a_parent_whose_nodes_are_all_dead_ends_with_1(logged: pytest.LogCaptureFixture) -> None:
     assert Watched("sys.exit(9)").run() == 1
-    assert "node-2 ended with exit code 9" in logged.text
+    assert "node-2 exited with code 9" in logged.text
 
 
 def test_a_node_that_does_not_stop_cleanly_makes_the_exit_code_1() -> None:
@@ -338,7 +338,7 @@ def test_a_node_without_signs_of_life_is_killed_and_restarted(
 ) -> None:
     monkeypatch.setenv("WATCHDOG_USEC", "500000")
     Watched(f"say('begun'){NOTIFYING}", 1, restart=True).when("begun", stop, times=2).run()
-    assert "node-1 gave no sign of life for 0.5 s; killing it" in logged.text
+    assert "node-1 has not responded for 0.5 s; killing it" in logged.text
 
 
 def test_backoff_grows_to_a_limit_and_starts_over_after_a_long_life() -> None:
@@ -382,7 +382,7 @@ def test_single_node_becomes_the_first_of_several(start_sprawl: Start, tmp_path:
     single = start_sprawl()
     single.wait_ready()
     assert run("sprawl-admin", "-b", f"127.0.0.1:{single.port}", "topic", "create", "node", "-p", "3").returncode == 0
-    with pytest.raises(ConfigError, match="a running node is using"):
+    with pytest.raises(ConfigError, match="a running broker is using"):
         become_first_member(BrokerConfig.of({"log.dirs": str(top)}), 2)
     assert single.stop() == 0
     (top / "tables").mkdir()
@@ -398,7 +398,7 @@ def test_single_node_becomes_the_first_of_several(start_sprawl: Start, tmp_path:
     refused = start_sprawl()
     assert refused.ended() == 1
     assert "Add --nodes 2" in refused.said()
-    for directory, reason in (("node-1", "the cluster has a node 2"), ("node-2", "Add --node-id 2")):
+    for directory, reason in (("node-1", "the cluster already has a broker 2"), ("node-2", "Add --node-id 2")):
         with pytest.raises(ConfigError, match=reason):
             become_first_member(BrokerConfig.of({"log.dirs": str(top / directory)}), 2)
 

@@ -288,7 +288,7 @@ def test_invalid_cluster_calls_are_refused() -> None:
     with pytest.raises(ValueError, match="at least one"):
         Cluster(0)
     with Cluster() as cluster:
-        with pytest.raises(ValueError, match="node 2 does not exist"):
+        with pytest.raises(ValueError, match="broker 2 does not exist"):
             cluster.node(2)
         with pytest.raises(ClusterError, match="already been started"):
             cluster.start()

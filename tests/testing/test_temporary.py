@@ -115,15 +115,15 @@ def test_browsers_and_callers_without_the_token_are_refused(cluster, control):
 @pytest.mark.parametrize(
     ("path", "body", "status", "words"),
     [
-        ("/nodes/4/kill", None, 400, "nodes are 1, 2, 3"),
-        ("/nodes/one/kill", None, 400, "not a number"),
+        ("/nodes/4/kill", None, 400, "brokers are 1, 2, 3"),
+        ("/nodes/one/kill", None, 400, "not a valid broker ID or partition number"),
         ("/nodes/1/explode", None, 404, "cut-off"),
         ("/kill", None, 404, "/nodes/ID/ACTION"),
         ("/topics/none/0/leader/kill", None, 400, "does not exist"),
         ("/topics/t", {"replication_factor": 4}, 409, "INVALID_REPLICATION_FACTOR"),
         ("/faults/fail", {"api": "Produce"}, 400, "`code`"),
         ("/faults/delay", {"api": "Eat", "seconds": 1}, 400, "not a Kafka API"),
-        ("/faults/drop", {"node": 4}, 400, "nodes are 1, 2, 3"),
+        ("/faults/drop", {"node": 4}, 400, "brokers are 1, 2, 3"),
         ("/faults/drop", {"topics": "t"}, 400, "unknown field"),
         ("/faults/drop", b"api=Produce", 400, "JSON"),
         ("/faults/drop?api=Produce", None, 400, "JSON body"),

@@ -51,7 +51,7 @@ async def forever() -> None:
 def test_a_question_to_a_node_that_has_ended_is_no_error_of_the_loop() -> None:
     loop = asyncio.new_event_loop()
     loop.close()
-    with pytest.raises(NotReadyError, match="node 1 has ended"):
+    with pytest.raises(NotReadyError, match="broker 1 has exited"):
         node_run(loop)._wait_for(forever(), 60)
 
 
@@ -70,7 +70,7 @@ def test_a_question_ends_with_the_node_that_another_thread_kills() -> None:
     threads = [threading.Thread(target=loop.run_forever), threading.Thread(target=kill)]
     for each in threads:
         each.start()
-    with pytest.raises(NotReadyError, match="node 1 has ended"):
+    with pytest.raises(NotReadyError, match="broker 1 has exited"):
         node_run(loop)._wait_for(question(), 60)
     loop.call_soon_threadsafe(loop.stop)
     for each in threads:
@@ -95,7 +95,7 @@ def test_a_node_that_could_not_be_paused_in_time_goes_on(monkeypatch: pytest.Mon
 
 def test_another_node_answers_for_one_that_ends_meanwhile() -> None:
     def ended(*_: object) -> str:
-        raise NotReadyError("node 1 has ended")
+        raise NotReadyError("broker 1 has exited")
 
     cluster = Cluster(2)
     nodes = {

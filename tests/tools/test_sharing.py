@@ -15,7 +15,7 @@ PATTERN = (
     AcknowledgementKind.REJECT,
     AcknowledgementKind.RENEW,
 )
-LATE = "the record at offset 0 belongs to another member"
+LATE = "the record at offset 0 is acquired by another member"
 
 
 def consumed(*offsets: int) -> str:

@@ -125,7 +125,7 @@ class SimulatedFile:
     def truncate(self, size: int) -> None:
         self._check()
         if size > len(self._inode.data):
-            raise ValueError(f"{self._path} has {len(self._inode.data)} bytes, it cannot be cut to {size}")
+            raise ValueError(f"{self._path} has {len(self._inode.data)} bytes, and cannot be truncated to {size}")
         self._process.node.disk.give_space(len(self._inode.data) - size)
         self._inode.truncate(size)
 

@@ -46,7 +46,7 @@ def read_embedded(data: bytes, schema: type[S]) -> tuple[int, S]:
         raise ProtocolError(f"{len(data)} bytes are too few for {schema.__name__}")
     (version,) = _VERSION.unpack_from(data)
     if version < 0:
-        raise ProtocolError(f"{version} is no version of {schema.__name__}")
+        raise ProtocolError(f"{version} is not a version of {schema.__name__}")
     version = min(version, schema.MAX_VERSION)
     return version, schema.parse(data, version, _VERSION.size, len(data))
 

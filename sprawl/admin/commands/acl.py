@@ -45,7 +45,7 @@ Groups = Annotated[
     list[str] | None,
     Option("--group", help="A group, * for all; may be repeated.", complete=completion.groups),
 ]
-Transactions = Annotated[list[str] | None, Option("--txn", help="A transactional id; may be repeated.")]
+Transactions = Annotated[list[str] | None, Option("--txn", help="A transactional ID; may be repeated.")]
 Cluster = Annotated[bool, Option("--cluster", help="The cluster itself.")]
 Prefixed = Annotated[bool, Option("--prefixed", help="Treat the names as prefixes.")]
 Host = Annotated[str | None, Option("--host", help="Only from this address or range, such as 10.0.0.0/8.")]
@@ -57,13 +57,13 @@ Reads = Annotated[
 ]
 AsGroup = Annotated[
     str | None,
-    Option("--group", help="The group as which the user reads.", complete=completion.groups),
+    Option("--group", help="The consumer group that the user reads with.", complete=completion.groups),
 ]
 Writes = Annotated[
     list[str] | None,
     Option("--write", help="A topic to write, * for all; may be repeated.", complete=completion.topics),
 ]
-InTransaction = Annotated[str | None, Option("--txn", help="A transactional id, for producers that use one.")]
+InTransaction = Annotated[str | None, Option("--txn", help="A transactional ID, for producers that use one.")]
 
 
 @app.command("list")
@@ -263,7 +263,7 @@ def _rules(
         fail("Select a resource with --topic, --group, --txn or --cluster.", USAGE)
     if principal is not None and not all(principal.partition(":")):
         name = principal.removeprefix(":") if not principal.endswith(":") else ""
-        fail(f"{principal}: a principal is such as User:{name or 'alice'}.", USAGE)
+        fail(f"{principal}: a principal needs a type, such as User:{name or 'alice'}.", USAGE)
     permission = Permission.ANY if deny is None else Permission.DENY if deny else Permission.ALLOW
     some = [operation_named(each) for each in operations.split(",")] if operations else [Operation.ANY]
     return [Rule(what, principal, each, permission, host) for what in wanted for each in some]

@@ -86,7 +86,7 @@ def alert_silence(
     where: Target,
     name: Annotated[str, Argument(help="Name of the alert, such as `SprawlLagGrowing`.")],
     subject: Annotated[str, Option("--subject", help="Only alerts about this subject, as `list` shows it.")] = "",
-    minutes: Annotated[int, Option("--minutes", help="Duration. 0 ends the silence.", min=0)] = 60,
+    minutes: Annotated[int, Option("--minutes", help="Duration of the silence; 0 ends it.", min=0)] = 60,
 ) -> None:
     """Stop sending an alert to the webhook for a while. It stays in the list.
 
@@ -99,7 +99,7 @@ def alert_silence(
 @app.command("history")
 def alert_history(
     where: Target,
-    limit: Annotated[int, Option("--limit", "-n", help="Number of latest entries.", min=1)] = 50,
+    limit: Annotated[int, Option("--limit", "-n", help="Number of most recent entries to show.", min=1)] = 50,
     output: OutputOption = None,
 ) -> None:
     """List when alerts started and ended, newest last.

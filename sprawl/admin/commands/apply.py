@@ -26,13 +26,15 @@ def apply(
     paths: Annotated[
         list[str], Argument(help="YAML files, or directories of them. - is standard input.", metavar="FILE...")
     ],
-    prune: Annotated[bool, Option("--prune", help="Also remove what the files claim and do not list.")] = False,
-    check: Annotated[bool, Option("--check", help="End with 7 if the cluster differs from the files.")] = False,
+    prune: Annotated[
+        bool, Option("--prune", help="Also delete resources that the files claim but do not list.")
+    ] = False,
+    check: Annotated[bool, Option("--check", help="Exit with code 7 if the cluster differs from the files.")] = False,
     allow_lockout: Annotated[
-        bool, Option("--allow-lockout", help="Go on although the plan ends your own rights.")
+        bool, Option("--allow-lockout", help="Proceed even if the plan revokes your own permissions.")
     ] = False,
     strimzi_cluster: Annotated[
-        str | None, Option(help="Read only the resources with this label strimzi.io/cluster.", metavar="NAME")
+        str | None, Option(help="Read only resources whose strimzi.io/cluster label has this value.", metavar="NAME")
     ] = None,
     yes: Yes = False,
     output: OutputOption = None,
@@ -53,7 +55,7 @@ def apply(
         files = read_files(contents, contents.keys() - paths, strimzi_cluster)
     _say_left_out(files.left_out)
     if files.unread and not (files.places or files.claimed or files.excluded):
-        fail("the files declare nothing that this command can read", USAGE)
+        fail("the files contain no supported declarations", USAGE)
 
     async def work(session: Session) -> list[DeclaredChange]:
         plan = FilePlan(session, files, prune=prune, host=session.local_host)
@@ -102,18 +104,18 @@ def _files_at(path: str) -> list[str]:
         and not any(part[0] == "." for part in file.relative_to(path).parts)
     ]
     if not any(file.lower().endswith(YAML_SUFFIXES) for file in files):
-        fail(f"{path} has no file that ends with .yaml or .yml", USAGE)
+        fail(f"{path} contains no .yaml or .yml files", USAGE)
     return files
 
 
 def _say_left_out(parts: list[str]) -> None:
     for part in parts:
-        click.echo(f"left out: {visible(part)}", err=True)
+        click.echo(f"skipped: {visible(part)}", err=True)
 
 
 def _summary(changes: list[DeclaredChange], *, is_done: bool, is_whole: bool) -> str:
     if not changes:
-        return "the cluster is as the files say" + ("" if is_whole else ", but the skipped ones were not compared")
+        return "the cluster matches the files" + ("" if is_whole else ", but the skipped ones were not compared")
     if all(change.action == "keep" for change in changes):
         return "nothing to do without --prune" if is_whole else "nothing to do: see the notes"
     return "done" if is_done else "nothing was changed; add --yes to proceed"

@@ -37,9 +37,9 @@ from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.contract.loads import ClientLoadRow, LoadRow
 
 app = CommandSet()
-Id = Annotated[int, Argument(help="The broker's id.", min=0, complete=completion.brokers)]
-IdOrNone = Annotated[int | None, Argument(help="The broker's id.", min=0, complete=completion.brokers)]
-MachineName = Annotated[str, Option("--machine", help="All brokers of this machine.", metavar="NAME")]
+Id = Annotated[int, Argument(help="The broker's ID.", min=0, complete=completion.brokers)]
+IdOrNone = Annotated[int | None, Argument(help="The broker's ID.", min=0, complete=completion.brokers)]
+MachineName = Annotated[str, Option("--machine", help="All brokers of this host.", metavar="NAME")]
 
 
 @app.command("list")
@@ -81,7 +81,7 @@ def broker_gossip(where: NodeTarget, output: OutputOption = None) -> None:
 @app.command("load")
 def broker_load(
     where: NodeTarget,
-    clients: Annotated[bool, Option("--clients", help="List the costliest producers of each broker.")] = False,
+    clients: Annotated[bool, Option("--clients", help="List the most expensive producers of each broker.")] = False,
     output: OutputOption = None,
     watch: Watch = None,
 ) -> None:
@@ -149,14 +149,14 @@ def broker_drain(
     machine: MachineName = "",
     no_wait: Annotated[bool, Option("--no-wait", help="Do not wait until the broker is empty.")] = False,
 ) -> None:
-    """Move all partitions of a broker or a machine to other brokers, before you remove it.
+    """Move all partitions of a broker or a host to other brokers, before you remove it.
 
     The broker still serves clients, and the drain continues if you stop this command. `resume` cancels it. Exit code 6:
     the broker has the last copy of a deleted topic.
 
     Example: `sprawl-admin broker drain 3`
 
-    Drain all brokers of a machine: `sprawl-admin broker drain --machine kafka-2`
+    Drain all brokers of a host: `sprawl-admin broker drain --machine kafka-2`
     """
     chosen = _choose(where, broker, machine)
     if no_wait:
@@ -170,12 +170,12 @@ def broker_drain(
         raise CommandExit(1) from None
     if deleted := run(where, lambda session: _last_copies(session, chosen)):
         fail(
-            f"{chosen.name} has no partitions left, but the last copy of deleted topics: {', '.join(deleted)}. "
-            "Undelete them, give them up with `topic delete --purge`, or wait until they expire. Then drain again.",
+            f"{chosen.name} has no partitions left, but holds the last copy of deleted topics: {', '.join(deleted)}. "
+            "Undelete them, purge them with `topic delete --purge`, or wait until they expire. Then drain again.",
             CONFLICT,
         )
     click.echo(f"{chosen.name} is empty: you can stop it, and then `unregister` it. It gets no replicas until `resume`")
-    click.echo("`cluster doctor` tells whether the other machines still outlive a failure")
+    click.echo("run `cluster doctor` to check that the remaining hosts can still tolerate a failure")
 
 
 @app.command("resume")
@@ -186,7 +186,7 @@ def broker_resume(where: Target, broker: IdOrNone = None, machine: MachineName =
     """
     chosen = _choose(where, broker, machine)
     if run(where, lambda session: resume(session, chosen.brokers)):
-        click.echo(f"{chosen.name}: drain cancelled, partitions return in steps")
+        click.echo(f"{chosen.name}: drain canceled; partitions move back gradually")
     else:
         click.echo(f"{chosen.name} was not drained, and has its usual weight")
 
@@ -219,9 +219,9 @@ class _ChosenBrokers:
 
 def _choose(where: Target, broker: int | None, machine: str) -> _ChosenBrokers:
     if broker is None and not machine:
-        fail("Missing argument: a broker's id, or --machine NAME. `broker list` has both.", USAGE)
+        fail("Missing argument: a broker ID or --machine NAME. `broker list` shows both.", USAGE)
     if broker is not None and machine:
-        fail("name either a broker's id or --machine.", USAGE)
+        fail("specify either a broker ID or --machine.", USAGE)
     if broker is not None:
         return _ChosenBrokers([broker], f"broker {broker}", str(broker))
     brokers = run(where, lambda session: brokers_on(session, machine))
@@ -235,7 +235,9 @@ async def _last_copies(session: Session, chosen: _ChosenBrokers) -> list[str]:
     except ClusterRefusedError as problem:
         if problem.retriable:
             raise
-        click.echo(f"{chosen.name}: not checked for the last copies of deleted topics: {problem}", err=True)
+        click.echo(
+            f"{chosen.name}: could not check whether it holds the last copy of deleted topics: {problem}", err=True
+        )
         return []
 
 
@@ -254,7 +256,7 @@ def _watched(where: Target, chosen: _ChosenBrokers) -> None:
             maximum = max(maximum, left)
             if obstacle and obstacle != told:
                 progress.stop()
-                click.echo(f"{chosen.name}: the drain waits: {obstacle}; {chosen.how_to_cancel}", err=True)
+                click.echo(f"{chosen.name}: the drain is blocked: {obstacle}; {chosen.how_to_cancel}", err=True)
                 progress.start()
             told = obstacle
             progress.update(

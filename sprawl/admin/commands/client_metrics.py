@@ -36,10 +36,13 @@ def client_metrics_alter(
     metrics: Annotated[
         str | None, Option("--metrics", help="Prefixes of metric names, separated by commas; `*` for all.")
     ] = None,
-    interval: Annotated[int | None, Option("--interval", help="Milliseconds between two pushes.")] = None,
+    interval: Annotated[int | None, Option("--interval", help="Push interval in milliseconds.")] = None,
     match: Annotated[
         str | None,
-        Option("--match", help="Conditions for clients, separated by commas: `client_id=app-.*`. Empty: all clients."),
+        Option(
+            "--match",
+            help="Client match patterns, separated by commas, such as `client_id=app-.*`. Empty matches all clients.",
+        ),
     ] = None,
     dry_run: DryRun = False,
 ) -> None:

@@ -60,24 +60,33 @@ def cluster_doctor(
     where: NodeTarget,
     max_lag: Annotated[
         int | None,
-        Option("--max-lag", help="Also warn about healthy groups with a larger lag.", metavar="RECORDS", min=0),
+        Option(
+            "--max-lag",
+            help="Also warn about healthy groups whose lag exceeds this number of records.",
+            metavar="RECORDS",
+            min=0,
+        ),
     ] = None,
     strict: Annotated[bool, Option("--strict", help="Use exit code 7 for warnings too.")] = False,
     wait: Annotated[
         bool,
         Option(
             "--wait",
-            help="For upgrade scripts: wait until all brokers answer, replicas are in sync, and the quorum is whole. "
-            "Other findings do not count.",
+            help=(
+                "For upgrade scripts: wait until all brokers respond, all replicas are in sync, and all voters are "
+                "online. Other problems are ignored."
+            ),
         ),
     ] = False,
     wait_seconds: Annotated[
-        float, Option("--wait-seconds", help="With --wait: the longest time to wait.", metavar="SECONDS", min=0)
+        float, Option("--wait-seconds", help="With --wait: the maximum time to wait.", metavar="SECONDS", min=0)
     ] = 600.0,
     machine: Annotated[
-        str, Option(help="Check only that nothing stops if this machine stops now.", metavar="NAME")
+        str, Option(help="Check only whether this host can be stopped now without an outage.", metavar="NAME")
     ] = "",
-    rack: Annotated[str, Option(help="The same for a rack.", metavar="NAME")] = "",
+    rack: Annotated[
+        str, Option(help="Check only whether this rack can be stopped now without an outage.", metavar="NAME")
+    ] = "",
     output: OutputOption = None,
 ) -> None:
     """Check the cluster's health: brokers, partitions, quorum, hosts, clocks, disks, lag, settings, load and backup.
@@ -87,11 +96,11 @@ def cluster_doctor(
 
     Example: `sprawl-admin cluster doctor --max-lag 1000`
 
-    Wait until a machine may be restarted: `sprawl-admin cluster doctor --machine kafka-2 --wait`
+    Wait until a host can be restarted safely: `sprawl-admin cluster doctor --machine kafka-2 --wait`
     """
     seconds = wait_seconds if wait else 0.0
     if machine and rack:
-        fail("name either --machine or --rack.", USAGE)
+        fail("specify either --machine or --rack.", USAGE)
     checks: Sequence[DoctorCheck] = RESTART_CHECKS if wait else CHECKS
     if machine or rack:
         bad = {Level.CRITICAL, Level.UNKNOWN}  # a check that was not possible fails: scripts stop the machine next
@@ -144,34 +153,39 @@ def cluster_restore(
     from_: Annotated[str, Option("--from", help="The cluster's bucket: s3://... or a directory.", metavar="URL")],
     data_dir: Annotated[
         str,
-        Option("--data-dir", help="The new node's data directory. It must be empty or missing.", metavar="DIR"),
+        Option("--data-dir", help="The new broker's data directory. It must be empty or missing.", metavar="DIR"),
     ],
-    node_id: Annotated[int, Option("--node-id", help="The new node's number.", metavar="N", min=0)] = 1,
+    node_id: Annotated[int, Option("--node-id", help="Node ID of the new broker.", metavar="N", min=0)] = 1,
     others: Annotated[
         list[str] | None,
-        Option("--with-nodes", help="Nodes that will join and get replicas; may be repeated.", metavar="N[,N...]"),
+        Option(
+            "--with-nodes",
+            help="IDs of brokers that will join and receive replicas; may be repeated.",
+            metavar="N[,N...]",
+        ),
     ] = None,
     cluster: Annotated[
         str,
         Option(
             "--cluster",
-            help="Id of the cluster to restore. Default: the present owner of the bucket.",
+            help="ID of the cluster to restore. Default: the current owner of the bucket.",
             metavar="ID",
         ),
     ] = "",
-    accept_loss: Annotated[bool, Option("--accept-loss", help="Leave out missing and damaged objects.")] = False,
+    accept_loss: Annotated[bool, Option("--accept-loss", help="Skip missing and damaged objects.")] = False,
     newest_offsets: Annotated[
-        bool, Option("--newest-offsets", help="Rewind no group, even if results of its work are lost.")
+        bool,
+        Option("--newest-offsets", help="Do not rewind consumer groups, even if the output of their work is lost."),
     ] = False,
     force: Annotated[
-        bool, Option("--force", help="Take the bucket without checking that its cluster has stopped.")
+        bool, Option("--force", help="Take over the bucket without checking that its cluster has stopped.")
     ] = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
     """Restore a cluster from its bucket: topics, uploaded records, schemas, offsets, settings, users and ACLs.
 
-    Writes the data directory of the first node, and assigns the bucket to the new cluster. Stop the old cluster first.
+    Writes the first broker's data directory, and assigns the bucket to the new cluster. Stop the old cluster first.
 
     Example: `sprawl-admin cluster restore --from s3://bucket/prefix --data-dir /var/lib/sprawl --yes`
     """
@@ -198,7 +212,7 @@ def cluster_restore(
         report = in_store(from_, lambda store, runtime: restore(store, runtime, request, progress))
     show(report, output, report.partitions, facts=_restore_facts(report), narrow=_without_time)
     said = (
-        f"restored; start the node with remote.log.storage.system.enable=true and sprawl.tier.url={typed_url(from_)}"
+        f"restored; start the broker with remote.log.storage.system.enable=true and sprawl.tier.url={typed_url(from_)}"
         if yes
         else "nothing was changed; add --yes to proceed"
     )
@@ -206,8 +220,8 @@ def cluster_restore(
         click.echo(note, err=True)
     if report.grown_topics:
         click.echo(
-            f"{', '.join(report.grown_topics)}: got partitions after the backup was written. Compare their number "
-            "with the former one before producers start, because further partitions without records may be missing",
+            f"{', '.join(report.grown_topics)}: partitions were added after the backup was written. Check the "
+            "partition count before producers start, because added partitions without records may be missing",
             err=True,
         )
     for row in report.state:
@@ -219,9 +233,9 @@ def cluster_restore(
         click.echo(line, err=True)
     if yes:
         click.echo(
-            f"{request.data_dir} is the directory of one node: start it without --nodes. Its new secret is in "
-            f"{request.data_dir}/{SECRET_FILE}, and is used unless --secret-file or sprawl.cluster.secret.file names "
-            "another file. Brokers that join need the same secret",
+            f"{request.data_dir} holds a single broker: start it without --nodes. Its new secret is in "
+            f"{request.data_dir}/{SECRET_FILE}, and is used unless --secret-file or sprawl.cluster.secret.file "
+            "specifies another file. Brokers that join need the same secret",
             err=True,
         )
     later = f"Records committed after {report.known_until}" if report.known_until else "Records"
@@ -231,7 +245,7 @@ def cluster_restore(
 def _moment_lines(report: RestoreReport) -> Iterator[str]:
     for named in report.split_transactions.transactions:
         yield (
-            f"may be split: {named.count} transactions of producer {named.producer_id} in "
+            f"possibly incomplete: {named.count} transactions of producer {named.producer_id} in "
             f"{named.topic}-{named.partition}, offsets {named.first_offset} to {named.last_offset}"
         )
     repeated = Counter[str]()
@@ -239,15 +253,16 @@ def _moment_lines(report: RestoreReport) -> Iterator[str]:
         repeated[commit.group] += commit.committed - commit.restored
     if repeated:
         yield (
-            f"groups return to {report.moment or 'their oldest known offsets'}, because {report.moment_set_by} may "
-            "lack later records. --newest-offsets keeps their last offsets"
+            f"groups are rewound to {report.moment or 'their oldest known offsets'}, because {report.moment_set_by} "
+            "may lack later records. --newest-offsets keeps their last offsets"
         )
     for group, count in sorted(repeated.items()):
-        yield f"group {group} reads {count} offsets again"
+        yield f"group {group} will reprocess {count} offsets"
     if report.groups_that_may_skip:
         yield (
-            f"warning: these groups may skip work whose results are lost: {', '.join(report.groups_that_may_skip)}. "
-            "Next: compare their results, and `group seek` them before they start"
+            "warning: these groups may skip records whose output was lost: "
+            f"{', '.join(report.groups_that_may_skip)}. Next: check their output, and rewind them with `group seek` "
+            "before they start"
         )
 
 
@@ -259,7 +274,7 @@ def _some(names: list[str] | None, maximum: int = 10) -> str:
 
 
 def _nodes(text: str, first: int) -> tuple[int, ...]:
-    wrong = f"the other nodes are numbers, each once, and not {first}: --with-nodes 2,3"
+    wrong = f"--with-nodes needs distinct broker IDs other than {first}, such as --with-nodes 2,3"
     nodes = numbers_in(text, wrong)
     if len({first, *nodes}) != 1 + len(nodes):
         fail(f"{text}: {wrong}", USAGE)

@@ -57,7 +57,9 @@ def config_alter(
     where: Target,
     kind: ResourceKind,
     name: Name,
-    settings: Annotated[list[str] | None, Option("--set", "-s", help="May be repeated.", metavar="KEY=VALUE")] = None,
+    settings: Annotated[
+        list[str] | None, Option("--set", "-s", help="Set a value; may be repeated.", metavar="KEY=VALUE")
+    ] = None,
     unset: Annotated[
         list[str] | None,
         Option("--unset", "-u", help="Restore the default of this setting; may be repeated.", metavar="KEY"),

@@ -33,7 +33,7 @@ def debug_bundle(
         ),
     ] = None,
     seconds: Annotated[
-        float, Option("--max-seconds", help="Longest run time of the command.", metavar="SECONDS", min=1)
+        float, Option("--max-seconds", help="Maximum run time of the command.", metavar="SECONDS", min=1)
     ] = 60.0,
 ) -> None:
     """Write an archive with settings, logs, metrics, metadata, versions and the doctor's findings.
@@ -77,4 +77,4 @@ def _write(path: Path, data: bytes) -> None:
 
 
 def _reject(path: Path) -> NoReturn:
-    fail(f"{path} exists already: name another file with --output", CONFLICT)
+    fail(f"{path} already exists: choose another file with --output", CONFLICT)

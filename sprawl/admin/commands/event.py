@@ -28,7 +28,7 @@ Kinds = Annotated[list[str] | None, Option("--kind", help="Only events of this k
 def event_list(
     where: Target,
     kinds: Kinds = None,
-    limit: Annotated[int, Option("--limit", "-n", help="Number of latest entries.", min=1)] = 50,
+    limit: Annotated[int, Option("--limit", "-n", help="Number of most recent entries to show.", min=1)] = 50,
     output: OutputOption = None,
 ) -> None:
     """List the latest events, newest last.
@@ -46,7 +46,7 @@ def event_list(
 def event_watch(
     where: Target,
     kinds: Kinds = None,
-    count: Annotated[int | None, Option("--count", "-c", help="Largest number to print.", min=1)] = None,
+    count: Annotated[int | None, Option("--count", "-c", help="Maximum number of events to print.", min=1)] = None,
     tail: Annotated[int, Option("--tail", help="Number of earlier events to print first.", min=0)] = 0,
     output: OutputOption = None,
 ) -> None:

@@ -59,9 +59,13 @@ Group = Annotated[str, Argument(help="The group's name.", complete=completion.gr
 
 Wait = Annotated[
     float | None,
-    Option("--wait", help="End with 7 unless the group then moves within this time.", metavar="SECONDS", min=0),
+    Option(
+        "--wait", help="Exit with code 7 unless the group makes progress within this time.", metavar="SECONDS", min=0
+    ),
 ]
-LiveOption = Annotated[bool, Option("--live", help="Pause the running members, move the group, and resume it.")]
+LiveOption = Annotated[
+    bool, Option("--live", help="Pause the running members, reset the offsets, and resume the group.")
+]
 _REJOIN_SECONDS: Final = 60.0
 
 
@@ -144,7 +148,11 @@ class Commands:
         Example: `sprawl-admin {noun} delete {example} --yes`
         """
         names = ", ".join(groups)
-        what = f"where {names} had read to in {', '.join(topics)}" if topics else f"{names}, and how far they had read"
+        what = (
+            f"the committed offsets of {names} in {', '.join(topics)}"
+            if topics
+            else f"{names}, including all committed offsets"
+        )
         if not yes:
             click.echo(f"would delete {what}; add --yes to proceed", err=True)
             return
@@ -167,22 +175,23 @@ class Commands:
                 complete=completion.topics,
             ),
         ] = None,
-        earliest: Annotated[bool, Option("--to-earliest", help="To the oldest record.")] = False,
-        latest: Annotated[bool, Option("--to-latest", help="After the newest record.")] = False,
-        offset: Annotated[int | None, Option("--to-offset", help="To this offset.", min=0)] = None,
+        earliest: Annotated[bool, Option("--to-earliest", help="Reset to the earliest offset.")] = False,
+        latest: Annotated[bool, Option("--to-latest", help="Reset to the latest offset.")] = False,
+        offset: Annotated[int | None, Option("--to-offset", help="Reset to this offset.", min=0)] = None,
         moment: Annotated[
             str | None,
             Option(
                 "--to-datetime",
-                help="To the first record at or after this time. Local time, or UTC with a Z.",
+                help="Reset to the first record at or after this time (local, or UTC with a Z).",
                 metavar="TIME",
             ),
         ] = None,
         by: Annotated[
-            int | None, Option("--by", help="Forward by this number of records, or back if negative.")
+            int | None, Option("--by", help="Shift the offsets by this number of records; a negative number rewinds.")
         ] = None,
         undo: Annotated[
-            bool, Option("--undo", help="To the offsets before the last seek. Not for share groups.")
+            bool,
+            Option("--undo", help="Restore the offsets from before the last seek. Not supported for share groups."),
         ] = False,
         live: LiveOption = False,
         yes: Yes = False,
@@ -197,13 +206,13 @@ class Commands:
         if undo and self._share:
             fail("--undo: a share group's former state is not saved. Use --to-datetime or --to-offset.", USAGE)
         if undo and topics:
-            fail("--undo takes back the whole last seek: leave out --topic.", USAGE)
+            fail("--undo reverts the entire last seek, and cannot be combined with --topic.", USAGE)
         timestamp = EARLIEST if earliest else LATEST if latest else None
         if moment is not None:
             try:
                 timestamp = typed_ms(moment)
             except ValueError:
-                fail(f"--to-datetime {moment}: a time is such as 2026-01-31T12:00:00 or 2026-01-31.", USAGE)
+                fail(f"--to-datetime {moment}: expected a time such as 2026-01-31T12:00:00 or 2026-01-31.", USAGE)
         aim, share = Aim(timestamp, offset, by), self._share
 
         async def work(session: Session) -> Sequence[NamedPartition]:
@@ -223,12 +232,19 @@ class Commands:
         group: Group,
         length: Annotated[
             str | None,
-            Option("--for", help="Resume by itself after this time, such as 30m or 2h.", metavar="TIME"),
+            Option("--for", help="Resume automatically after this time, such as 30m or 2h.", metavar="TIME"),
         ] = None,
-        reason: Annotated[str, Option("--reason", help="Shown in the verdict and the event.")] = "",
+        reason: Annotated[
+            str, Option("--reason", help="Reason for the pause, shown in the lag diagnosis and the event log.")
+        ] = "",
         wait: Annotated[
             float,
-            Option("--wait", help="End with 7 if a member has partitions for longer.", metavar="SECONDS", min=0),
+            Option(
+                "--wait",
+                help="Exit with code 7 if a member still has partitions after this time.",
+                metavar="SECONDS",
+                min=0,
+            ),
         ] = RELEASE_SECONDS,
     ) -> None:
         """Take all partitions from the running members, until `{noun} resume`.
@@ -242,11 +258,11 @@ class Commands:
         except ValueError as problem:
             fail(f"--for: {problem}.", USAGE)
         if (options.seconds or 0) > LONGEST_PAUSE_SECONDS:
-            fail("--for: a pause with an end lasts at most 365d. Without --for, it lasts until a resume.", USAGE)
+            fail("--for: the maximum is 365d. Omit --for to pause the group until it is resumed.", USAGE)
 
         async def work(session: Session) -> PauseStatus:
             status = await GroupControl.over_http(session, group).pause(options, wait)
-            must_stand_still(status, f"{group} is paused, but does not stand still yet")
+            must_stand_still(status, f"{group} is paused, but has not stopped consuming yet")
             return status
 
         status = run(where, work, once=True)
@@ -330,13 +346,13 @@ def group_cure(
     where: NodeTarget,
     group: Group,
     kind: CureKind,
-    topic: Annotated[str, Option("--topic", help="The verdict's topic.", complete=completion.topics)],
-    partition: Annotated[
-        int | None, Option("--partition", help="For rejoin: the partition that stands still.", min=0)
-    ] = None,
+    topic: Annotated[
+        str, Option("--topic", help="The topic that the diagnosis refers to.", complete=completion.topics)
+    ],
+    partition: Annotated[int | None, Option("--partition", help="For rejoin: the stalled partition.", min=0)] = None,
     skipped: Annotated[
         list[str] | None,
-        Option("--skipped", help="For rewind: offsets; may be repeated.", metavar="PARTITION@FIRST-LAST"),
+        Option("--skipped", help="For rewind: the skipped offsets; may be repeated.", metavar="PARTITION@FIRST-LAST"),
     ] = None,
     live: LiveOption = False,
     wait: Wait = None,
@@ -352,7 +368,7 @@ def group_cure(
     """
     body = CureOptions(kind, topic, partition, tuple(map(_skipped_offsets, skipped or ())), plan=not yes, live=live)
     if not body.has_its_fields:
-        fail("Give --partition with rejoin, --skipped with rewind, and neither otherwise.", USAGE)
+        fail("rejoin requires --partition, and rewind requires --skipped. Other fixes accept neither.", USAGE)
     plan = ask(where, "POST", f"/v1/groups/{quote(group, safe='')}/cures", body, LIVE_SECONDS, answer=CurePlan)
     if for_people(output):
         say("\n  ".join(map(visible, [plan.action, *plan.effects])))
@@ -371,15 +387,17 @@ def group_cure(
 def _skipped_offsets(text: str) -> SkippedOffsets:
     numbers = re.fullmatch(r"(\d{1,9})@(\d{1,18})-(\d{1,18})", text)
     if numbers is None:
-        fail(f"--skipped {text}: offsets are PARTITION@FIRST-LAST, such as 0@17-250.", USAGE)
+        fail(f"--skipped {text}: expected PARTITION@FIRST-LAST, such as 0@17-250.", USAGE)
     return SkippedOffsets(*map(int, numbers.groups()))
 
 
 def _check_moving(where: Target, group: str, offsets: dict[Partition, int], seconds: float | None) -> None:
     if not seconds:
-        click.echo(f"done; once its consumers run, `group describe` shows whether {group} moves", err=True)
+        click.echo(
+            f"done; once its consumers are running, `group describe` shows whether {group} makes progress", err=True
+        )
         return
-    click.echo(f"done; waiting up to {seconds:g} s for {group} to move", err=True)
+    click.echo(f"done; waiting up to {seconds:g} s for {group} to make progress", err=True)
     run(where, lambda session: until_moving(session, group, offsets, seconds))
     click.echo(f"{group} moves", err=True)
 
@@ -391,7 +409,7 @@ def group_skip(
     place: Annotated[str, Argument(help="Topic and partition, such as `orders:0`.", metavar="TOPIC:PARTITION")],
     count: Annotated[int, Option("--count", help="Number of records.", min=1, max=MAX_SKIPPED)] = 1,
     offset: Annotated[
-        int | None, Option("--offset", help="The record that fails, as the consumer's log names it.", min=0)
+        int | None, Option("--offset", help="Offset of the failing record, from the consumer's log.", min=0)
     ] = None,
     letters: Annotated[
         str | None,
@@ -420,8 +438,8 @@ def group_skip(
     show_rows(rows, output)
     if offset is None:
         doubt = f"offset {rows[0].offset} follows the last commit, but a later record may be the one that fails"
-        click.echo(f"warning: {doubt}; --offset names that record", err=True)
-    done = f"{group} goes on behind these records; `group seek --undo` moves it back"
+        click.echo(f"warning: {doubt}; specify that record with --offset", err=True)
+    done = f"{group} continues after these records; `group seek --undo` reverts this"
     step = f"--yes applies the plan, and {LIVE_EFFECT}" if live else f"{STOP_FIRST}. Then add --yes to proceed"
     click.echo(done if yes else f"nothing was changed; {step}", err=True)
     if yes:
@@ -433,9 +451,14 @@ def share_deliveries(
     where: NodeTarget,
     group: Group,
     waiting: Annotated[
-        bool, Option("--waiting", help="List the records that wait for their key or pause, and why.")
+        bool,
+        Option(
+            "--waiting", help="List the records that are blocked by their key or by a retry backoff, with the reason."
+        ),
     ] = False,
-    limit: Annotated[int, Option(help="With --waiting: the oldest records of each partition.", min=1, max=1000)] = 100,
+    limit: Annotated[
+        int, Option(help="With --waiting: the number of records to list per partition, oldest first.", min=1, max=1000)
+    ] = 100,
     output: OutputOption = None,
 ) -> None:
     """List the records that consumers currently hold, by partition, with the oldest delivery and delivery counts.
@@ -463,12 +486,12 @@ def _delivery_cells(row: PartitionDeliveries) -> Cells:
 
 def waiting_cells(record: WaitingRecord) -> Cells:
     pause = age_text(record.pause_seconds)
-    reason = f"pauses for {pause} after {record.deliveries} {'delivery' if record.deliveries == 1 else 'deliveries'}"
+    reason = f"backs off for {pause} after {record.deliveries} {'delivery' if record.deliveries == 1 else 'deliveries'}"
     if record.behind is not None:
         reason = f"waits for offset {record.behind}: "
         if record.member_id is not None:
-            reason += f"consumer {record.member_id} has had it for {age_text(record.held_seconds)}"
+            reason += f"acquired by consumer {record.member_id} for {age_text(record.held_seconds)}"
         else:
-            reason += "no consumer has it" if pause is None else f"pauses for {pause}"
+            reason += "not acquired by any consumer" if pause is None else f"backs off for {pause}"
     place = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
     return {**place, "key": record.key, "reason": reason}

@@ -62,7 +62,10 @@ def topic_import(
         ),
     ] = None,
     replicas: Annotated[
-        int, Option("--replicas", "-r", help="Replicas of a new topic; -1: the broker's default.", metavar="N")
+        int,
+        Option(
+            "--replicas", "-r", help="Replication factor of a new topic; -1 uses the broker's default.", metavar="N"
+        ),
     ] = -1,
     settings: Annotated[
         list[str] | None,
@@ -70,7 +73,7 @@ def topic_import(
     ] = None,
     accept_loss: Annotated[bool, Option("--accept-loss", help="Import damaged logs up to the damage.")] = False,
     skip_existing: Annotated[
-        bool, Option("--skip-existing", help="Leave out topics that have other records already.")
+        bool, Option("--skip-existing", help="Skip topics that already contain other records.")
     ] = False,
     drop_protection: DropProtection = False,
     yes: Annotated[bool, Option("--yes", "-y", "--execute", help="Import the records.")] = False,
@@ -86,9 +89,9 @@ def topic_import(
     Example: `sprawl-admin topic import --kafka-log-dir /var/lib/kafka/orders-0 --set retention.ms=-1 --yes`
     """
     if yes and dry_run:
-        fail("--dry-run or --yes, not both.", USAGE)
+        fail("--dry-run and --yes cannot be combined.", USAGE)
     request = ImportRequest(to, count, replicas, settings_in(settings or ()), accept_loss, skip_existing)
-    some = numbers_in(",".join(partitions or ()), "partitions are numbers: --partitions 0,1")
+    some = numbers_in(",".join(partitions or ()), "--partitions must be a list of numbers, such as 0,1")
     try:
         found = scan_directories(directories, frozenset(topics or ()), frozenset(some))
         if to is not None and len({partition.topic for partition in found.partitions}) > 1:

@@ -31,12 +31,14 @@ app: Final = CommandSet()
 def topic_get(
     topic: Topic,
     key: str,
-    history: Annotated[bool, Option("--history", help="Print older records, too, the newest first.")] = False,
-    count: Annotated[int, Option("--count", "-c", help="Most records of the history.", min=1)] = 10_000,
-    is_base64: Annotated[bool, Option("--base64", help="KEY is the key's bytes in base64.")] = False,
+    history: Annotated[bool, Option("--history", help="Also print older records, newest first.")] = False,
+    count: Annotated[int, Option("--count", "-c", help="Maximum number of history records.", min=1)] = 10_000,
+    is_base64: Annotated[bool, Option("--base64", help="KEY is base64-encoded.")] = False,
     shape: Annotated[
         LineFormat | None,
-        Option("--format", "-f", help="As for `topic consume`.", show_default="value, or json for --history"),
+        Option(
+            "--format", "-f", help="Output format, as in `topic consume`.", show_default="value, or json for --history"
+        ),
     ] = None,
     separator: Separator = "\t",
     registry: RegistryOption = None,
@@ -79,9 +81,9 @@ def topic_get(
         click.echo(f"Warning: {gap}.", err=True)
     if result.held_back:
         partitions = ", ".join(map(str, result.held_back))
-        click.echo(f"Warning: records behind an open transaction were not searched: partitions {partitions}.", err=True)
+        click.echo(f"Warning: records after an open transaction were not searched: partitions {partitions}.", err=True)
     if result.has_more:
-        click.echo(f"There are more than these {count} records: use --count.", err=True)
+        click.echo(f"Only {count} records are shown: use --count to show more.", err=True)
     for line in lines:
         click.echo(line)
     if gaps:

@@ -98,7 +98,7 @@ def partition_move(
         list[str] | None,
         Option("--to", help="The new brokers, the preferred leader first; may be repeated.", metavar="ID,..."),
     ] = None,
-    cancel: Annotated[bool, Option("--cancel", help="Cancel the present move.")] = False,
+    cancel: Annotated[bool, Option("--cancel", help="Cancel the current reassignment.")] = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -109,15 +109,15 @@ def partition_move(
     Example: `sprawl-admin partition move orders 0 --to 3,4 --yes`
     """
     if (not to) != cancel:
-        fail("Name the new brokers (--to 3,4), or use --cancel.", USAGE)
+        fail("Specify the new brokers (--to 3,4), or use --cancel.", USAGE)
     if not to:
         run(where, lambda session: move(session, topic, {partition: None}))
         row = NamedPartition(f"{topic}-{partition}", topic, partition)
-        report(f"{topic}-{partition}: the move is cancelled", [row], output)
+        report(f"{topic}-{partition}: reassignment canceled", [row], output)
         return
-    brokers = numbers_in(",".join(to), "brokers are numbers with commas between them, such as 3,4.")
+    brokers = numbers_in(",".join(to), "expected a comma-separated list of broker IDs, such as 3,4.")
     if not brokers:
-        fail("Name the new brokers: --to 3,4.", USAGE)
+        fail("Specify the new brokers, such as --to 3,4.", USAGE)
 
     async def work(session: Session) -> list[ReplicaPlan]:
         rows = await plan_move(session, topic, partition, brokers)
@@ -150,7 +150,8 @@ def partition_elect(
     unclean: Annotated[
         bool,
         Option(
-            "--unclean", help="Allow any active replica to lead a partition without a leader. This may lose records."
+            "--unclean",
+            help="Unclean election: allow an out-of-sync replica to lead an offline partition. This may lose records.",
         ),
     ] = False,
     yes: Confirmed = False,
@@ -161,8 +162,8 @@ def partition_elect(
     Example: `sprawl-admin partition elect orders 0`
     """
     if (topic is None) != (partition is None):
-        fail("Name a topic and a partition, or neither.", USAGE)
+        fail("Specify both a topic and a partition, or neither.", USAGE)
     if unclean and not yes:
-        which = "every partition without a leader" if topic is None else f"{topic}-{partition}"
-        click.confirm(f"Elect a leader of {which} that may lack records?", abort=True)
+        which = "every offline partition" if topic is None else f"{topic}-{partition}"
+        click.confirm(f"Run an unclean leader election for {which}? Records may be lost.", abort=True)
     show_rows(run(where, lambda session: elect(session, topic, partition, unclean=unclean)), output)

@@ -120,7 +120,7 @@ def _loaded() -> Profiles:
 def _having(name: str) -> Profiles:
     profiles = _loaded()
     if name not in profiles.by_name:
-        fail(f"there is no profile {name}", NOT_FOUND)
+        fail(f"profile {name} does not exist", NOT_FOUND)
     return profiles
 
 

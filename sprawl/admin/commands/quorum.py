@@ -13,7 +13,7 @@ from sprawl.admin.session import run
 from sprawl.admin.target import Target
 
 app = CommandSet()
-Node = Annotated[int, Argument(min=0, help="The node's number.", metavar="NODE")]
+Node = Annotated[int, Argument(min=0, help="Node ID of the voter.", metavar="NODE")]
 
 
 @app.command("describe")
@@ -32,7 +32,7 @@ def quorum_add_voter(where: Target, node: Node) -> None:
     Example: `sprawl-admin quorum add-voter 4`
     """
     run(where, lambda session: add_voter(session, node))
-    click.echo(f"node {node} is a voter")
+    click.echo(f"broker {node} is a voter")
 
 
 @app.command("remove-voter")
@@ -42,4 +42,4 @@ def quorum_remove_voter(where: Target, node: Node) -> None:
     Example: `sprawl-admin quorum remove-voter 2`
     """
     run(where, lambda session: remove_voter(session, node))
-    click.echo(f"node {node} is no longer a voter")
+    click.echo(f"broker {node} is no longer a voter")

@@ -25,7 +25,7 @@ User = Annotated[
     str | None,
     Option("--user", help="A user. `*` stands for all users without their own quota.", complete=completion.users),
 ]
-Client = Annotated[str | None, Option("--client", help="A client id. `*` stands for all others.")]
+Client = Annotated[str | None, Option("--client", help="A client ID. `*` stands for all others.")]
 Address = Annotated[str | None, Option("--ip", help="An address. `*` stands for all others.")]
 
 
@@ -77,7 +77,7 @@ def quota_alter(
         try:
             changes[key] = float(text)
         except ValueError:
-            fail(f"{key}={text}: a number is due.", USAGE)
+            fail(f"{key}={text}: expected a number.", USAGE)
     if not whom or not changes:
         fail(
             "Select a user, client or address (--user, --client, --ip), and a limit: --set KEY=NUMBER or --unset KEY.",

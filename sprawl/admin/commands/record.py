@@ -69,7 +69,10 @@ Separator = Annotated[
     str,
     Option(
         "--separator",
-        help="Separator of key and value with `--format keyed`. Default: a tab. For `csv`, it replaces the guess.",
+        help=(
+            "Separator between key and value with `--format keyed` (default: tab). With `csv`, it overrides the "
+            "detected delimiter."
+        ),
     ),
 ]
 _PROBLEMS: Final = 5
@@ -86,11 +89,11 @@ def topic_produce(
         Option("--value", "-v", help="Value of a single record. Default: one record per line of standard input."),
     ] = None,
     tombstone: Annotated[
-        bool, Option("--tombstone", help="Write a record without a value, so that compaction deletes `--key`.")
+        bool, Option("--tombstone", help="Write a tombstone, so that compaction deletes `--key`.")
     ] = False,
     key: Annotated[str | None, Option("--key", "-k", help="Key for records without one.")] = None,
     headers: Annotated[
-        list[str] | None, Option("--header", "-H", help="May be repeated.", metavar="NAME=VALUE")
+        list[str] | None, Option("--header", "-H", help="Set a value; may be repeated.", metavar="NAME=VALUE")
     ] = None,
     partition: Annotated[
         int | None, Option("--partition", help="Partition. Default: chosen by the key.", min=0)
@@ -98,7 +101,8 @@ def topic_produce(
     any_partition: Annotated[
         bool,
         Option(
-            "--any-partition", help="Leave out the partitions in the input, for a topic with another number of them."
+            "--any-partition",
+            help="Ignore the partitions in the input, for example if the topic has a different partition count.",
         ),
     ] = False,
     shape: Annotated[
@@ -116,14 +120,17 @@ def topic_produce(
     ] = "none",
     count: Annotated[
         int | None,
-        Option("--count", "-c", help="Write so many records at most, and leave further input unread.", min=1),
+        Option("--count", "-c", help="Write at most this many records, and leave the remaining input unread.", min=1),
     ] = None,
     value_schema: Annotated[
         str | None,
         Option(
             "--value-schema",
             "--schema-id",
-            help="Encode JSON values with this schema: an id, a subject, or `topic` for the newest of its subject.",
+            help=(
+                "Encode JSON values with this schema: an ID, a subject, or `topic` for the latest schema of the "
+                "topic's subject."
+            ),
             metavar="SCHEMA[#MESSAGE]",
         ),
     ] = None,
@@ -141,13 +148,13 @@ def topic_produce(
     Example: `echo hello | sprawl-admin topic produce orders --key 17 --header source=shell`
     """
     if compression.upper() not in Codec.__members__:
-        fail(f"{compression}: a codec is none, gzip, snappy, lz4 or zstd.", USAGE)
+        fail(f"{compression}: the codec must be none, gzip, snappy, lz4 or zstd.", USAGE)
     if tombstone and (key is None or value is not None):
-        fail("A tombstone has a --key and no --value.", USAGE)
+        fail("A tombstone requires --key, and cannot have --value.", USAGE)
     if shape is InputFormat.KEYED and not separator:
         fail("--separator must not be empty.", USAGE)
     if shape is InputFormat.CSV and (len(separator) > 1 or separator in ('"', " ", "\r", "\n")):
-        fail(f"--separator {separator!r}: cells are separated by one character, such as ';'.", USAGE)
+        fail(f"--separator {separator!r}: the CSV delimiter must be a single character, such as ';'.", USAGE)
     defaults = _RecordDefaults(
         None if key is None else bytes_of(key), tuple(map(_header, headers or ())), partition, any_partition
     )
@@ -309,7 +316,7 @@ def topic_consume(
         Option("--from", help="earliest, latest, an offset, or a time (local, or UTC with a Z).", metavar="POSITION"),
     ] = "earliest",
     tail: Annotated[int | None, Option("--tail", help="Number of latest records per partition.", min=0)] = None,
-    count: Annotated[int | None, Option("--count", "-c", help="Largest number to print.", min=1)] = None,
+    count: Annotated[int | None, Option("--count", "-c", help="Maximum number of events to print.", min=1)] = None,
     follow: Annotated[
         bool, Option("--follow", "-F", help="Wait for new records at the end. `--from latest` does this too.")
     ] = False,
@@ -320,7 +327,11 @@ def topic_consume(
     separator: Separator = "\t",
     condition: Annotated[
         str | None,
-        Option("--filter", help="Only records that fit, such as 'value.customer == \"ada\"'.", metavar="CONDITION"),
+        Option(
+            "--filter",
+            help="Only records that match this expression, such as 'value.customer == \"ada\"'.",
+            metavar="CONDITION",
+        ),
     ] = None,
     registry: RegistryOption = None,
     raw: Annotated[bool, Option("--raw", help="Show records without decoding them by schema.")] = False,
@@ -355,7 +366,7 @@ def topic_consume(
                 if shown == count:
                     return
         for (name, number), offsets in sorted(reader.held_back.items()):
-            _warn(f"{name}-{number}: {offsets:,} offsets behind an open transaction are not shown; use --uncommitted")
+            _warn(f"{name}-{number}: {offsets:,} offsets after an open transaction are not shown; use --uncommitted")
 
     try:
         run(target(bootstrap, timeout), work, once=True)
@@ -370,7 +381,7 @@ async def _written(writer: Writer, lines: list[RecordLine], written_before: int)
     except ClusterRefusedError as problem:
         message = str(problem)
         if isinstance(problem, NoPartitionError):
-            message += ". --any-partition leaves out the partitions in the input"
+            message += ". Use --any-partition to ignore the partitions in the input"
         if written_before:
             message += f". The input was written up to record {written_before}"
         exit_code = PARTIAL if written_before else problem.exit_code
@@ -412,7 +423,7 @@ def _fitting(condition: str | None) -> Callable[[Record, int, Mapping[RecordPart
             for part, problem in problems.items():
                 if problem and problem not in reported and len(reported) < _PROBLEMS:
                     reported.add(problem)
-                    _warn(f"--filter does not know the fields of the {part} at {partition}@{record.offset}: {problem}")
+                    _warn(f"--filter cannot decode the {part} at {partition}@{record.offset}: {problem}")
         return is_wanted
 
     return fits
@@ -432,7 +443,7 @@ def _tell(reported: set[str], record: str, part: RecordPart, problem: str) -> No
         return
     reported.add(problem)
     more = "; further reasons are not listed" if len(reported) > _PROBLEMS else ""
-    click.echo(f"{record}: the {part} is shown as it is: {problem}{more}", err=True)
+    click.echo(f"{record}: the {part} is shown undecoded: {problem}{more}", err=True)
 
 
 def _begin(text: str, tail: int | None) -> StartPosition:
@@ -453,7 +464,7 @@ def _begin(text: str, tail: int | None) -> StartPosition:
 def _header(text: str) -> Header:
     name, has_value, value = text.partition("=")
     if not has_value or not name:
-        fail(f"{text}: a header is NAME=VALUE, such as source=shell.", USAGE)
+        fail(f"{text}: expected a header as NAME=VALUE, such as source=shell.", USAGE)
     if not is_unicode(name):
         fail(f"{bytes_of(name)!r}: a header's name is not UTF-8.", USAGE)
     return name, bytes_of(value)

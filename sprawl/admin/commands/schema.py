@@ -30,11 +30,11 @@ from sprawl.base.contract.subjects import (
 )
 
 app = CommandSet()
-Subject = Annotated[str, Argument(help="Such as `orders-value`: TOPIC-value or TOPIC-key.")]
-SchemaFile = Annotated[str, Argument(help="A file .avsc, .proto or .json, or - for standard input.", metavar="FILE")]
+Subject = Annotated[str, Argument(help="The subject, such as `orders-value` (TOPIC-value or TOPIC-key).")]
+SchemaFile = Annotated[str, Argument(help="An .avsc, .proto or .json file, or - for standard input.", metavar="FILE")]
 Kind = Annotated[
     str | None,
-    Option("--type", help="avro, protobuf or json.", show_default="by the file's name", metavar="TYPE"),
+    Option("--type", help="avro, protobuf or json.", show_default="from the file extension", metavar="TYPE"),
 ]
 References = Annotated[
     list[str] | None,
@@ -70,7 +70,7 @@ def schema_list(
 def schema_describe(
     subject: Subject,
     version: Annotated[int | None, Option("--version", help="Default: the newest.", min=1)] = None,
-    text: Annotated[bool, Option("--text", help="Print the schema alone, for a file.")] = False,
+    text: Annotated[bool, Option("--text", help="Print only the schema text.")] = False,
     registry: RegistryOption = None,
     output: OutputOption = None,
     bootstrap: Bootstrap = LOCAL,
@@ -134,14 +134,18 @@ def schema_check(
     """
     client = RegistryClient(registry, bootstrap, http, timeout)
     body = _body(client, file, kind, references or ())
-    _tell(_verdict(client, subject, "", body), f"{file} may become the next version of {subject}", output)
+    _tell(
+        _verdict(client, subject, "", body),
+        f"{file} is compatible, and can be registered as the next version of {subject}",
+        output,
+    )
 
 
 @app.command("compare")
 def schema_compare(
     subject: Subject,
     old: Annotated[int, Argument(help="A version.", min=1)],
-    new: Annotated[int | None, Argument(help="Another version. Default: the newest.", min=1)] = None,
+    new: Annotated[int | None, Argument(help="The version to compare with. Default: the latest.", min=1)] = None,
     registry: RegistryOption = None,
     output: OutputOption = None,
     bootstrap: Bootstrap = LOCAL,
@@ -161,7 +165,7 @@ def schema_compare(
     if for_people(output):
         click.echo("\n".join(lines) if lines else "no differences")
     verdict.differences = lines
-    _tell(verdict, f"version {after.version} may follow version {old}", output)
+    _tell(verdict, f"version {after.version} is compatible with version {old}", output)
 
 
 def _row(schema: RegisteredVersion) -> ListedSchema:

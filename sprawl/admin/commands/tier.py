@@ -49,7 +49,9 @@ _KEEPING_ALL: Final = {
     "max.message.bytes": str(2**31 - 1),
 }
 _CHANGE_SECONDS: Final = 90.0
-_SecondRegion = Annotated[bool, Option("--second-region", help="Change the bucket of sprawl.tier.replica.url.")]
+_SecondRegion = Annotated[
+    bool, Option("--second-region", help="Apply the change to the second region's bucket (sprawl.tier.replica.url).")
+]
 _From = Annotated[
     str, Option("--from", help="The bucket's URL or directory. Default: from the cluster.", metavar="URL")
 ]
@@ -66,7 +68,7 @@ def tier_list(where: Target, output: OutputOption = None, watch: Watch = None) -
 
 @app.command("status")
 def tier_status(where: NodeTarget, output: OutputOption = None) -> None:
-    """Show whether each broker has the cluster's bucket. Exit code 7: a broker lacks it, or does not answer.
+    """Show whether each broker has the cluster's bucket. Exit code 7: a broker lacks it, or does not respond.
 
     Example: `sprawl-admin tier status`
     """
@@ -161,8 +163,8 @@ def tier_usage(where: NodeTarget, output: OutputOption = None, watch: Watch = No
         elif backup.store is not None and backup.total_old_version_bytes is None:
             click.echo("incomplete: the controller cannot list old versions; its log has the reason", err=True)
         if unknown := sum(topic.bucket_bytes is None for topic in topics):
-            reason = "a partition has no leader, or its leader does not answer or is older than 0.5.0"
-            click.echo(f"incomplete: {unknown} of {len(topics)} topics lack figures, because {reason}", err=True)
+            reason = "a partition has no leader, or its leader does not respond or is older than 0.5.0"
+            click.echo(f"incomplete: no figures for {unknown} of {len(topics)} topics, because {reason}", err=True)
         return topics
 
     listed(where, rows, output, watch)
@@ -179,7 +181,7 @@ def tier_verify(
         float,
         Option(
             "--orphan-age",
-            help="Age in seconds from which an object without a segment counts as orphaned.",
+            help="Minimum age in seconds at which an unreferenced object counts as orphaned.",
             metavar="SECONDS",
             min=0.0,
         ),
@@ -243,7 +245,7 @@ def tier_trash(where: Target, from_: _From = "", output: OutputOption = None) ->
 @app.command("undelete")
 def tier_undelete(
     where: Target,
-    topic: Annotated[str, Argument(help="Name or id of the topic, as `tier trash` lists it.")],
+    topic: Annotated[str, Argument(help="Name or ID of the topic, as `tier trash` lists it.")],
     name: Annotated[str, Option("--as", help="Name of the new topic. Default: TOPIC-undeleted.", metavar="NAME")] = "",
     partitions: Annotated[
         str, Option("--partitions", help="Only these partitions. Default: all.", metavar="N[,N...]")
@@ -267,7 +269,7 @@ def tier_undelete(
 
     url = from_ or run(where, _url)
     name = name or f"{topic}-undeleted"
-    indexes = numbers_in(partitions, "partitions are numbers: --partitions 0,1")
+    indexes = numbers_in(partitions, "--partitions must be a list of numbers, such as 0,1")
     try:
         notes = markers_of_topic(in_store(url, lambda store, _: read_trash(store)), topic, indexes, reason)
         show_rows(trash_rows(notes), output)
@@ -285,7 +287,7 @@ def tier_undelete(
             settings=_KEEPING_ALL,
             accept_loss=False,
             needs_all=True,
-            step_after_conflict="name a new topic with --as",
+            step_after_conflict="specify a new topic name with --as",
         )
         with TemporaryDirectory(prefix="sprawl-undelete-") as directory:
             with byte_progress("reading", sum(note.size for note in notes)) as update:
@@ -303,12 +305,15 @@ def tier_undelete(
                 )
     except ClusterRefusedError as problem:
         fail_by(problem)
-    click.echo(f"{sum(row.records for row in rows)} records are back in the topic {name}", err=True)
+    click.echo(f"restored {sum(row.records for row in rows)} record(s) to topic {name}", err=True)
     for index, ranges in offsets_in(notes).items():
         offsets = ", ".join(f"{part.start} to {part.stop - 1}" for part in ranges)
-        click.echo(f"partition {index}: the trash had whole segments for the offsets {offsets}", err=True)
+        click.echo(f"partition {index}: restored whole segments with offsets {offsets}", err=True)
     if undecided := sum(row.undecided for row in rows):
-        click.echo(f"left out: {undecided} records of transactions whose outcome the trash does not have", err=True)
+        click.echo(
+            f"skipped {undecided} transactional records, because the trash has no commit or abort marker for them",
+            err=True,
+        )
 
 
 @app.command("release")
@@ -326,7 +331,7 @@ def tier_release(where: Target, from_: _From = "", yes: Yes = False, output: Out
     show_rows(kept, output)
     sweep = "the cluster moves released objects to the trash at its next sweep, within two hours by default"
     done = f"released: {sweep}" if yes else "nothing was changed; --yes lets the cluster delete them"
-    click.echo(done if kept else f"no objects of a former cluster wait for a release; {sweep}", err=True)
+    click.echo(done if kept else f"no objects of a former cluster are awaiting release; {sweep}", err=True)
 
 
 async def _url(session: Session) -> str:
@@ -335,8 +340,8 @@ async def _url(session: Session) -> str:
     url = await setting_of(session, "broker", broker, _SETTING)
     if not url:
         raise ClusterRefusedError(
-            f"broker {broker} has no {_SETTING}: name the tier with --from (a node's own is the directory `tier` in "
-            "its data directory: --from DIRECTORY)",
+            f"broker {broker} has no {_SETTING}: specify the bucket with --from (a broker's local tier is the `tier` "
+            "directory in its data directory)",
             NOT_FOUND,
         )
     return url

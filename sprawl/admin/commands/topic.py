@@ -101,12 +101,19 @@ def topic_create(
     where: Target,
     name: str,
     partitions: Annotated[
-        int, Option("--partitions", "-p", help="-1: the broker's `num.partitions`.", metavar="N")
+        int,
+        Option("--partitions", "-p", help="Number of partitions; -1 uses the broker's `num.partitions`.", metavar="N"),
     ] = -1,
     replicas: Annotated[
         int,
         Option(
-            "--replicas", "-r", help="-1: one for each machine, up to 3, or `default.replication.factor`.", metavar="N"
+            "--replicas",
+            "-r",
+            help=(
+                "Replication factor; -1 uses `default.replication.factor` if set, otherwise one replica per host, up "
+                "to 3."
+            ),
+            metavar="N",
         ),
     ] = -1,
     settings: Annotated[
@@ -133,7 +140,8 @@ def topic_describe(where: NodeTarget, name: Topic, output: OutputOption = None) 
     show(topic, output, topic.partitions)
     if unknown := [str(row.id) for row in topic.partitions if row.start is None or row.end is None]:
         click.echo(
-            f"no leader tells the offsets of partition {some_names(unknown)}; `cluster doctor` says why", err=True
+            f"offsets of partition {some_names(unknown)} are unknown, because no leader responds; run `cluster doctor`",
+            err=True,
         )
 
 
@@ -143,7 +151,10 @@ def topic_delete(
     names: Annotated[list[str], Argument(complete=completion.topics)],
     purge: Annotated[
         bool,
-        Option("--purge", help="Keep nothing for `topic undelete`. Also takes deleted topics."),
+        Option(
+            "--purge",
+            help="Delete permanently, so that `topic undelete` is not possible. Also applies to deleted topics.",
+        ),
     ] = False,
     yes: Yes = False,
     output: OutputOption = None,
@@ -152,7 +163,7 @@ def topic_delete(
 
     Example: `sprawl-admin topic delete orders --yes`
     """
-    notes = ["a purge is final"] if purge else run(where, lambda session: undo_notes(session, names))
+    notes = ["a purge cannot be undone"] if purge else run(where, lambda session: undo_notes(session, names))
     run(where, partial(warn_of_unread, question=lambda readers: readers.before_deletion(*names)))
     if not yes:
         plan: Callable[[Session, list[str]], Awaitable[Sequence[NamedTopic]]] = plan_purge if purge else plan_delete
@@ -172,10 +183,14 @@ def topic_delete(
 @app.command("undelete")
 def topic_undelete(
     where: NodeTarget,
-    name: Annotated[str, Argument(help="The topic's name, or its id from `topic list --deleted`.")],
-    new_name: Annotated[str, Option("--as", help="Bring it back under this name.", metavar="NAME")] = "",
+    name: Annotated[str, Argument(help="The topic's name, or its ID from `topic list --deleted`.")],
+    new_name: Annotated[str, Option("--as", help="Restore the topic under this name.", metavar="NAME")] = "",
     replace: Annotated[
-        bool, Option("--replace", help="Delete a topic that has the name, and keep it for `topic undelete`.")
+        bool,
+        Option(
+            "--replace",
+            help="If a topic with this name exists, delete it first. It can be restored with `topic undelete`.",
+        ),
     ] = False,
     drop_protection: DropProtection = False,
     yes: Yes = False,
@@ -192,7 +207,7 @@ def topic_undelete(
     show_one(topic, output, columns=lambda _: cells)
     for warning in topic.warnings:
         click.echo(f"warning: {warning}", err=True)
-    click.echo(f"{topic.name} is back" if yes else "nothing was changed; add --yes to proceed", err=True)
+    click.echo(f"restored topic {topic.name}" if yes else "nothing was changed; add --yes to proceed", err=True)
 
 
 @app.command("alter")
@@ -202,9 +217,7 @@ def topic_alter(
     partitions: Annotated[
         int | None, Option("--partitions", "-p", help="New total number of partitions.", min=1)
     ] = None,
-    replicas: Annotated[
-        int | None, Option("--replicas", "-r", help="New number of replicas of each partition.", min=1)
-    ] = None,
+    replicas: Annotated[int | None, Option("--replicas", "-r", help="New replication factor.", min=1)] = None,
     dry_run: DryRun = False,
 ) -> None:
     """Add partitions to a topic, or change its number of replicas. To change its settings, use `config alter topic`.
@@ -233,7 +246,7 @@ def topic_grow(
     where: NodeTarget,
     names: Annotated[list[str] | None, Argument(help="Default: all topics.", complete=completion.topics)] = None,
     replicas: Annotated[
-        int, Option("--replicas", "-r", help="Wanted number of replicas.", min=2, metavar="N")
+        int, Option("--replicas", "-r", help="Target replication factor.", min=2, metavar="N")
     ] = WANTED_REPLICAS,
     yes: Yes = False,
     output: OutputOption = None,
@@ -246,9 +259,11 @@ def topic_grow(
     topics = ask(where, "POST", "/v1/topic-growth", order, answer=list[GrowingTopic])
     show_rows(topics, output)
     if not topics:
-        click.echo(f"no topic needs more replicas to have {replicas}", err=True)
+        click.echo(f"all topics already have at least {replicas} replicas", err=True)
     elif yes:
-        click.echo("machines without a replica get one; `sprawl-admin partition moves` shows the progress", err=True)
+        click.echo(
+            "adding replicas on hosts that have none; `sprawl-admin partition moves` shows the progress", err=True
+        )
     else:
         click.echo("nothing was changed; add --yes to proceed", err=True)
 
@@ -259,7 +274,7 @@ def topic_trim(
     name: Topic,
     partition: Annotated[int | None, Option("--partition", help="Only this partition. Default: all.", min=0)] = None,
     before: Annotated[
-        int | None, Option("--before", help="The first offset to keep. Without it, no record is kept.", min=0)
+        int | None, Option("--before", help="The first offset to keep. Default: delete all records.", min=0)
     ] = None,
     yes: Yes = False,
     output: OutputOption = None,
@@ -278,7 +293,7 @@ def topic_trim(
     show_rows(rows, output)
     click.echo("trimmed" if yes else "nothing was changed; add --yes to proceed", err=True)
     if left := [str(row.id) for row in rows if row.begins_at is None]:
-        fail(f"partitions without a leader keep their records: {', '.join(left)}; `cluster doctor` says why", PARTIAL)
+        fail(f"offline partitions were not trimmed: {', '.join(left)}; run `cluster doctor`", PARTIAL)
 
 
 Letters = Annotated[
@@ -367,5 +382,5 @@ def _place(text: str) -> tuple[int, int]:
     """Parses `PARTITION@OFFSET`, with or without the topic in front, as `topic letters` prints it."""
     partition, found, offset = text.rpartition("-")[2].partition("@")
     if not found or not partition.isdecimal() or not offset.isdecimal():
-        fail(f"{text}: a place is PARTITION@OFFSET, such as 0@17.", USAGE)
+        fail(f"{text}: expected PARTITION@OFFSET, such as 0@17.", USAGE)
     return int(partition), int(offset)

@@ -71,14 +71,13 @@ def _serve(address: str) -> None:
     host, _, port = address.rpartition(":")
     if not port.isdecimal() or not is_loopback(host.strip("[]")):
         fail(
-            f"{address}: use an address that only this machine reaches, such as 127.0.0.1:8000, because the page has "
-            "no login.",
+            f"{address}: use a loopback address, such as 127.0.0.1:8000, because the page has no authentication.",
             USAGE,
         )
     try:
         from textual_serve.server import Server
     except ImportError:
-        fail(f"browsers need an extra: {install_advice('web')}", USAGE)
+        fail(f"serving the TUI to browsers requires an optional dependency: {install_advice('web')}", USAGE)
     words = iter(sys.argv)
     own = [word for word in words if not (word == _WEB and next(words, "")) and not word.startswith(f"{_WEB}=")]
     Server(shlex.join(own), host=host.strip("[]"), port=int(port), title="sprawl-admin").serve()

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 app = CommandSet()
 
-Id = Annotated[str, Argument(help="The transactional id.", complete=completion.transactions)]
+Id = Annotated[str, Argument(help="The transactional ID.", complete=completion.transactions)]
 
 
 @app.command("list")
@@ -87,11 +87,15 @@ def _producer_columns(producer: ListedProducer) -> Cells:
 def txn_hanging(
     where: Target,
     topics: Annotated[
-        list[str] | None, Argument(help="Topics to look at. Default: all.", complete=completion.topics)
+        list[str] | None, Argument(help="Topics to check. Default: all.", complete=completion.topics)
     ] = None,
     idle: Annotated[
         int,
-        Option("--idle", help="Minutes since the producer's last record; at least the longest timeout.", min=0),
+        Option(
+            "--idle",
+            help="Minimum minutes since the producer's last record. Use at least the maximum transaction timeout.",
+            min=0,
+        ),
     ] = 15,
     output: OutputOption = None,
     watch: Watch = None,
@@ -106,12 +110,12 @@ def txn_hanging(
 @app.command("abort")
 def txn_abort(
     where: Target,
-    name: Annotated[str | None, Argument(help="The transactional id.", complete=completion.transactions)] = None,
+    name: Annotated[str | None, Argument(help="The transactional ID.", complete=completion.transactions)] = None,
     hanging: Annotated[
         str | None,
         Option(
             "--hanging",
-            help="A hanging transaction from `txn hanging`, instead of a transactional id.",
+            help="A hanging transaction from `txn hanging`, instead of a transactional ID.",
             metavar="TOPIC:PARTITION:OFFSET",
         ),
     ] = None,
@@ -123,10 +127,10 @@ def txn_abort(
     Example: `sprawl-admin txn abort payments-1 --yes`
     """
     if (name is None) == (hanging is None):
-        fail("Name a transactional id, or --hanging TOPIC:PARTITION:OFFSET.", USAGE)
+        fail("Specify a transactional ID, or --hanging TOPIC:PARTITION:OFFSET.", USAGE)
     place = (hanging or "").rsplit(":", 2)
     if hanging is not None and not (len(place) == 3 and place[0] and all(each.isdecimal() for each in place[1:])):
-        fail(f"--hanging {hanging}: TOPIC:PARTITION:OFFSET is due, such as orders:0:1234.", USAGE)
+        fail(f"--hanging {hanging}: expected TOPIC:PARTITION:OFFSET, such as orders:0:1234.", USAGE)
 
     async def work(session: Session) -> TransactionDescription | ListedProducer:
         if name is not None:

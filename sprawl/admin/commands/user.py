@@ -33,7 +33,12 @@ class Mechanism(enum.StrEnum):
 User = Annotated[str, Argument(help="The user's name.", complete=completion.users)]
 With = Annotated[Mechanism, Option("--mechanism", help="Mechanism that clients use.", case_sensitive=False)]
 Iterations = Annotated[
-    int, Option(help="Number of SCRAM iterations. More make guessing and logins slower.", min=4096, max=16384)
+    int,
+    Option(
+        help="Number of SCRAM iterations. Higher values slow down both password guessing and authentication.",
+        min=4096,
+        max=16384,
+    ),
 ]
 
 
@@ -54,7 +59,7 @@ def user_describe(where: Target, name: User, output: OutputOption = None) -> Non
     """
     rows = run(where, lambda session: list_users(session, name))
     if not rows:
-        fail(f"there is no user {name}", NOT_FOUND)
+        fail(f"user {name} does not exist", NOT_FOUND)
     show_one(rows[0], output)
 
 

@@ -209,7 +209,7 @@ class ClusterClient:
         """Asks the leader of the partition. Raises `ApiError`, `ClientError`."""
         leader = self._forwarder.leader_of(topic, UUID(int=0), partition)
         if leader < 0:
-            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition} has no leader now: try again")
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition} currently has no leader: retry later")
         return await self.calls.ask_node(leader, SEGMENTS, SegmentsQuery(topic, partition), caller)
 
     def _context(self, caller: Caller, key: ApiKey) -> RequestContext:
@@ -267,7 +267,7 @@ class CallerQueries:
     async def coordinator(self, group: str) -> int:
         """Raises `ClusterRefusedError`."""
         if OFFSETS_TOPIC not in self._cluster.services.image().topics:
-            message = f"group {group!r} does not exist: this cluster has had no group yet"
+            message = f"group {group!r} does not exist: the cluster has no groups yet"
             raise ClusterRefusedError.of(f"group {group}", ErrorCode.GROUP_ID_NOT_FOUND, message)
         return self._cluster.coordinator_of(CoordinatorKind.GROUP, group)
 
@@ -315,12 +315,12 @@ class CallerQueries:
         self.missed.update(silent)
         outcomes: dict[int, A | str] = dict.fromkeys(self._cluster.registered_nodes(), "is not active")
         outcomes |= dict.fromkeys(answers.silent, f"{failure}: it is overloaded, or older than version {since}")
-        outcomes |= dict.fromkeys(silent, "does not answer")
+        outcomes |= dict.fromkeys(silent, "does not respond")
         return outcomes | answers.by_node
 
     async def loads(self) -> list[LoadRow]:
         """Raises `ApiError` if the caller may not describe the cluster."""
-        failure = "did not tell its load"
+        failure = "did not report its load"
         loads = await self.of_each_node(LOAD, failure, since="0.2.0")
         return [load_row(node, load or failure) for node, load in loads.items()]
 

@@ -126,7 +126,7 @@ class DecodedTexts:
             if self._room >= 0:
                 return DecodedPart(json=json_text, schema=str(content.schema))
         limit = f"{_DECODED_CHARACTERS >> 20} MiB"
-        return DecodedPart(problem=f"the decoded records of this answer exceed {limit}: ask for fewer records")
+        return DecodedPart(problem=f"the decoded records of this response exceed {limit}: request fewer records")
 
 
 def shown_record(record: Record) -> ShownRecord:
@@ -155,5 +155,5 @@ def settings_of(url: str) -> RegistrySettings:
     except SchemaError as problem:
         raise ConfigError("sprawl.schema.registry.url", "(hidden)", f"{problem}.") from None
     if settings is None:
-        raise ConfigError("sprawl.schema.registry.url", "(hidden)", "It names no address.")
+        raise ConfigError("sprawl.schema.registry.url", "(hidden)", "It contains no address.")
     return settings

@@ -34,12 +34,12 @@ _REASONS: Final = {
     415: "Unsupported media type",
     416: "Offset out of range",
     421: "Misdirected request",
-    422: "Against a policy",
+    422: "Policy violation",
     429: "Too many requests",
     500: "Internal error",
     501: "Not supported",
-    503: "Not available now",
-    504: "No answer in time",
+    503: "Service unavailable",
+    504: "Request timed out",
 }
 _ERRORS: Final = {
     400: (
@@ -132,8 +132,8 @@ def problem_of_refusal(refusal: ClusterRefusedError) -> Problem:
     """Returns the response for a failed operation. Kafka's error counts for more than the kind of the refusal."""
     if isinstance(refusal, NoAnswerError):
         if refusal.not_done:
-            return Problem(503, f"another node is needed, and cannot be reached: {refusal}", Retry_After="1")
-        return Problem(504, f"another node did not answer, but may have carried out the request: {refusal}")
+            return Problem(503, f"the request needs another broker, which is unreachable: {refusal}", Retry_After="1")
+        return Problem(504, f"another broker did not respond, but may have applied the request: {refusal}")
     code = refusal.code or (ErrorCode.LEADER_NOT_AVAILABLE if refusal.retriable else ErrorCode.NONE)
     if code in _STATUS:
         return problem_of(ApiError(code, refusal.reason or str(refusal)))

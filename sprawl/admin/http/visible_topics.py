@@ -86,7 +86,7 @@ class VisibleTopics:
     def one(self, caller: Caller, name: str) -> TopicHealth:
         """Raises `Problem` like Kafka's Metadata: a missing topic is refused to a caller who may not describe it."""
         if not self._may_see(caller, name):
-            message = f"{caller.principal} may not describe topic {name!r}"
+            message = f"{caller.principal} is not authorized to describe topic {name!r}"
             raise problem_of(ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, message))
         topic = self._image().topics.get(name)
         if topic is None:

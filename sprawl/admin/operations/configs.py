@@ -196,7 +196,9 @@ async def _described(
 async def configured_names(cluster: ClusterQueries, kind: str) -> list[str]:
     """Returns the groups or subscriptions that have settings. Raises `ClusterRefusedError`."""
     if kind != CLIENT_METRICS and cluster.version_of(ListConfigResourcesRequest) < 1:
-        raise ClusterRefusedError.of(f"{kind}s", ErrorCode.UNSUPPORTED_VERSION, "Kafka lists them since version 4.1")
+        raise ClusterRefusedError.of(
+            f"{kind}s", ErrorCode.UNSUPPORTED_VERSION, "Kafka supports listing them from version 4.1"
+        )
     answer = await cluster.ask(ListConfigResourcesRequest(resource_types=[KINDS[kind]]), ListConfigResourcesResponse)
     must_succeed(kind.replace("-", " "), answer)
     return sorted(resource.resource_name for resource in answer.config_resources)
@@ -221,7 +223,7 @@ async def delete_subscription(cluster: ClusterQueries, name: str, *, execute: bo
     """Returns the settings that would be deleted, or were."""
     own = [setting for setting in await settings_of(cluster, CLIENT_METRICS, name) if setting.config_source == _ITS_OWN]
     if not own:
-        raise ClusterRefusedError(f"there is no subscription {name}", NOT_FOUND)
+        raise ClusterRefusedError(f"subscription {name} does not exist", NOT_FOUND)
     if execute:
         await alter_settings(
             cluster, CLIENT_METRICS, name, dict.fromkeys(setting.name for setting in own), only_check=False

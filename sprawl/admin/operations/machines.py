@@ -39,7 +39,7 @@ async def machines_of(cluster: ClusterQueries, brokers: Sequence[BrokerRow]) -> 
     must_succeed("machines", result)
     labels = {setting.name: setting.value for setting in result.configs}
     if not labels and len({(broker.host, broker.port) for broker in brokers}) < len(brokers):
-        raise ClusterRefusedError("the brokers share one address, and do not name their machines: upgrade them")
+        raise ClusterRefusedError("the brokers share one address and do not report their hosts: upgrade them")
     return machine_names(
         {
             broker.id: BrokerMachine(broker.rack or "", labels.get(key) or broker.host)

@@ -43,7 +43,9 @@ async def offsets_at(cluster: ClusterQueries, parts: Iterable[Partition], timest
     wanted_leaders = {part: leaders.get(part, -1) for part in sorted(wanted)}
     for (topic, partition), leader in wanted_leaders.items():
         if leader < 0:
-            raise ClusterRefusedError(f"{topic}-{partition} has no leader; `cluster doctor` says why", retriable=True)
+            raise ClusterRefusedError(
+                f"{topic}-{partition} has no leader; run `cluster doctor` to find the cause", retriable=True
+            )
     answers = await offsets_of(cluster, {part: Leader(node) for part, node in wanted_leaders.items()}, timestamp)
     for (topic, partition), answer in answers.items():
         must_succeed(f"{topic}-{partition}", answer)

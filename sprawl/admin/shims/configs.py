@@ -34,7 +34,7 @@ _DYNAMIC: Final = {"topic": (1,), "broker": (2, 3), "group": (8,)}
 
 def main(words: Sequence[str]) -> None:
     if told := other_command("config", words):
-        fail(f"users, clients and addresses have commands of their own: sprawl-admin {told}", USAGE)
+        fail(f"for users, clients and IP addresses, use: sprawl-admin {told}", USAGE)
     given = _flags().parse_args(words)
     action = one_action(given, "describe", "alter")
     kind, name = _entity(given)
@@ -43,7 +43,7 @@ def main(words: Sequence[str]) -> None:
     )
     changes |= settings_in(split_settings(given.add_config))
     if action == "alter" and (not changes or name is None):
-        fail("--alter needs --add-config or --delete-config, and the name of what is to be altered", USAGE)
+        fail("--alter requires --add-config or --delete-config, and an entity name", USAGE)
 
     async def work(session: Session) -> list[str]:
         if action == "alter" and name is not None:
@@ -77,7 +77,7 @@ def _entity(given: argparse.Namespace) -> tuple[str, str | None]:
     elif given.entity_type:
         named.append((_KINDS[given.entity_type], given.entity_name))
     if len(named) != 1 or (given.entity_default and named[0][1] != _ALL_BROKERS):
-        fail("one --entity-type, with --entity-name or, for brokers, --entity-default", USAGE)
+        fail("specify one --entity-type, with --entity-name or, for brokers, --entity-default", USAGE)
     return named[0]
 
 

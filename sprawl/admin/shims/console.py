@@ -66,21 +66,21 @@ def produce(words: Sequence[str]) -> None:
     flags = parser("kafka-console-producer", "--producer.config")
     flags.add_argument("--topic", required=True)
     flags.add_argument("--property", "--reader-property", action="append", default=[])
-    flags.add_argument("--reader-config", type=Path, help="A file with such properties.")
-    flags.add_argument("--line-reader", choices=[_READER], help="No other can be loaded.")
+    flags.add_argument("--reader-config", type=Path, help="A file with these properties.")
+    flags.add_argument("--line-reader", choices=[_READER], help="Custom classes are not supported.")
     flags.add_argument("--compression-codec", nargs="?", const="gzip", default="none")
     flags.add_argument("--command-property", "--producer-property", action="append", default=[])
-    flags.add_argument("--request-required-acks", choices=_ACKS, help="It is always all.")
-    flags.add_argument("--sync", action="store_true", help="So it is in any case.")
+    flags.add_argument("--request-required-acks", choices=_ACKS, help="Ignored: always all.")
+    flags.add_argument("--sync", action="store_true", help="Ignored: always enabled.")
     for name in _PACE:
-        flags.add_argument(f"--{name}", type=int, help="Lines are sent as they come.")
+        flags.add_argument(f"--{name}", type=int, help="Ignored: lines are sent immediately.")
     given = flags.parse_args(words)
     client = _client_properties(given, "acks", "compression.type")
     if client.get("acks", "all") not in _ACKS:
-        fail(f"acks={client['acks']}: one of {', '.join(_ACKS)}", USAGE)
+        fail(f"acks={client['acks']}: must be one of {', '.join(_ACKS)}", USAGE)
     given.compression_codec = client.get("compression.type", given.compression_codec)
     if given.compression_codec.upper() not in Codec.__members__:
-        fail(f"--compression-codec {given.compression_codec}: none, gzip, snappy, lz4 or zstd", USAGE)
+        fail(f"--compression-codec {given.compression_codec}: must be none, gzip, snappy, lz4 or zstd", USAGE)
 
     async def work(session: Session) -> None:
         writer = Writer(session, given.topic, Codec[given.compression_codec.upper()])
@@ -132,7 +132,7 @@ def consume(words: Sequence[str]) -> None:
     given.group = given.group or client.get("group.id") or None
     given.from_beginning |= client.get("auto.offset.reset") == "earliest"
     if given.group is not None and (given.partition is not None or given.offset != "latest"):
-        fail("--group reads on from its commits: --partition and --offset are for reading without one", USAGE)
+        fail("--group resumes from committed offsets, and cannot be combined with --partition or --offset", USAGE)
     place = _begin(given)
     committed = (given.isolation_level or client.get("isolation.level")) == "read_committed"
 
@@ -205,14 +205,14 @@ def _begin(given: argparse.Namespace) -> StartPosition:
     if given.offset == "latest":
         return StartPosition(latest=True)
     if not given.offset.isdecimal() or given.partition is None:
-        fail("--offset is earliest, latest or a number, and a number needs --partition", USAGE)
+        fail("--offset must be earliest, latest or a number, and a number requires --partition", USAGE)
     return StartPosition(offset=int(given.offset))
 
 
 def _only(properties: dict[str, str], *known: str) -> None:
     strange = sorted(set(properties) - set(known))
     if strange:
-        fail(f"--property {strange[0]}: known are {', '.join(known)}", USAGE)
+        fail(f"--property {strange[0]} is unknown; available: {', '.join(known)}", USAGE)
 
 
 _SEPARATORS: Final = {
@@ -259,7 +259,7 @@ class MessageReader:
         try:
             pattern = re.compile(marks["headers.separator"])
         except re.error as problem:
-            told = f"headers.separator={marks['headers.separator']} is a regular expression, and a wrong one: {problem}"
+            told = f"headers.separator={marks['headers.separator']} is not a valid regular expression: {problem}"
             raise LineError(told) from None
 
         def is_true(name: str) -> bool:
@@ -320,7 +320,7 @@ def kind_of(java_class: str) -> str:
     """Ends the command where it is not known."""
     kind = java_class.rpartition(".")[2].removesuffix("Deserializer")
     if kind not in (*_NUMBERS, *_TEXTS):
-        fail(f"{java_class}: known deserializers are those of {', '.join((*_TEXTS, *_NUMBERS))}", USAGE)
+        fail(f"{java_class} is not supported; deserializers exist for {', '.join((*_TEXTS, *_NUMBERS))}", USAGE)
     return kind
 
 
@@ -332,7 +332,7 @@ def text_of(data: Buffer, kind: str) -> str:
     due = struct.calcsize(_NUMBERS[kind])
     if len(data) != due:
         raise ClusterRefusedError(
-            f"{len(data)} bytes are no {kind}, which has {due}: is it the right deserializer?", USAGE
+            f"{len(data)} bytes are not a valid {kind}, which needs {due}: check the deserializer", USAGE
         )
     return str(struct.unpack(_NUMBERS[kind], data)[0])
 

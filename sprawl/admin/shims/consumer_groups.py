@@ -306,7 +306,7 @@ def read_plan(path: Path) -> ByGroup:
     except EncodingError as problem:
         fail(f"{path}: {problem}", USAGE)
     except (ValueError, csv.Error):
-        fail(f"{path}: a line is topic,partition,offset or group,topic,partition,offset", USAGE)
+        fail(f"{path}: each line must be topic,partition,offset or group,topic,partition,offset", USAGE)
     if not found:
         fail(f"{path}: is empty", USAGE)
     return found
@@ -317,7 +317,7 @@ def _moment(text: str) -> int:
     try:
         found = datetime.fromisoformat(text)
     except ValueError:
-        fail(f"--to-datetime {text}: YYYY-MM-DDThh:mm:ss.sss is due", USAGE)
+        fail(f"--to-datetime {text}: expected YYYY-MM-DDThh:mm:ss.sss", USAGE)
     return max(0, round((found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp() * 1000))
 
 
@@ -329,7 +329,7 @@ def _aim(given: argparse.Namespace, session: Session) -> Aim:
     if given.by_duration is not None:
         age_ms = duration_ms(given.by_duration)
         if age_ms is None:
-            fail(f"--by-duration {given.by_duration}: PnDTnHnMnS is due, such as PT1H30M", USAGE)
+            fail(f"--by-duration {given.by_duration}: expected PnDTnHnMnS, such as PT1H30M", USAGE)
         return Aim(timestamp=max(0, session.now_ms() - age_ms))
     return Aim(offset=given.to_offset, by=given.shift_by)
 

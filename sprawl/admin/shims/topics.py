@@ -89,7 +89,7 @@ async def meant(session: Session, given: argparse.Namespace, *, may_be_none: boo
         pattern = re.compile(given.topic.replace(",", "|"))
     except re.error as problem:
         raise ClusterRefusedError(
-            f"--topic {given.topic}: no name and no regular expression: {problem}", USAGE
+            f"--topic {given.topic} is neither a topic name nor a valid regular expression: {problem}", USAGE
         ) from None
     found = [name for name in there if pattern.fullmatch(name)]
     if not found and not may_be_none:
@@ -167,14 +167,17 @@ def get_offsets(words: Sequence[str]) -> None:
         time = _NAMED.get(given.time) or int(given.time)
         wanted = {int(each) for each in given.partitions.split(",") if each}
     except ValueError:
-        fail(f"--time is milliseconds or one of {', '.join(_NAMED)}; --partitions are numbers: 0,1,2", USAGE)
+        fail(
+            f"--time must be milliseconds or one of {', '.join(_NAMED)}; --partitions must be numbers, such as 0,1,2",
+            USAGE,
+        )
 
     async def work(session: Session) -> tuple[list[str], list[str]]:
         names = await meant(session, given, may_be_none=False)
         leaders = await leaders_of(session, names)
         parts = [part for part in sorted(leaders) if not wanted or part[1] in wanted]
         if wanted and not parts:
-            raise ClusterRefusedError(f"--partitions {given.partitions}: there is none of them", NOT_FOUND)
+            raise ClusterRefusedError(f"--partitions {given.partitions}: none of these partitions exists", NOT_FOUND)
         found = await offsets_at(session, [part for part in parts if leaders[part] >= 0], time)
         lines = [f"{topic}:{index}:{offset}" for (topic, index), offset in sorted(found.items()) if offset >= 0]
         return lines, [f"{topic}-{index}" for topic, index in parts if leaders[topic, index] < 0]
@@ -183,4 +186,4 @@ def get_offsets(words: Sequence[str]) -> None:
     for line in lines:
         click.echo(line)
     for name in left_out:
-        click.echo(f"{name} has no leader, and is left out", err=True)
+        click.echo(f"{name} has no leader, and was skipped", err=True)

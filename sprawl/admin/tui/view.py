@@ -188,7 +188,7 @@ class View:
     is_dashboard: ClassVar[bool] = False
     urgency: ClassVar[int] = 0
     """Ranks the panes of a dashboard while nothing is wrong."""
-    empty = "Nothing to show."
+    empty = "No results."
     profile: str | None = None
     """If set, opening the view switches to the cluster of this profile."""
 

@@ -165,7 +165,7 @@ class TopicClient:
     ) -> int:
         """Returns the offset of the first record once all in-sync replicas have the batches. Raises `ApiError`."""
         response = await self.produce(partition, batches, seconds=seconds, transactional_id=transactional_id)
-        check(response.error_code, response.error_message or f"{self.name}-{partition} refused the records")
+        check(response.error_code, response.error_message or f"{self.name}-{partition} rejected the records")
         return response.base_offset
 
     async def produce(

@@ -122,8 +122,8 @@ def _missing(what: str, value: str, names: Callable[[str], str]) -> ConfigError:
     return ConfigError(
         names(key),
         None,
-        f"OAUTHBEARER needs {value}, or tokens made for others would be accepted. "
-        f"sasl.oauthbearer.allow.unverified.{what}=true accepts that.",
+        f"OAUTHBEARER requires {value}, because tokens issued for other services would be accepted otherwise. To "
+        f"accept that risk, set sasl.oauthbearer.allow.unverified.{what}=true.",
     )
 
 
@@ -134,7 +134,7 @@ def _checked_url(own: BearerConfig, key: str, *, insecure: bool) -> str:
         parts = urlsplit(url)
         host, _ = parts.hostname or "", parts.port
     except ValueError:
-        raise ConfigError(key, url, "is no URL.") from None
+        raise ConfigError(key, url, "is not a valid URL.") from None
     if parts.scheme == "file" and parts.path and not host:
         return url
     if parts.scheme not in ("http", "https") or not host:
@@ -244,7 +244,8 @@ def logins_on(
         raise ConfigError(
             names(key),
             ",".join(enabled),
-            f"listener {endpoint.name} needs mechanisms out of {', '.join(MECHANISMS)}, such as {key}=SCRAM-SHA-512.",
+            f"listener {endpoint.name} needs at least one of the mechanisms {', '.join(MECHANISMS)}, such as "
+            f"{key}=SCRAM-SHA-512.",
         )
     users: Mapping[str, str] = {}
     if PLAIN in enabled:
@@ -253,7 +254,7 @@ def logins_on(
                 names(key),
                 ",".join(enabled),
                 f"PLAIN sends passwords as clear text, and listener {endpoint.name} is not encrypted. Use SASL_SSL, "
-                "use SCRAM-SHA-512, or accept that with --insecure.",
+                "use SCRAM-SHA-512, or accept the risk with --insecure.",
             )
         users = _users(settings(PLAIN).sasl_jaas_config or "", endpoint, names)
     bearer = bearer_rules(settings(OAUTHBEARER), names, insecure=insecure) if OAUTHBEARER in enabled else None

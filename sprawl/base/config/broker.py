@@ -438,9 +438,9 @@ class BrokerConfig(
     def check(self) -> None:
         """Checks that the settings fit together. Raises `ConfigError`."""
         if self.log_dirs == ():
-            raise self._error("log.dirs", "is empty: name a directory, or remove the setting.")
+            raise self._error("log.dirs", "is empty: specify a directory, or remove the setting.")
         if len(self.log_dirs or self.log_dir) != 1:
-            raise self._error("log.dirs", "a node has exactly one data directory; start one node per disk.")
+            raise self._error("log.dirs", "a broker has exactly one data directory; start one broker per disk.")
         if self.group_min_session_timeout_ms > self.group_max_session_timeout_ms:
             raise self._error(
                 "group.min.session.timeout.ms",
@@ -454,8 +454,9 @@ class BrokerConfig(
         if self.sprawl_diskless_node and (not self.sprawl_tier_url or self.sprawl_seeds):
             raise self._error(
                 "sprawl.diskless.node",
-                "is for a cluster of one node, with sprawl.tier.url and without sprawl.seeds. Several nodes need their "
-                "data directories; their topics can be diskless all the same (diskless.enable).",
+                "requires a single-broker cluster, with sprawl.tier.url and without sprawl.seeds. In a larger "
+                "cluster, each broker needs a persistent data directory, but topics can still be diskless "
+                "(diskless.enable).",
             )
         if self.diskless_storage_system_enable and not self.remote_log_storage_system_enable:
             raise self._error(
@@ -467,7 +468,7 @@ class BrokerConfig(
                 raise self._error(*problem)
         _ = self.endpoints, self.logins, self.http_listeners, self.seeds, self.listener_limits, self.any_node_listeners
         if self.openid is not None and not PATH_PREFIX.test(self.redirect_prefix):
-            raise self._error("sprawl.openid.redirect.url", f"before /v1/ there may only be {PATH_PREFIX.words}.")
+            raise self._error("sprawl.openid.redirect.url", f"only {PATH_PREFIX.words} may precede /v1/.")
 
     def _error(self, name: str, problem: str) -> ConfigError:
         return ConfigError(name, self.given.get(name), problem, self.sources.get(name, ""))
@@ -536,7 +537,9 @@ class BrokerConfig(
                 self._logins_on(found)
             if all(map(self.knows_clients_of, self.endpoints)) and not self.knows_clients_of(found):
                 source = self.sources.get("listeners", "")
-                raise ConfigError("listeners", text, "needs no login, but the listeners for clients do.", source)
+                raise ConfigError(
+                    "listeners", text, "does not require authentication, but the client listeners do.", source
+                )
             self._limits_on(found)
         except ConfigError as problem:
             return problem
@@ -630,7 +633,7 @@ class BrokerConfig(
             encrypted = http.encrypted or (bool(self.sprawl_http_trusted_proxies) and not self.sprawl_insecure)
             needs_login = self.http_needs_login if http is self.http else self.registry_needs_login
             if not is_loopback(http.host) and not (encrypted and needs_login):
-                found[HTTP] = "needs no login, or does not encrypt it"
+                found[HTTP] = "does not require authentication, or does not encrypt credentials"
         return tuple(f"{name} {lack}" for name, lack in found.items() if lack)
 
     @property

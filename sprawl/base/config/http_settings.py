@@ -124,7 +124,7 @@ class AlertSilence:
         what, _, until = text.strip().rpartition("@")
         name, _, subject = what.partition("/")
         if not name:
-            raise ValueError(f"{text}: a silence is NAME@TIME or NAME/SUBJECT@TIME")
+            raise ValueError(f"{text}: expected a silence as NAME@TIME or NAME/SUBJECT@TIME")
         moment = datetime.fromisoformat(until)
         if moment.tzinfo is None:
             moment = moment.replace(tzinfo=UTC)
@@ -158,7 +158,7 @@ class MaskedField:
         topic, found, path = text.strip().rpartition(":")
         part, *steps = path.split(".")
         if not found or not topic or part not in _PARTS or not all(steps):
-            raise ValueError(f"{text}: a masked field is TOPIC:PATH, such as customers.*:value.card.number")
+            raise ValueError(f"{text}: expected a masked field as TOPIC:PATH, such as customers.*:value.card.number")
         return cls(topic, part, tuple(steps))
 
     def is_in(self, topic: str) -> bool:

@@ -66,8 +66,8 @@ def secrets_in(text: bytes, path: str) -> tuple[bytes, ...]:
         raise ConfigError(
             "cluster secret",
             path,
-            f"must be base64 of at least {_MIN_SECRET_BYTES} bytes, such as the {SECRET_FILE} that another node has. "
-            f"A further secret follows after `{_NEXT}`.",
+            f"must be at least {_MIN_SECRET_BYTES} bytes in base64, such as the {SECRET_FILE} of another broker. A "
+            f"second secret may follow after `{_NEXT}`.",
         )
     return tuple(dict.fromkeys(secrets))
 
@@ -101,7 +101,7 @@ def establish(state: SmallState, runtime: Runtime, *, node_id: int | None = None
         raise ConfigError(
             "node.id",
             str(node_id),
-            f"the data directory belongs to node {identity.node_id}: use this id, or another directory.",
+            f"the data directory belongs to broker {identity.node_id}: use this ID, or another directory.",
         )
     if cluster_id and cluster_id != identity.cluster_id:
         raise ConfigError(
@@ -150,9 +150,9 @@ def open_kept_twice(runtime: Runtime, directory: str) -> KeptTwice:
 
 
 _WITHOUT: Final = (
-    f"Its copy ({COPY_FILE}) is missing or damaged too, so the node does not know its identity and its vote. "
-    "Remove both files, and run `sprawl format` with the node's number and the cluster's id and secret. The node "
-    "then returns like one with a new disk"
+    f"Its copy ({COPY_FILE}) is also missing or damaged, so the broker has lost its identity and its quorum vote. "
+    "Remove both files, and run `sprawl format` with the node ID, the cluster ID and the secret. The broker then "
+    "rejoins as if it had a new disk"
 )
 
 
@@ -180,23 +180,24 @@ class KeptTwice(SmallState):
             values = [_read(name, copy) for copy in used if name in copy]
             rows = [row for row in values if row is not None]
             if not rows and len(values) < len(used):
-                log.error("%s or its copy has something under the name %r that nobody wrote", STATE_FILE, name)
+                log.error("%s or its copy has an unexpected entry %r", STATE_FILE, name)
                 continue
             if not rows:
-                raise OSError(f"what {STATE_FILE} says of {name!r} is damaged. {_WITHOUT}")
+                raise OSError(f"the entry {name!r} in {STATE_FILE} is damaged. {_WITHOUT}")
             newest = max(rows, key=lambda row: int(row["generation"]))
             behind = max(int(newest["generation"]) - int(row["generation"]) for row in rows)
             if len(rows) < len(values):
                 log.error("%s or its copy is damaged at %r: using the other. Check the disk", STATE_FILE, name)
             elif behind > 1:
                 log.warning(
-                    "%s or its copy is %d changes behind at %r, like an old backup: using the newest value",
+                    "%s or its copy is %d changes behind at %r, as if restored from an old backup: using the newest "
+                    "value",
                     STATE_FILE,
                     behind,
                     name,
                 )
             elif behind:
-                log.info("the node was killed while it stored %r: using the new value", name)
+                log.info("the broker was killed while it stored %r: using the new value", name)
             self._put(name, newest)
 
     def __getitem__(self, name: str) -> Any:

@@ -50,23 +50,23 @@ remote.log.manager.fetch.quota.window.size.seconds INT 1
 replication.quota.window.num INT 11
 replication.quota.window.size.seconds INT 1
 """,
-    "a node uses one connection to each leader": """
+    "a broker uses one connection to each leader": """
 num.replica.fetchers INT 1 dynamic
 """,
-    "connections between nodes have fixed timeouts": """
+    "connections between brokers have fixed timeouts": """
 replica.socket.receive.buffer.bytes INT 65536
 replica.socket.timeout.ms INT 30000
 request.timeout.ms INT 30000
 socket.connection.setup.timeout.max.ms LONG 30000
 socket.connection.setup.timeout.ms LONG 10000
 """,
-    "a node stores high watermarks every 5 seconds": """
+    "a broker stores high watermarks every 5 seconds": """
 replica.high.watermark.checkpoint.interval.ms LONG 5000
 """,
-    "unclean elections are held at once, where they are allowed": """
+    "unclean elections are held immediately if they are enabled": """
 unclean.leader.election.interval.ms LONG 300000 internal
 """,
-    "each node has one event loop instead of thread pools": """
+    "each broker has one event loop instead of thread pools": """
 background.threads INT 10 dynamic
 group.coordinator.background.threads INT 2
 group.coordinator.threads INT 4
@@ -99,7 +99,7 @@ early.start.listeners LIST null
 initial.broker.registration.timeout.ms INT 60000
 metadata.max.idle.interval.ms INT 500
 """,
-    "the broker uses OpenSSL, and nodes identify each other by the cluster's secret": """
+    "the broker uses OpenSSL, and brokers identify each other by the cluster's secret": """
 ssl.endpoint.identification.algorithm STRING https
 ssl.engine.factory.class CLASS null
 ssl.keymanager.algorithm STRING SunX509
@@ -108,7 +108,7 @@ ssl.provider STRING null
 ssl.secure.random.implementation STRING null
 ssl.trustmanager.algorithm STRING PKIX
 """,
-    "GSSAPI is not supported, and nodes use the cluster's secret to log in": """
+    "GSSAPI is not supported, and brokers use the cluster's secret to authenticate": """
 sasl.client.callback.handler.class CLASS null
 sasl.kerberos.kinit.cmd STRING /usr/bin/kinit
 sasl.kerberos.min.time.before.relogin LONG 60000 dynamic
@@ -149,17 +149,17 @@ sasl.oauthbearer.token.endpoint.url STRING null
 sasl.server.callback.handler.class CLASS null
 security.inter.broker.protocol STRING PLAINTEXT
 """,
-    "a switch of Kafka's own tests": """
+    "only used by Kafka's own tests": """
 controller.performance.always.log.threshold.ms LONG 2000 internal
 controller.performance.sample.period.ms LONG 60000 internal
 server.max.startup.time.ms LONG 9223372036854775807 internal
 unstable.feature.versions.enable BOOLEAN false internal
 """,
-    "a node has one data directory, and stops when that fails": """
+    "a broker has one data directory, and stops when that fails": """
 cordoned.log.dirs LIST dynamic
 log.dir.failure.timeout.ms LONG 30000
 """,
-    "the broker removes waiting requests when it answers them, and needs no purge": """
+    "the broker removes delayed requests when they complete, and needs no purge": """
 delete.records.purgatory.purge.interval.requests INT 1
 fetch.purgatory.purge.interval.requests INT 1000
 producer.purgatory.purge.interval.requests INT 1000
@@ -188,7 +188,7 @@ remote.log.storage.manager.impl.prefix STRING rsm.config.
 group.consumer.max.assignment.interval.ms INT 15000
 group.consumer.min.assignment.interval.ms INT 0
 """,
-    "coordinators run on the node's event loop, and write without delay": """
+    "coordinators run on the broker's event loop, and write without delay": """
 group.coordinator.append.linger.ms INT -1
 group.coordinator.cached.buffer.max.bytes INT 1048588 dynamic
 group.coordinator.rebalance.protocols LIST classic,consumer,streams
@@ -227,7 +227,7 @@ log.flush.offset.checkpoint.interval.ms INT 60000
 log.flush.start.offset.checkpoint.interval.ms INT 60000
 log.initial.task.delay.ms LONG 30000 internal
 """,
-    "every node is a broker, and the cluster selects its voters": """
+    "every process is a broker, and the cluster selects its voters": """
 process.roles LIST
 """,
     "partitions remove expired producers during other work": """
@@ -262,7 +262,7 @@ def custom_definition(name: str) -> Definition | None:
     plain = plain_key(name)
     if plain in CONNECTION_LIMITS or plain in TLS_STORES:
         return replace(BROKER_DEFINITIONS[plain], name=name, dynamic=True)
-    reason = "no setting has this name"
+    reason = "unknown setting"
     dynamic = plain is None  # not TLS or SASL of one listener
     return Definition(name, PASSWORD, None, f"No effect: {reason}.", inert=reason, dynamic=dynamic)
 
@@ -299,18 +299,18 @@ _FOREIGN_KEYS: Final = {
     "host.name": _ADDRESS,
     "advertised.host.name": _ADVERTISED,
     "advertised.port": _ADVERTISED,
-    "control.plane.listener.name": "nodes reach each other through the first listener",
-    "inter.broker.protocol.version": "nodes choose their protocol automatically",
+    "control.plane.listener.name": "brokers reach each other through the first listener",
+    "inter.broker.protocol.version": "brokers choose their protocol automatically",
     "log.message.format.version": _FORMAT,
     "log.message.downconversion.enable": _FORMAT,
     "log.message.timestamp.difference.max.ms": (
         "removed in Kafka 4: use log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms"
     ),
     "log.cleanup.interval.mins": "removed in Kafka: use log.retention.check.interval.ms",
-    "leader.imbalance.per.broker.percentage": "preferred leaders always return when they are in sync",
+    "leader.imbalance.per.broker.percentage": "leadership always returns to the preferred replica once it is in sync",
     "controlled.shutdown.max.retries": "use sprawl.shutdown.timeout.ms",
     "controlled.shutdown.retry.backoff.ms": "use sprawl.shutdown.timeout.ms",
-    "offsets.commit.required.acks": "commits wait for all replicas in sync",
+    "offsets.commit.required.acks": "commits wait for all in-sync replicas",
     "broker.id.generation.enable": _NUMBERS,
     "reserved.broker.max.id": _NUMBERS,
     "quota.producer.default": _QUOTAS,
@@ -318,9 +318,9 @@ _FOREIGN_KEYS: Final = {
     "delegation.token.master.key": "removed in Kafka 4: use delegation.token.secret.key",
 }
 _BEGINNINGS: Final = {
-    "zookeeper.": "Sprawl needs no ZooKeeper: nodes store the metadata, and find each other with sprawl.seeds",
+    "zookeeper.": "Sprawl needs no ZooKeeper: brokers store the metadata, and find each other with sprawl.seeds",
     "password.encoder.": "it protects secrets in ZooKeeper, which Sprawl does not use",
-    "listener.name.": "only TLS, SASL, limits of connections, proxies and sprawl.routing can differ between listeners",
+    "listener.name.": "only TLS, SASL, connection limits, proxies and sprawl.routing can differ between listeners",
     "config.providers.": "Sprawl cannot load Java classes",
     "remote.log.metadata.": "use sprawl.tier.url to configure the tier",
     "rlmm.config.": "use sprawl.tier.url to configure the tier",

@@ -133,9 +133,9 @@ def endpoints_of(
             raise ConfigError(
                 "listeners",
                 text,
-                f"{host or 'every address'} can be reached from other machines, and {protocol} {lack}. "
-                "Use SASL_SSL, or SSL with ssl.client.auth=required; or listen on 127.0.0.1; or accept the risk with "
-                "--insecure (sprawl.insecure=true).",
+                f"{host or 'every address'} can be reached from other hosts, and {protocol} {lack}. Use SASL_SSL, or "
+                "SSL with ssl.client.auth=required; or listen on 127.0.0.1; or accept the risk with --insecure "
+                "(sprawl.insecure=true).",
                 source,
             )
         advertised_host, advertised_port = told.pop(name, (host, port))
@@ -152,13 +152,13 @@ def endpoints_of(
             raise ConfigError("listeners", text, f"the address {address(host, port)} occurs twice.", source)
         endpoints.append(ListenerEndpoint(name, protocol, host, port, advertised_host, advertised_port))
     for name in told.keys() - skipped:
-        raise ConfigError("advertised.listeners", name, "there is no such name in listeners.", advertised_source)
+        raise ConfigError("advertised.listeners", name, "this listener name is not in listeners.", advertised_source)
     if not endpoints:
         problem = "at least one listener for clients is needed."
         if listeners:
             problem = (
-                "this node has only a controller listener, but in Sprawl every node is a broker, and the cluster "
-                "elects its controller. Remove this node, or add a listener for clients."
+                "only a controller listener is configured, but Sprawl has no dedicated controllers: the brokers "
+                "elect one among themselves. Remove this node, or add a listener for clients."
             )
         raise ConfigError("listeners", ",".join(listeners), problem, source)
     return tuple(sorted(endpoints, key=lambda each: each.name != between_nodes.upper()))
@@ -177,7 +177,7 @@ def lack_of(endpoint: ListenerEndpoint, knows_clients: bool) -> str:
     """Returns the protection that a listener lacks, in words; empty if it lacks none."""
     if not endpoint.encrypted:
         return "does not encrypt" if knows_clients else "neither encrypts nor authenticates"
-    return "" if knows_clients else "lets clients in without a login"
+    return "" if knows_clients else "accepts clients without authentication"
 
 
 def http_address(
@@ -194,9 +194,9 @@ def http_address(
         raise ConfigError(
             setting,
             text,
-            f"{host or 'every address'} can be reached from other machines, and HTTP does not encrypt. "
-            "Use https://, or 127.0.0.1, or name a proxy that ends TLS in sprawl.http.trusted.proxies, or accept the "
-            "risk with --insecure (sprawl.insecure=true).",
+            f"{host or 'every address'} can be reached from other hosts, and HTTP does not encrypt. Use https://, or "
+            "127.0.0.1, or add the proxy that terminates TLS to sprawl.http.trusted.proxies, or accept the risk with "
+            "--insecure (sprawl.insecure=true).",
             source,
         )
     return HttpAddress(host, int(match[3]), match[1] == "https")

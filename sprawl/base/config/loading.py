@@ -83,7 +83,7 @@ def load(
             f"{endpoint.name}://{address(endpoint.advertised_host or host, endpoint.advertised_port)}"
             for endpoint in config.all_endpoints
         )
-        chosen["advertised.listeners"] = Setting("advertised.listeners", names, "the name of this machine")
+        chosen["advertised.listeners"] = Setting("advertised.listeners", names, "the name of this host")
         config = configured(chosen)
     return Loaded(config, (*notices_of(chosen), *replaced, *closed_listeners(config)))
 
@@ -95,7 +95,7 @@ def choose(settings: Iterable[Setting]) -> tuple[dict[str, Setting], list[Notice
     for setting in settings:
         earlier = chosen.get(setting.key)
         if earlier is not None and earlier.value != setting.value:
-            replaced.append(Notice(earlier.key, earlier.source, f"{setting.source} sets it again and has priority"))
+            replaced.append(Notice(earlier.key, earlier.source, f"{setting.source} overrides it"))
         chosen[setting.key] = setting
     return chosen, replaced
 
@@ -138,7 +138,7 @@ def parse_file(path: str, text: str, wrong: list[ConfigError] | None = None) -> 
         except tomllib.TOMLDecodeError as problem:
             message = f"not a TOML file: {problem}."
             if "overwrite" in str(problem):
-                message += " A key is there twice, or continues another one, which then needs quotes: "
+                message += " A key is duplicated, or extends another key, in which case both need quotes: "
                 message += '"max.connections" = 9 beside "max.connections.per.ip" = 3.'
             raise ConfigError(path, None, message) from None
         broker = document.pop("broker", {})
@@ -179,7 +179,7 @@ def _toml_text(key: str, value: Any, path: str) -> str:
         return str(value)
     if isinstance(value, list) and all(isinstance(item, str | int) for item in value):
         return ",".join(str(item) for item in value)
-    raise ConfigError(key, str(value), "must be a text, a number, true, false, or a list of texts.", path)
+    raise ConfigError(key, str(value), "must be a string, a number, true, false, or a list of strings.", path)
 
 
 def _check_spelling(setting: Setting) -> None:
@@ -189,9 +189,9 @@ def _check_spelling(setting: Setting) -> None:
         return
     problem, text = "", setting.value.strip()
     if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'":
-        problem = "the quotes would be part of the value: leave them out."
+        problem = "the quotes would be part of the value: remove them."
     elif _PLACEHOLDER.search(setting.value):
-        problem = "only ${env:NAME}, ${file:PATH:KEY} and ${directory:DIR:FILE} are replaced, when a node starts."
+        problem = "only ${env:NAME}, ${file:PATH:KEY} and ${directory:DIR:FILE} are replaced, when a broker starts."
     elif " #" in setting.value and definition.type not in (STRING, PASSWORD):
         problem = "a comment after a value is part of the value: move it to a separate line."
     if problem:
@@ -209,21 +209,21 @@ def notices_of(chosen: Mapping[str, Setting]) -> Iterator[Notice]:
         elif definition.inert:
             yield Notice(key, setting.source, definition.inert)
         elif plain == "ssl.enabled.protocols" and (old := sorted(OUTDATED_TLS.intersection(split_list(setting.value)))):
-            yield Notice(key, setting.source, f"{', '.join(old)} are left out, because they are not secure")
+            yield Notice(key, setting.source, f"{', '.join(old)} are ignored, because they are not secure")
         elif key in overruled:
-            yield Notice(key, setting.source, f"{overruled[key]} is set too and has priority")
+            yield Notice(key, setting.source, f"{overruled[key]} is also set and takes precedence")
         elif not is_for_one_of((*listeners, HTTP), key):
             known = ", ".join(listeners)
             yield Notice(key, setting.source, f"no listener has this name; write one of {known}, in lower case")
         elif key == _BETWEEN_NODES and setting.value.strip().lower() not in ("", *listeners):
-            yield Notice(key, setting.source, f"no listener has this name; nodes connect to {listeners[0].upper()}")
+            yield Notice(key, setting.source, f"no listener has this name; brokers connect to {listeners[0].upper()}")
 
 
 def closed_listeners(config: BrokerConfig) -> Iterator[Notice]:
     """Controller listeners that stay closed, because the node can serve clients without them."""
     for listener in config.controller_listeners:
         if isinstance(listener, ConfigError):
-            yield Notice(listener.key, listener.source, f"{listener.value} stays closed: {listener.problem}")
+            yield Notice(listener.key, listener.source, f"{listener.value} is not opened: {listener.problem}")
 
 
 def _listener_names(chosen: Mapping[str, Setting]) -> list[str]:
@@ -297,7 +297,7 @@ class Placeholders:
         else:
             value = self._in_properties(path, name)
         if value is None:
-            what = "no environment variable has this name" if provider == "env" else f"{path} has no key {name}"
+            what = "this environment variable is not set" if provider == "env" else f"{path} has no key {name}"
             raise ConfigError(key, reference[0], f"{what}.", source)
         return value
 

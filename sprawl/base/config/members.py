@@ -55,7 +55,7 @@ def with_first_id(config: BrokerConfig, node_id: int) -> BrokerConfig:
     if config.id_given:
         return config
     if (step := config.sprawl_node_id_step) > 1:
-        raise ConfigError("sprawl.node.id.step", str(step), "needs node.id, because clusters reserve consecutive ids.")
+        raise ConfigError("sprawl.node.id.step", str(step), "needs node.id, because clusters reserve consecutive IDs.")
     return BrokerConfig.of({**config.given, "node.id": str(node_id)}, config.sources)
 
 
@@ -97,9 +97,13 @@ class _MemberAddresses:
     def of(cls, config: BrokerConfig, endpoints: Iterable[ListenerEndpoint], k: int, nodes: int) -> _MemberAddresses:
         def port(key: str, first: int) -> int:
             if first == 0 and nodes > 1:
-                raise ConfigError(key, config.given.get(key), "several nodes need ports that are known: 0 is for one.")
+                raise ConfigError(
+                    key,
+                    config.given.get(key),
+                    "multiple brokers need fixed ports: port 0 works only for a single broker.",
+                )
             if first + k > 65535:
-                raise ConfigError(key, config.given.get(key), f"node {k + 1} of {nodes} would have port {first + k}.")
+                raise ConfigError(key, config.given.get(key), f"broker {k + 1} of {nodes} would have port {first + k}.")
             return first + k
 
         return cls(
@@ -138,8 +142,8 @@ def _addresses(config: BrokerConfig, nodes: int, endpoints: Iterable[ListenerEnd
                 raise ConfigError(
                     MEMBER_SOURCE,
                     None,
-                    f"two nodes would have {address(host, port)}: listeners and the status address of one node must "
-                    "be as many ports apart as there are nodes.",
+                    f"two brokers would use {address(host, port)}: with N brokers, the ports of each broker's "
+                    "listeners and HTTP address must be at least N apart.",
                 )
             taken.add((host, port))
     return addresses

@@ -111,7 +111,7 @@ def _check(key: str, url: str, *, insecure: bool) -> None:
         parts = urlsplit(url)
         host, _ = parts.hostname or "", parts.port
     except ValueError:
-        raise ConfigError(key, url, "is no URL") from None
+        raise ConfigError(key, url, "is not a valid URL") from None
     if parts.scheme not in ("http", "https") or not host or parts.query or parts.fragment:
         raise ConfigError(key, url, "must be a URL such as https://id.example.com, without ? and #")
     if parts.scheme == "http" and not is_loopback(host) and not insecure:

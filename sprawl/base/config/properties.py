@@ -87,4 +87,4 @@ def _unescape(text: str, line: int) -> str:
     try:  # Java writes an emoji as two escapes, one for each half of its surrogate pair
         return _ESCAPE.sub(character, text).encode("utf-16", "surrogatepass").decode("utf-16")
     except UnicodeDecodeError:
-        raise PropertiesError(f"line {line}: \\u names one half of a surrogate pair without the other") from None
+        raise PropertiesError(f"line {line}: \\u is an unpaired surrogate") from None

@@ -12,7 +12,7 @@ from typing import Final
 from sprawl.base.config.definitions import INT, STRING, Allowed, at_least, setting
 
 UNLIMITED: Final = 2**31 - 1
-OPEN_FILES: Final = "the limit of open files"
+OPEN_FILES: Final = "the open file limit"
 """Source of a `max.connections` that leaves files for segments. No later change may exceed it."""
 _HOST_NAME: Final = re.compile(r"(?:[A-Za-z0-9_-]+\.)*(?![0-9]+\.?$)[A-Za-z0-9_-]+\.?", re.ASCII)
 """A name that ends in a number would be a mistyped address."""

@@ -64,15 +64,15 @@ def column_types(text: str) -> dict[str, str]:
         column = _COLUMN.fullmatch(each)
         if column is None:
             raise ValueError(
-                f"`{each}` is no NAME TYPE. Types are {', '.join(_TYPES)} and decimal(DIGITS,DIGITS BEHIND THE POINT)"
+                f"`{each}` must be NAME TYPE. The types are {', '.join(_TYPES)} and decimal(PRECISION,SCALE)"
             )
         name, kind, digits, scale = column.groups()
         if wrong := _NO_NAME.search(name):
-            raise ValueError(f"leave out the {wrong[0]} in `{name}`: a column is its field's name and its type")
+            raise ValueError(f"remove the {wrong[0]} in `{name}`: a column consists of a field name and a type")
         if any(word.lower() in _NAMES for word in name.split()[1:-1]):
             raise ValueError(f"`{each}` has several types: separate columns by commas")
         if int(scale or 0) > int(digits or 0):
-            raise ValueError(f"`{each}`: more digits behind the point than in all")
+            raise ValueError(f"`{each}`: the scale exceeds the precision")
         if name in types:
             raise ValueError(f"`{name}` has two types")
         types[name] = _NAMES[kind.lower()] if kind else f"decimal({digits},{scale or 0})"

@@ -80,7 +80,7 @@ def check_client_metrics_config(name: str, value: str) -> None:
     definition = CLIENT_METRICS_DEFINITIONS.get(name)
     if definition is None:
         known = ", ".join(CLIENT_METRICS_DEFINITIONS)
-        raise ApiError(ErrorCode.INVALID_REQUEST, f"Unknown client metrics configuration: {name}. Known are {known}.")
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"Unknown client metrics configuration: {name}. Available: {known}.")
     try:
         if definition.type is LIST:
             _check_items(value)
@@ -111,4 +111,4 @@ def _check_items(text: str) -> None:
     if "" in items:
         raise ValueError("an item is empty")
     if len(set(items)) < len(items):
-        raise ValueError("an item is there twice")
+        raise ValueError("an item occurs twice")

@@ -66,7 +66,7 @@ class TextStream:
         try:
             return self._decoder.decode(piece, last).encode()
         except UnicodeError as problem:
-            raise EncodingError(f"begins as UTF-16 or UTF-32 and does not go on so ({problem})") from None
+            raise EncodingError(f"starts as UTF-16 or UTF-32, but is not valid in that encoding ({problem})") from None
 
 
 def _encoding_of(raw: bytes) -> tuple[bytes, str]:

@@ -26,12 +26,12 @@ _OPERATIONS: Final = (
     "two-phase-commit",
 )
 _Name = Annotated[str, Spec(1)]
-_Allowed = Annotated[list[str], "Operations by Kafka's names, such as `alter-configs`."]
+_Allowed = Annotated[list[str], "Kafka's operation names, such as `alter-configs`."]
 
 
 class Acl(Struct):
     resource_type: Annotated[str, Spec(choices=_RESOURCE_TYPES)]
-    resource: Annotated[_Name, "Name, or the beginning of names for `prefixed`. `*` stands for all."]
+    resource: Annotated[_Name, "Resource name, or its prefix for `prefixed`. `*` matches all."]
     pattern: Annotated[str, Spec(choices=("literal", "prefixed"))]
     principal: Annotated[_Name, "For example `User:ann`; `User:*` stands for all users."]
     host: Annotated[_Name, "Address or range of addresses; `*` stands for all."]
@@ -65,8 +65,8 @@ class GrantedTopics(Struct, kw_only=True):
     read: Annotated[tuple[_Name, ...], "Topics to read; `*`: all.", Spec(maximum=1000)] = ()
     group: Annotated[_Name, "The consumer group as which the user reads."] = ""
     write: Annotated[tuple[_Name, ...], "Topics to write; `*`: all.", Spec(maximum=1000)] = ()
-    transactional_id: Annotated[_Name, "For producers with transactions."] = ""
-    prefixed: Annotated[bool, "True: all names are the beginnings of names."] = False
+    transactional_id: Annotated[_Name, "Transactional IDs, for transactional producers."] = ""
+    prefixed: Annotated[bool, "If true, all names are prefixes."] = False
 
 
 class PrincipalGrant(GrantedTopics):
@@ -84,7 +84,10 @@ class PasswordChange(Struct):
     password: _Name
     new: Annotated[bool, "True: create the user. False: change the password."]
     mechanism: Omittable[
-        Annotated[Literal["SCRAM-SHA-256", "SCRAM-SHA-512"], "Default: SCRAM-SHA-512, and all others of the user."]
+        Annotated[
+            Literal["SCRAM-SHA-256", "SCRAM-SHA-512"],
+            "Default: SCRAM-SHA-512, plus any other mechanisms that the user already has.",
+        ]
     ] = UNSET
     end_sessions: Annotated[bool, "True: close the user's connections, and delete its delegation tokens."] = False
     grant: Omittable[GrantedTopics] = UNSET
@@ -98,25 +101,29 @@ class ChangedUser(Struct):
 
 class CallerRights(Struct):
     cluster: _Allowed
-    create_topics: Annotated[bool, "True: topics of some names."]
-    write_topics: Annotated[bool, "True: at least one topic."]
-    sees_all_topics: Annotated[bool, "False: lists of topics and schemas leave some out, if there are any."]
-    sees_all_groups: Annotated[bool, "False: lists of groups leave some out, if there are any."]
+    create_topics: Annotated[bool, "True if the caller may create topics with at least some names."]
+    write_topics: Annotated[bool, "True if the caller may write to at least one topic."]
+    sees_all_topics: Annotated[
+        bool, "False if topic and schema listings may omit entries that the caller is not authorized to see."
+    ]
+    sees_all_groups: Annotated[
+        bool, "False if group listings may omit entries that the caller is not authorized to see."
+    ]
     topic: Omittable[_Allowed] = UNSET
     group: Omittable[_Allowed] = UNSET
 
 
 class CallerSession(Struct):
-    principal: Annotated[str, "The caller as ACLs name it, for example `User:ann`."]
+    principal: Annotated[str, "The caller's ACL principal, for example `User:ann`."]
     groups: Annotated[list[str], "The caller's groups at the identity provider, for example `Group:billing`."]
     logged_in: Annotated[bool, "True if the caller has a session."]
     has_users: Annotated[bool, "True if callers can log in."]
-    node: Annotated[int, "Node id of the node that answers."]
+    node: Annotated[int, "ID of the responding broker."]
     cluster: Annotated[str, "Cluster id."]
 
 
 class LoginMethods(Struct):
-    password: Annotated[bool, "True: with the name and password of a Kafka user."]
+    password: Annotated[bool, "True if users can log in with the name and password of a Kafka user."]
     provider: Annotated[str | None, "Host of the identity provider, for `/v1/session/openid`; null: none."]
 
 

@@ -20,8 +20,8 @@ class Alert(Diagnosis, frozen=True, kw_only=True):
     kind: str = field(name="name")
     level: Annotated[Level, Spec(choices=(Level.WARNING, Level.CRITICAL))] = field(name="severity")
     cause: Annotated[str, "The evidence. A broker of version 0.3.0 or older sends its whole text."] = ""
-    node: Annotated[int, "Node on which the alert fires."]
-    subject: Annotated[str, "The subject as silences name it: `node`, `cluster`, or for example a group and a topic."]
+    node: Annotated[int, "Broker on which the alert fires."]
+    subject: Annotated[str, "The subject, as used in silences: `node`, `cluster`, or for example a group and a topic."]
     for_seconds: Annotated[float, "Time for which the condition has held."] = 0.0
     value: int | float
     text: Annotated[str, "Headline, evidence and action in one line."]
@@ -84,12 +84,12 @@ ALERTS: Final = NodeCall[NoQuery, list[Alert]]("alerts")
 
 class PastAlert(Struct, frozen=True):
     time: Annotated[str, "Time in UTC.", Spec(format="date-time")]
-    node: Annotated[int | None, "Node on which the alert fired."]
+    node: Annotated[int | None, "Broker on which the alert fired."]
     state: Literal["firing", "resolved"]
     name: str | None
     severity: str
     subject: str
-    text: Annotated[str, "Cause and remedy; of a resolved alert, its duration."]
+    text: Annotated[str, "Cause and fix. For a resolved alert, its duration."]
 
 
 class SilenceOrder(Struct, frozen=True):

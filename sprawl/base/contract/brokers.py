@@ -17,7 +17,7 @@ class BrokerStatus(StrEnum):
 
 
 class BrokerPlace(Struct):
-    id: Annotated[int, "Node id."]
+    id: Annotated[int, "Node ID."]
     host: str
     port: int
     rack: str | None
@@ -26,8 +26,10 @@ class BrokerPlace(Struct):
 class BrokerRow(BrokerPlace):
     state: Annotated[
         BrokerStatus,
-        "`fenced`: without a session, so that the broker leads no partitions. `silent`: without an answer, but not "
-        "fenced yet.",
+        (
+            "`fenced`: the broker has no session, and leads no partitions. `silent`: it does not respond, but is not "
+            "fenced yet."
+        ),
     ]
     controller: bool
     leaders: Annotated[int, "Number of partitions that the broker leads."]
@@ -48,7 +50,7 @@ class ListedBroker(BrokerRow):
 
 class BrokerDetails(BrokerRow):
     machine: Annotated[
-        str, "The broker's `sprawl.host`, behind its rack and a slash if other racks have that name too."
+        str, "The broker's `sprawl.host`, prefixed with its rack and a slash if other racks have a host of that name."
     ]
     version: str | None
     fenced: Annotated[bool, "True if `state` is `fenced`.", Spec(deprecated=True)]
@@ -77,7 +79,7 @@ class UnregisterOptions(Struct, omit_defaults=True):
 
 
 class NodeDescription(Struct):
-    id: Annotated[int, "Node id."]
+    id: Annotated[int, "Node ID."]
     cluster: Annotated[str, "Cluster id."]
     version: Annotated[str, "Version of Sprawl."]
     python: str
@@ -96,11 +98,11 @@ class ClusterDescription(Struct):
 
 class ClusterOverview(Struct):
     id: Annotated[str, "Cluster id."]
-    controller: Annotated[int, "Node id of the active controller; -1: none now."]
+    controller: Annotated[int, "Node ID of the active controller; -1: there is none."]
     brokers: Annotated[int, "Number of registered brokers."]
     topics: int
     partitions: int
-    internal_topics: Annotated[int, "The part of `topics` that the cluster keeps for itself."]
+    internal_topics: Annotated[int, "Number of internal topics, which `topics` includes."]
     internal_partitions: Annotated[int, "Partitions of the internal topics."]
     leaderless_partitions: Annotated[int, "Partitions without a leader, internal ones included."]
     under_replicated_partitions: Annotated[int, "Partitions with replicas out of sync, internal ones included."]

@@ -14,7 +14,7 @@ SETTING_SOURCES: Final = {1: "topic", 2: "broker", 3: "cluster", 4: "file", 5: "
 
 class SettingValue(Struct):
     name: Annotated[str, "Kafka's name of the setting."]
-    value: Annotated[str | None, "null: sensitive, or not set."]
+    value: Annotated[str | None, "The value; null if it is sensitive or not set."]
 
 
 class DescribedSetting(SettingValue):

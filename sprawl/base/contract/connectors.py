@@ -21,7 +21,9 @@ class ConnectorStatus(Struct):
     worker: str
     trace: Annotated[str | None, "Error of a failed connector."]
     tasks: list[ConnectorTask]
-    config: Annotated[dict[str, str | None], "Possible secrets are hidden. Send `(hidden)` back to keep them."]
+    config: Annotated[
+        dict[str, str | None], "Values that may be secrets are masked. Send `(hidden)` back to keep them unchanged."
+    ]
 
 
 class ConnectorAction(Struct):

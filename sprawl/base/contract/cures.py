@@ -33,7 +33,7 @@ class Cure(Struct, frozen=True, omit_defaults=True):
 
     kind: Annotated[str, "Later releases may add kinds.", Spec(choices=tuple(map(str, CureKind)))]
     topic: Annotated[str, Spec(1, 249)]
-    partition: Annotated[int | None, "For `rejoin`: the partition that stands still."] = None
+    partition: Annotated[int | None, "For `rejoin`: the stalled partition."] = None
     skipped: Annotated[tuple[SkippedOffsets, ...], "For `rewind`."] = ()
 
     @property
@@ -63,21 +63,25 @@ class CureOptions(Cure, frozen=True):
 class CuredPartition(Struct, frozen=True):
     topic: str
     partition: int
-    committed: Annotated[int | None, "The offset before the cure; null: none."]
-    target: Annotated[int | None, "The offset after the cure. The group moves once it commits a later one."]
+    committed: Annotated[int | None, "The committed offset before the fix; null: none."]
+    target: Annotated[int | None, "The offset after the fix. The group has made progress once it commits a later one."]
     skipped: Annotated[int, "Offsets that the group will never read."] = 0
-    repeated: Annotated[int, "Offsets that the group may read a second time, at most."] = 0
-    reordered: Annotated[int, "Offsets that the group reads after later ones."] = 0
+    repeated: Annotated[int, "Maximum number of offsets that the group may reprocess."] = 0
+    reordered: Annotated[int, "Number of offsets that the group consumes out of order."] = 0
 
 
 class CurePlan(Struct, frozen=True):
     action: Annotated[str, "The change, as a sentence."]
     effects: Annotated[list[str], "Sentences about skipped, repeated and reordered records, and about limits."]
-    partitions: Annotated[list[CuredPartition], "The partitions that the cure touches."]
-    obstacle: Annotated[str | None, "A step that must come first. Until then, only the plan is possible."] = None
+    partitions: Annotated[list[CuredPartition], "The partitions that the fix affects."]
+    obstacle: Annotated[str | None, "A step that is required first. Until it is done, the fix cannot be applied."] = (
+        None
+    )
 
 
 class UnreadWarning(Struct, frozen=True):
-    group: Annotated[str | None, "null: the groups could not be asked, or the warning concerns all readers."]
-    records: Annotated[int | None, "Unread records that the change concerns; null: unknown."]
+    group: Annotated[
+        str | None, "The group; null if the groups could not be queried, or the warning applies to all consumers."
+    ]
+    records: Annotated[int | None, "Unread records that the change affects; null: unknown."]
     message: str

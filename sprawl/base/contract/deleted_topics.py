@@ -23,24 +23,24 @@ class FormerTopic(Struct):
 
 class KeptTopic(FormerTopic, kw_only=True):
     left_ms: Annotated[int, "Time for which the records are kept, unless a disk gets full."]
-    disk_bytes: Annotated[int, "Size of all replicas on the nodes that answered."]
+    disk_bytes: Annotated[int, "Size of all replicas on the brokers that responded."]
     tier_bytes: Annotated[int, "Size of the segments in the cloud tier, without the journal of a diskless topic."]
     copies: Annotated[Omittable[list[list[int]]], "Lists of brokers. An undeletion needs one broker of each list."] = (
         UNSET
     )
-    problem: Annotated[str, "The reason why the topic cannot be undeleted now; empty if it can."]
+    problem: Annotated[str, "Reason why the topic cannot be undeleted now; empty if it can."]
 
 
 class UndeleteOptions(Struct, omit_defaults=True):
     name: Annotated[str, "Default: the former name.", Spec(1, 249)] = ""
-    replace: Annotated[bool, "Deletes a topic that has the name, and keeps it among the deleted ones."] = False
+    replace: Annotated[bool, "If a topic with this name exists, deletes it first. It can be undeleted later."] = False
     plan: OnlyPlan = False
-    drop_protection: Annotated[bool, "Proceeds even if masks or ACLs protect the new name less."] = False
+    drop_protection: Annotated[bool, "Proceeds even if the new name has weaker masks or ACLs."] = False
 
 
 class UndeletedTopic(FormerTopic):
-    warnings: Annotated[list[str], "What is left to do."]
-    replaced: Annotated[Omittable[UUID], "Id of the topic that is deleted in exchange."] = UNSET
+    warnings: Annotated[list[str], "Remaining manual steps."]
+    replaced: Annotated[Omittable[UUID], "ID of the existing topic that was deleted to free the name."] = UNSET
 
 
 class KeptTopics(Struct):

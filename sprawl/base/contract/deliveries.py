@@ -21,7 +21,7 @@ class DeliveryCount(Struct):
 class PartitionDeliveries(Struct):
     topic: str
     partition: int
-    locked: Annotated[int, "Records that members have at the moment."]
+    locked: Annotated[int, "Records currently acquired by members."]
     oldest_lock_seconds: Annotated[float | None, "Time since the oldest of these deliveries; null: none is locked."]
     deliveries: list[DeliveryCount]
 
@@ -35,14 +35,20 @@ class WaitingRecord(Struct):
     topic: str
     partition: int
     offset: int
-    key: Annotated[str | None, "Key of the record; null: none, or hidden. Bytes that are no UTF-8 are `\\xff`."]
+    key: Annotated[str | None, "Key of the record; null: none, or hidden. Bytes that are not valid UTF-8 are `\\xff`."]
     written_ms: Annotated[int, "Timestamp of the record: milliseconds since 1970."] = field(name="written")
-    reason: Annotated[WaitReason, "`key`: an earlier record of the key is unfinished. `pause`: a delivery has failed."]
+    reason: Annotated[
+        WaitReason,
+        (
+            "`key`: an earlier record of the key is unfinished. `pause`: the record is backing off after a failed "
+            "delivery."
+        ),
+    ]
     deliveries: Annotated[int, "Deliveries so far."]
-    pause_seconds: Annotated[float | None, "Rest of the pause, of this record or of the one that it waits for."]
-    behind: Annotated[int | None, "Offset of the first unfinished record of the key, for which this one waits."]
-    member_id: Annotated[str | None, "Member that has this first record; null: none has it now."] = field(name="member")
-    held_seconds: Annotated[float | None, "Time since the member got it."]
+    pause_seconds: Annotated[float | None, "Remaining backoff of this record, or of the record that blocks it."]
+    behind: Annotated[int | None, "Offset of the key's first unfinished record, which blocks this one."]
+    member_id: Annotated[str | None, "Member that has acquired the blocking record; null: none."] = field(name="member")
+    held_seconds: Annotated[float | None, "Time since the member acquired it."]
 
 
 class WaitingQuery(OneGroup):
@@ -70,10 +76,10 @@ class ChosenLetters(Struct):
 
 class ReturnedLetter(Struct, kw_only=True):
     id: Annotated[str, "The dead letter: TOPIC-PARTITION@OFFSET."]
-    origin: Annotated[str, "The original record, likewise."] = field(name="from")
+    origin: Annotated[str, "The original record: TOPIC-PARTITION@OFFSET."] = field(name="from")
     into: Annotated[str | None, "Topic of the original."]
     why: Annotated[Omittable[str], "Never sent over HTTP, because the reason may quote masked fields."] = UNSET
-    problem: Annotated[str | None, "Reason why it was not sent back; null: it was."]
+    problem: Annotated[str | None, "Reason why the dead letter was not redriven; null if it was."]
 
 
 class DueQuery(Struct):
@@ -106,11 +112,11 @@ class DueProblem(Struct):
 
 class DueRecords(Struct):
     target: Annotated[str, "Topic that gets the records."]
-    records: Annotated[int, "Records that wait, without those of the partitions in `problems` that are not counted."]
-    hours: Annotated[list[DueHour], "The first hours in which records are due."]
+    records: Annotated[int, "Pending records, excluding partitions that `problems` lists as not counted."]
+    hours: Annotated[list[DueHour], "Pending records by the hour in which they are due, earliest first."]
     later: Annotated[int, "Records that are due after these hours."]
-    late_seconds: Annotated[float | None, "Longest wait of a record that is due; null: unknown."]
-    problems: Annotated[list[DueProblem], "Partitions that are not counted, or keep due records."]
+    late_seconds: Annotated[float | None, "Longest delay of an overdue record; null: unknown."]
+    problems: Annotated[list[DueProblem], "Partitions that could not be counted, or cannot deliver their due records."]
 
 
 DELIVERIES: Final = NodeCall[OneGroup, list[PartitionDeliveries]]("deliveries", seconds=10)

@@ -150,7 +150,7 @@ class Finding(Diagnosis, frozen=True, kw_only=True):
     cause: str = field(name="message")
     check: DoctorCheck
     subject: Annotated[str, "The affected brokers, partitions, topics or groups."]
-    title: Annotated[str, "The subject as people call it, such as `broker 3`."]
+    title: Annotated[str, "The subject's display name, such as `broker 3`."]
     remedy: Annotated[str | None, "The next step with its command; null if there is nothing to do."]
     docs: Annotated[str | None, "Page with an explanation, relative to the repository."]
 
@@ -159,7 +159,7 @@ class Incident(Finding, frozen=True, kw_only=True):
     """A finding with the findings that it explains. It has the worst level among them."""
 
     explained: tuple[Finding, ...]
-    effects: Annotated[tuple[str, ...], "The explained findings, as lines for people."]
+    effects: Annotated[tuple[str, ...], "The related findings that this one explains, as display text."]
     since: Annotated[int | None, "Milliseconds since 1970; null: not known."]
 
 

@@ -66,8 +66,8 @@ Omittable: TypeAlias = T | UnsetType
 """A field that JSON leaves out while its value is `msgspec.UNSET`."""
 LongText = Annotated[str, Spec(is_long=True)]
 RecordText = Annotated[str, Spec(is_record_data=True)]
-OnlyPlan = Annotated[bool, "True: only return what would change."]
-Live = Annotated[bool, "Pause the running members for the move. The answer may take a minute."]
+OnlyPlan = Annotated[bool, "If true, only return what would change."]
+Live = Annotated[bool, "Pause the running members during the reset. The request may take up to a minute."]
 
 
 def or_none(value: Omittable[T]) -> T | None:

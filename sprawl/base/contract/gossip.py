@@ -10,17 +10,17 @@ from sprawl.base.contract.calls import NodeCall, NoQuery
 
 
 class GossipFinding(Struct):
-    time: Annotated[int, "When the first node noticed it, in milliseconds since 1970."]
-    node: Annotated[int, "The node that the finding is about."]
+    time: Annotated[int, "When the first broker detected it, in milliseconds since 1970."]
+    node: Annotated[int, "The broker that the finding is about."]
     finding: Annotated[str, "`joined`, `suspected`, `cleared`, `died`, `left`, `changed` or `conflict`."]
-    seen_by: Annotated[list[int], "The nodes that have noticed it, the first one first."]
-    life: Annotated[str, "Tells the runs of the node apart, and its answers to suspicions."]
+    seen_by: Annotated[list[int], "The brokers that detected it, in order of detection."]
+    life: Annotated[str, "Distinguishes the broker's restarts and its refutations of suspicions."]
 
 
 class PeerStatus(Struct):
     """A registered broker in the peer-to-peer layer."""
 
-    id: Annotated[int, "Node id."]
+    id: Annotated[int, "Node ID."]
     host: Annotated[str, "The broker's `sprawl.host`."]
     rack: str | None
     voter: Annotated[bool, "True if the broker votes in the metadata quorum."]

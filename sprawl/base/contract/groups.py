@@ -104,7 +104,7 @@ class LagRow(Struct):
         "For a share group, the offset of the oldest record that is not finished. null: the group has committed "
         "nothing, and its lag counts from the oldest record.",
     ]
-    next_offset: Annotated[int | None, "Log end of the partition; null: its leader did not answer."]
+    next_offset: Annotated[int | None, "Log end of the partition; null: its leader did not respond."]
     lag: Annotated[int | None, "Records that the group has not read; null: unknown."]
     lag_seconds: Annotated[float | None, "Age of the next record to read; null: unknown."] = None
     committed_at: Annotated[int | None, "Time of the last commit, in ms since 1970; null: none, or unknown."] = None
@@ -113,8 +113,12 @@ class LagRow(Struct):
 class TotalLag(Struct):
     group: str
     records: Annotated[int, "Records that the group has not read, over all partitions whose lag is known."]
-    seconds: Annotated[float | None, "Age of the oldest of them; null: the group has not begun, so it is unknown."]
-    unknown_partitions: Annotated[int, "Partitions that are not in it, because their leaders did not answer."] = 0
+    seconds: Annotated[
+        float | None, "Age of the oldest unread record; null: unknown, because the group has not started consuming."
+    ]
+    unknown_partitions: Annotated[
+        int, "Number of partitions that the lag excludes, because their leaders did not respond."
+    ] = 0
 
 
 class SentLag(TotalLag, array_like=True):
@@ -134,18 +138,20 @@ class RebalanceOutcome(StrEnum):
 
 
 class Rebalance(Struct, frozen=True):
-    generation: Annotated[int, "Generation that the rebalance led to, or would have."] = field(name="id")
+    generation: Annotated[int, "Generation that the rebalance produced, or would have produced."] = field(name="id")
     began_ms: Annotated[int, "Milliseconds since 1970."] = field(name="began")
-    took_ms: Annotated[int | None, "Time until the assignment or the next rebalance; null: under way, unknown."] = None
+    took_ms: Annotated[
+        int | None, "Time until the assignment or the next rebalance; null: still in progress, or unknown."
+    ] = None
     outcome: Annotated[
         RebalanceOutcome, "`interrupted`: the next rebalance began before all members had their assignment."
     ] = RebalanceOutcome.UNDER_WAY
-    reason: Annotated[str, "Empty if another node coordinated the rebalance."] = ""
+    reason: Annotated[str, "Empty if another broker coordinated the rebalance."] = ""
     members: int = 0
     joined: int = 0
     left: int = 0
-    who_joined: Annotated[tuple[RebalanceMember, ...], "The first ten."] = ()
-    who_left: Annotated[tuple[RebalanceMember, ...], "The first ten."] = ()
+    who_joined: Annotated[tuple[RebalanceMember, ...], "The first ten entries."] = ()
+    who_left: Annotated[tuple[RebalanceMember, ...], "The first ten entries."] = ()
 
 
 class RebalanceOptions(Struct, omit_defaults=True):
@@ -159,7 +165,9 @@ class RebalanceQuery(OneGroup):
 
 class SeekOptions(Struct, omit_defaults=True):
     to: Annotated[Literal["earliest", "latest", "time", "offset"], "`time`: the first record of that time or later."]
-    offset: Annotated[Omittable[int], "With `offset`: the offset, or the nearest in the log.", Spec(0, INT64)] = UNSET
+    offset: Annotated[
+        Omittable[int], "With `offset`: the target offset, which is clamped to the log's range.", Spec(0, INT64)
+    ] = UNSET
     partitions: Annotated[Omittable[list[Annotated[int, Spec(0, INT32)]]], Spec(1, 10_000)] = UNSET
     time: Annotated[Omittable[int], "With `time`: milliseconds since 1970.", Spec(0, INT64)] = UNSET
     topic: Annotated[Omittable[str], "Only this topic. Default: all topics that the group has read."] = UNSET
@@ -191,7 +199,7 @@ class UndoneOffset(NamedPartition):
 class SoughtOffset(Struct):
     topic: str
     partition: int
-    committed_offset: Annotated[int | None, "The offset before; null: the group had committed none."]
+    committed_offset: Annotated[int | None, "The previous committed offset; null: none."]
     new_offset: int
     lag: Annotated[int, "Records from the new offset to the end of the partition."]
 

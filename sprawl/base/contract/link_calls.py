@@ -204,7 +204,7 @@ class LeftBehind(Struct, frozen=True):
 
     def __str__(self) -> str:
         if self.count is None:
-            return f"another producer has written to the former source, from offset {self.first} on"
+            return f"another producer has written to the former source, from offset {self.first} onward"
         last = self.first + self.count - 1
         return f"another producer has written to the former source, at offsets {self.first} to {last}"
 

@@ -152,9 +152,12 @@ class LinkDiagnosis(Diagnosis, frozen=True, kw_only=True):
     level: Level = Level.UNKNOWN
     cause: str = msgspec.field(name="text")
     step: str = msgspec.field(name="remedy", default="")
-    subject: Annotated[str, "Such as `topic orders` or `group billing`."]
-    topics: Annotated[tuple[str, ...], "The topics that are concerned; empty: all may be."] = ()
-    aspect: Annotated[LinkAspect | None, "The key of `outcomes` that it concerns; null: all, or by its kind."] = None
+    subject: Annotated[str, "The subject, such as `topic orders` or `group billing`."]
+    topics: Annotated[tuple[str, ...], "The affected topics; empty if any topic may be affected."] = ()
+    aspect: Annotated[
+        LinkAspect | None,
+        "The key of `outcomes` that the finding affects; null if it affects all, or if its kind determines that.",
+    ] = None
 
     def _derive_level(self, matters: bool) -> None:
         """Sets the level, which older nodes do not send."""
@@ -171,8 +174,11 @@ class LinkDiagnosis(Diagnosis, frozen=True, kw_only=True):
 
 
 class LinkFindingRow(LinkDiagnosis, frozen=True, kw_only=True):
-    matters: Annotated[bool, "True: clients can lose records, or behave differently after a move. False: a note."]
-    stops: Annotated[tuple[MoveStep, ...], "Steps that are not safe now."]
+    matters: Annotated[
+        bool,
+        "True if clients could lose records or behave differently after migrating; false for an informational note.",
+    ]
+    stops: Annotated[tuple[MoveStep, ...], "Migration steps that are currently unsafe."]
 
     def __post_init__(self) -> None:
         self._derive_level(self.matters)

@@ -10,9 +10,11 @@ from msgspec import UNSET, Struct
 from sprawl.base.contract.fields import Omittable, OnlyPlan, Spec
 from sprawl.base.contract.link_findings import AspectOutcomes, LinkFindingRow, RecordRange
 
-_SourceId = Annotated[str | None, "Cluster id of the source; null: it has not answered yet."]
-_Settings = Annotated[dict[str, str], "`bootstrap.servers`, `topics.include` and others. Answers hide secrets."]
-_Problem = Annotated[str, "Reason why the source cannot be followed now; empty: it can."]
+_SourceId = Annotated[str | None, "Cluster ID of the source; null: it has not responded yet."]
+_Settings = Annotated[
+    dict[str, str], "`bootstrap.servers`, `topics.include` and others. Secrets are masked in responses."
+]
+_Problem = Annotated[str, "Reason why the source currently cannot be mirrored; empty if it can."]
 ReadingSide = Literal["source", "here", "both", "none"]
 
 
@@ -21,29 +23,29 @@ class LinkName(Struct, frozen=True):
 
 
 class LinkSummary(LinkName, frozen=True):
-    source: Annotated[str, "Addresses of its brokers."]
+    source: Annotated[str, "Bootstrap servers of the source."]
     source_id: _SourceId
     topics: Annotated[int, "Number of topics that belong to the link."]
-    stopped: Annotated[int, "Number of these that no longer follow."]
-    left_out: Annotated[int, "Number of topics at the source that match, but cannot be followed."]
+    stopped: Annotated[int, "Number of the link's topics that have stopped mirroring."]
+    left_out: Annotated[int, "Number of topics at the source that match, but cannot be mirrored."]
     problem: _Problem
 
 
 class MirrorProgress(Struct, frozen=True):
     topic: str
-    partitions: Annotated[int, "Number of partitions that follow now."]
-    lag: Annotated[int | None, "Records that are not here yet; null: unknown."]
-    lag_seconds: Annotated[float | None, "Time for which records have been missing; null: unknown."]
+    partitions: Annotated[int, "Number of partitions that are currently being mirrored."]
+    lag: Annotated[int | None, "Replication lag in records; null: unknown."]
+    lag_seconds: Annotated[float | None, "Replication lag as a time; null: unknown."]
     direct_per_second: Annotated[float | None, "Records that producers still write at the source; null: unknown."]
     stale: Annotated[bool, "True: the copy may have missed deletions."]
-    stopped: Annotated[str, "Reason why the topic no longer follows; empty: it follows."]
-    problem: Annotated[str, "Reason why the latest records are not here; empty: they are, or are on their way."]
+    stopped: Annotated[str, "Reason why the topic has stopped mirroring; empty if it is mirroring."]
+    problem: Annotated[str, "Reason why the mirror is lagging; empty if it is up to date or catching up."]
 
 
 class WrittenBackTopic(Struct):
     topic: str
     lag: Annotated[int | None, "Records that the former source does not have yet; null: unknown."] = 0
-    problem: Annotated[str, "Reason why it does not have the latest records; empty: it has, or soon will."] = ""
+    problem: Annotated[str, "Reason why the former source is lagging; empty if it is up to date or catching up."] = ""
     next_steps: Annotated[list[str], "Commands that copy records which only the former source has."] = []
 
 
@@ -69,7 +71,7 @@ class LinkAction(StrEnum):
 
 class LinkAdvice(Struct, frozen=True):
     text: str
-    action: Annotated[LinkAction, "Empty: no command does it."] = LinkAction.NONE
+    action: Annotated[LinkAction, "Action that performs this step; empty if there is none."] = LinkAction.NONE
     topics: list[str] = []
     command: str = ""
 
@@ -77,19 +79,23 @@ class LinkAdvice(Struct, frozen=True):
 class LinkDetails(LinkName, frozen=True, kw_only=True):
     settings: _Settings
     source_id: _SourceId
-    looked_at: Annotated[int | None, "Latest look at its topics, in milliseconds since 1970; null: none yet."]
+    looked_at: Annotated[
+        int | None, "Time of the last check of the source's topics, in milliseconds since 1970; null: none yet."
+    ]
     problem: _Problem
-    promoted: Annotated[list[str], "Topics whose home is here by now."]
-    warnings: Annotated[list[str], "Problems with groups, ACLs or nodes."]
+    promoted: Annotated[list[str], "Topics that have been promoted on this cluster."]
+    warnings: Annotated[list[str], "Problems with groups, ACLs or brokers."]
     topics: list[MirrorProgress]
-    written_back: Annotated[list[WrittenBackTopic], "Promoted topics whose records also go to the former source."]
+    written_back: Annotated[
+        list[WrittenBackTopic], "Promoted topics whose records are written back to the former source."
+    ]
     left_out: list[LeftOutTopic]
     groups: list[LinkGroup]
     without_login: Annotated[list[str], "Principals of copied ACLs that have no SCRAM password here."]
-    findings: Annotated[list[LinkFindingRow] | None, "As `verify` has found lately; null: not verified yet."] = None
-    all_compared_at: Annotated[int | None, "End of the last comparison of all records; null: none, or differing."] = (
-        None
-    )
+    findings: Annotated[list[LinkFindingRow] | None, "Findings of the latest `verify`; null: not verified yet."] = None
+    all_compared_at: Annotated[
+        int | None, "End of the last full record comparison; null if there was none, or it found differences."
+    ] = None
     next_step: LinkAdvice
 
 
@@ -97,36 +103,38 @@ class PlannedMirror(Struct, frozen=True):
     topic: str
     partitions: int
     bytes: Annotated[int | None, "Size at the source; null: unknown."]
-    problem: Annotated[str, "Reason why the link cannot follow it; empty: it can."]
+    problem: Annotated[str, "Reason why the link cannot mirror the topic; empty if it can."]
 
 
 class LinkPlan(LinkName, frozen=True):
-    source_id: Annotated[str | None, "Cluster id of the source."]
+    source_id: Annotated[str | None, "Cluster ID of the source."]
     topics: list[PlannedMirror]
-    summary: Annotated[str, "Number and size of the topics, and the time until all is here."]
+    summary: Annotated[str, "Number and size of the topics, and the estimated time to copy them."]
     problem: Annotated[str, "Reason why the link would copy nothing; empty: there is none."]
 
 
 class TopicOutcome(Struct, frozen=True):
     topic: str
-    problem: Annotated[str, "Reason why the change is not possible now, or the step that is left; empty: all is well."]
-    note: Annotated[str, "Effect of a planned change; empty: none that matters."] = ""
+    problem: Annotated[str, "Reason why the change is currently not possible, or the remaining step; empty on success."]
+    note: Annotated[str, "Effect of a planned change; empty if there is no significant effect."] = ""
     elsewhere: Annotated[Omittable[str], "Warning about topics that have no row; the same in all rows."] = UNSET
 
 
 class VerificationReport(Struct, frozen=True, kw_only=True):
-    outcomes: Annotated[Omittable[AspectOutcomes], "Nodes before version 0.3.0 tell none."] = UNSET
-    resumed_offsets: Annotated[int, "Offsets that `unread` lacks, because an interrupted run has compared them."] = 0
+    outcomes: Annotated[Omittable[AspectOutcomes], "Brokers before version 0.3.0 do not report this."] = UNSET
+    resumed_offsets: Annotated[
+        int, "Offsets that `unread` excludes, because an interrupted run has already compared them."
+    ] = 0
     findings: list[LinkFindingRow]
     topics: Annotated[int, "Number of topics that were compared."]
     groups: Annotated[int, "Number of groups that were compared."]
     equal_records: Annotated[int, "Number of records that were compared and are equal."]
-    unread: Annotated[list[RecordRange], "Offsets whose records are not compared yet. `compare` takes them."]
+    unread: Annotated[list[RecordRange], "Offset ranges that have not been compared yet, as input for `compare`."]
 
 
 class NewLink(LinkName, frozen=True):
     settings: _Settings
-    plan: Annotated[bool, "True: only ask the source for its topics."]
+    plan: Annotated[bool, "If true, only list the source's topics, without creating the link."]
 
 
 class LinkChanges(Struct, frozen=True):
@@ -143,24 +151,30 @@ class TopicsToFailOver(Struct, frozen=True, omit_defaults=True):
 
 
 class TopicsToReturn(TopicsToFailOver, frozen=True):
-    force: Annotated[bool, "True: also if findings of `verify` stop this step."] = False
+    force: Annotated[bool, "If true, proceed even if findings of `verify` block this step."] = False
 
 
 class TopicsToPromote(TopicsToFailOver, frozen=True):
-    quiet: Annotated[int, "Seconds for which no record may have come but through the link.", Spec(0)] = 60
-    force: Annotated[bool, "True: abort open transactions; accept stale topics, equal producer ids, findings."] = False
+    quiet: Annotated[
+        int, "Seconds for which the source must have received no records except through the link.", Spec(0)
+    ] = 60
+    force: Annotated[
+        bool, "If true, abort open transactions, and accept stale topics, producer ID conflicts and findings."
+    ] = False
 
 
 class TopicsToRefresh(Struct, frozen=True):
     topics: Annotated[list[str], Spec(1)]
     plan: OnlyPlan = False
-    force: Annotated[bool, "True: also topics whose home is here, and the last copies of records."] = False
+    force: Annotated[bool, "If true, also refresh promoted topics and last copies of records."] = False
 
 
 class TopicsToVerify(Struct, frozen=True, omit_defaults=True):
     topics: Annotated[list[str], "Empty or absent: everything that the source has."] = []
-    accept_gaps: Annotated[bool, "True: forget the records that the source deleted before they were copied."] = False
-    accept: Annotated[list[str], "Subjects of findings whose remedy allows to accept them; `*` is any text."] = []
+    accept_gaps: Annotated[bool, "If true, stop reporting records that expired before they were copied."] = False
+    accept: Annotated[
+        list[str], "Subjects of the findings to accept, if their fix allows that; `*` matches any text."
+    ] = []
 
 
 class RangesToCompare(Struct, frozen=True):

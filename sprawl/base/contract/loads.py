@@ -167,23 +167,26 @@ class TrafficPoint(Struct):
 
 class ClusterTraffic(Struct):
     points: list[TrafficPoint]
-    missing: Annotated[list[int], "Nodes that are down or did not answer: their traffic may be missing."]
+    missing: Annotated[list[int], "Brokers that are down or did not respond: their traffic may be missing."]
 
 
 class DiskFigures(Struct, kw_only=True):
     unknown: WhyUnknown = None
     path: Annotated[str | None, "The data directory."] = None
-    used_bytes: Annotated[int | None, "Of the whole disk, which other nodes and programs may share."] = None
-    log_bytes: Annotated[int | None, "The part of `used_bytes` that this node's partitions take."] = None
+    used_bytes: Annotated[int | None, "Size of the whole disk, which other brokers and programs may share."] = None
+    log_bytes: Annotated[int | None, "The part of `used_bytes` that this broker's partitions take."] = None
     free_bytes: int | None = None
     fills: Annotated[bool | None, "True if the disk is expected to get full. Null in the first ten minutes."] = None
-    days_until_full: Annotated[float | None, "By the recent rate and retention; null unless `fills` is true."] = None
-    sync_ms: Annotated[float | None, "Mean time of recent syncs, or the age of a sync that does not end."] = None
+    days_until_full: Annotated[
+        float | None,
+        "Predicted time until the disk is full, based on recent growth and retention; null unless `fills` is true.",
+    ] = None
+    sync_ms: Annotated[float | None, "Mean latency of recent fsyncs, or the age of an fsync that is stuck."] = None
 
 
 class DiskRow(DiskFigures):
     node: int
-    stepped_aside: Annotated[bool, "True while the node leaves its partitions to others, because its disk is slow."]
+    stepped_aside: Annotated[bool, "True while the broker has handed over its partitions because its disk is slow."]
 
 
 class MissingBucket(Struct, frozen=True):
@@ -251,17 +254,20 @@ class ClusterBackup(Struct):
     oldest: Annotated[str | None, "The partition that has this record, or `metadata and offsets`."] = None
     target_seconds: Annotated[float | None, "`sprawl.tier.backup.age.ms`; null: no limit."] = None
     overdue: Annotated[bool, "True if the bucket lacks a record of more than twice that age."] = False
-    topics_without_backup: Annotated[tuple[str, ...], "They have no cloud tier, or uploads are off or delayed."] = ()
+    topics_without_backup: Annotated[
+        tuple[str, ...],
+        "Topics that are not backed up, because they have no cloud tier, or uploads are off or delayed.",
+    ] = ()
     rehearsed_seconds: Annotated[float | None, "Time since the last audit without problems; null: not yet."] = None
     problems: Annotated[tuple[str, ...], "Objects that are missing, damaged or about to expire."] = ()
-    trash_bytes: Annotated[Mapping[str, int] | None, "Deleted segments that still stay, by topic; null: unknown."] = (
-        None
-    )
+    trash_bytes: Annotated[
+        Mapping[str, int] | None, "Deleted segments that are still in the trash, by topic; null: unknown."
+    ] = None
     cache_bytes: Annotated[Mapping[str, int] | None, "Read back from the bucket to disks; null: unknown."] = None
     without_bucket: Annotated[tuple[MissingBucket, ...], "Brokers that lack the bucket, and have no backup."] = ()
     risks: Annotated[tuple[BackupRisk, ...], "The `problems`, split into cause and next step."] = ()
     store: Annotated[StoreDescription | None, "The bucket's properties; null: not yet known."] = None
-    old_version_bytes: Annotated[Mapping[str, int] | None, "Of segments, by topic; null: unknown."] = None
+    old_version_bytes: Annotated[Mapping[str, int] | None, "Old versions of segments, by topic; null: unknown."] = None
     total_old_version_bytes: Annotated[int | None, "Includes journals, backups and deleted topics."] = None
 
 

@@ -16,7 +16,9 @@ from sprawl.base.contract.groups import OneGroup, RebalanceMember
 LONGEST_PAUSE_SECONDS: Final = 365 * 86_400
 
 MoveId = Annotated[
-    str, "Names the pause of one live move. Such a pause neither replaces nor ends that of an operator.", Spec(0, 64)
+    str,
+    "Identifies the pause of one live offset reset. Such a pause neither replaces nor ends an operator's pause.",
+    Spec(0, 64),
 ]
 
 
@@ -26,7 +28,7 @@ class GroupPause(Struct, frozen=True):
     user: str
     reason: str
     since: Annotated[int, "Milliseconds since 1970."]
-    until: Annotated[int | None, "The group resumes by itself at this time; null: never."]
+    until: Annotated[int | None, "The group resumes automatically at this time; null: never."]
 
     def __str__(self) -> str:
         end = "a resume" if self.until is None else f"{datetime.fromtimestamp(self.until // 1000, UTC):%F %T} UTC"
@@ -37,12 +39,16 @@ class PauseStatus(Struct):
     group: str
     pause: Annotated[GroupPause | None, "null: the group is not paused."]
     members: int
-    holders: Annotated[list[RebalanceMember], "Members that have partitions. In a rebalance, those that hold it up."]
+    holders: Annotated[
+        list[RebalanceMember], "Members that still have partitions. During a rebalance, the members that delay it."
+    ]
     open_offsets: Annotated[int, "Partitions with an offset in an open transaction."]
     uncommitted: Annotated[
         dict[str, list[int]],
-        "Subscribed partitions without a committed offset, by the topics that the user may see. "
-        "After a pause, the group resumes there at the offset at which its member started.",
+        (
+            "Subscribed partitions without a committed offset, for the topics that the user may describe. After a "
+            "pause, the group resumes each of them at the offset at which its member started."
+        ),
     ] = {}
 
     @property
@@ -51,7 +57,10 @@ class PauseStatus(Struct):
 
 
 class PauseOptions(Struct, omit_defaults=True):
-    seconds: Annotated[Annotated[int, Spec(1, LONGEST_PAUSE_SECONDS)] | None, "Length; null: until a resume."] = None
+    seconds: Annotated[
+        Annotated[int, Spec(1, LONGEST_PAUSE_SECONDS)] | None,
+        "Duration of the pause; null: until the group is resumed.",
+    ] = None
     reason: Annotated[str, Spec(0, 500)] = ""
     move_id: MoveId = ""
     plan: OnlyPlan = False

@@ -22,4 +22,4 @@ class ProblemDetails(Struct):
     detail: str
     instance: str
     error: Annotated[Omittable[str], "Kafka's name of the error."] = UNSET
-    refused: Annotated[Omittable[list[RefusedReceipt]], "Receipts that do not count."] = UNSET
+    refused: Annotated[Omittable[list[RefusedReceipt]], "Receipts that were rejected."] = UNSET

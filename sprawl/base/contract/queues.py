@@ -11,15 +11,15 @@ from sprawl.base.contract.calls import NodeCall
 from sprawl.base.contract.fields import Spec
 from sprawl.base.contract.records import MAX_RECORDS, FoundRecord, LeftOutRecord
 
-_Receipt = Annotated[str, "Acknowledges this delivery, on any node."]
+_Receipt = Annotated[str, "Receipt for acknowledging this delivery on any broker."]
 _DeliveryCount = Annotated[int, "1 for the first delivery."]
 _Receipts = Annotated[tuple[str, ...], "Receipts.", Spec(maximum=MAX_RECORDS)]
 
 
 class ReceiveRequest(Struct):
     topics: Annotated[list[str], Spec(1, 100)]
-    max: Annotated[int, "Most records. Default: 10.", Spec(1, MAX_RECORDS)] = 10
-    wait_ms: Annotated[int, "Longest wait for the first record. Default: 0.", Spec(0, 30_000)] = 0
+    max: Annotated[int, "Maximum number of records. Default: 10.", Spec(1, MAX_RECORDS)] = 10
+    wait_ms: Annotated[int, "Maximum time to wait for the first record. Default: 0.", Spec(0, 30_000)] = 0
 
 
 class QueueRecord(FoundRecord, kw_only=True):
@@ -42,7 +42,9 @@ class UnavailablePartition(Struct):
 
 class QueueRecords(Struct):
     records: list[QueueRecord]
-    left_out: Annotated[list[LeftOutQueueRecord], "Locked records that cannot be read here. Reject or release them."]
+    left_out: Annotated[
+        list[LeftOutQueueRecord], "Acquired records that cannot be returned over HTTP. Reject or release them."
+    ]
     lock_ms: Annotated[int, "Time in which the records must be acknowledged or renewed."]
     unavailable: Annotated[list[UnavailablePartition], "Partitions that could not be read now."]
 

@@ -46,14 +46,14 @@ class QuotaAlteration(Struct):
 
 
 class NodeQuotaUse(Struct):
-    node: Annotated[int, "Node that the client is connected to. Each node counts by itself."]
+    node: Annotated[int, "Broker that the client is connected to. Each broker enforces quotas independently."]
     quota: Annotated[str, Spec(choices=QUOTA_LIMITS)]
     user: Annotated[str | None, "Null: clients of all users."]
     client_id: Annotated[str | None, "Null: all clients of the user."]
     limit: Annotated[float, "Per second."]
-    used: Annotated[float, "Per second, over the last windows."]
-    throttle_seconds: Annotated[float, "Time that the client had to wait since the start."]
-    throttled_for: Annotated[float, "Seconds since it got over the quota; 0: it is within."]
+    used: Annotated[float, "Rate per second, over the recent quota windows."]
+    throttle_seconds: Annotated[float, "Total throttle time of the client since the broker started."]
+    throttled_for: Annotated[float, "Seconds for which the client has exceeded the quota; 0 if it is within the quota."]
 
 
 QUOTA_USE: Final = NodeCall[NoQuery, list[NodeQuotaUse]]("quota-use")

@@ -25,7 +25,7 @@ class PlainJson(Struct):
 
 
 class JsonBySchema(Struct):
-    schema: Annotated[str, "Id, GUID or subject; a Protobuf message may follow `#`.", Spec(1)]
+    schema: Annotated[str, "ID, GUID or subject; a Protobuf message may follow `#`.", Spec(1)]
     text: Annotated[RecordText, "JSON."]
 
 
@@ -45,13 +45,17 @@ class PostedRecord(Struct):
     value: NewContent
     key: NewContent = None
     headers: tuple[ShownHeader, ...] = ()
-    partition: Annotated[Omittable[int], "Default: by the hash of the key, or any without one.", Spec(0, INT32)] = UNSET
+    partition: Annotated[
+        Omittable[int],
+        "Default: chosen by the key's hash, or any partition for a record without a key.",
+        Spec(0, INT32),
+    ] = UNSET
     timestamp: Annotated[Omittable[int], "Milliseconds since the epoch; default: now.", Spec(0, INT64)] = UNSET
 
 
 class PostedRecords(Struct):
     records: Annotated[list[PostedRecord], Spec(1, MAX_RECORDS)]
-    validate_only: Annotated[bool, "Only check the records, append none."] = False
+    validate_only: Annotated[bool, "Validate the records without appending them."] = False
 
 
 class RecordPosition(Struct):
@@ -80,12 +84,12 @@ class ShownRecord(Struct):
 class RecordPage(Struct):
     records: list[ShownRecord]
     next_offset: Annotated[int, "Offset for the next request."]
-    end_offset: Annotated[int, "End of the committed records."]
+    end_offset: Annotated[int, "The partition's high watermark."]
 
 
 class DecodedPart(Struct):
     json: Annotated[Omittable[str], "The content as JSON text, so that long numbers keep all digits."] = UNSET
-    schema: Annotated[Omittable[str], "Id of the schema, and the name of the message behind `#`."] = UNSET
+    schema: Annotated[Omittable[str], "ID of the schema, followed by `#` and the message name for Protobuf."] = UNSET
     problem: Annotated[Omittable[str], "Reason why the content could not be decoded."] = UNSET
 
 
@@ -96,8 +100,10 @@ class DecodedParts(Struct):
 
 class FoundRecord(ShownRecord):
     partition: int
-    decoded: Annotated[Omittable[DecodedParts], "Key and value that name a schema of the node's registry."] = UNSET
-    masked: Annotated[Omittable[bool], "True: fields are hidden, so do not produce the record again."] = UNSET
+    decoded: Annotated[
+        Omittable[DecodedParts], "Decoded key and value, if they refer to a schema in the broker's registry."
+    ] = UNSET
+    masked: Annotated[Omittable[bool], "True if fields are masked, so the record should not be produced again."] = UNSET
 
 
 class LeftOutCause(StrEnum):
@@ -121,18 +127,24 @@ class SearchOrder(StrEnum):
 class SearchPosition(Struct):
     partition: Annotated[int, Spec(0, INT32)]
     offset: Annotated[int, Spec(0)]
-    time: Annotated[Omittable[int], "Timestamp of the record before this position. Keeps the order of time."] = UNSET
+    time: Annotated[
+        Omittable[int], "Timestamp of the record before this position, used to keep results in time order."
+    ] = UNSET
 
 
 class SearchRequest(Struct):
-    order: Annotated[SearchOrder, "`newest`: from the end back. `oldest`: onwards."] = SearchOrder.NEWEST
+    order: Annotated[SearchOrder, "`newest` searches backward from the end. `oldest` searches forward."] = (
+        SearchOrder.NEWEST
+    )
     partitions: Annotated[tuple[Annotated[int, Spec(0, INT32)], ...], Spec(1, MAX_SEARCHED_PARTITIONS)] = ()
     positions: Annotated[
         tuple[SearchPosition, ...],
-        "`newest` goes on before these, `oldest` at them.",
+        "Positions to continue from: `newest` continues before them, and `oldest` at them.",
         Spec(1, MAX_SEARCHED_PARTITIONS),
     ] = ()
-    since: Annotated[Omittable[int], "Leaves out older records: milliseconds since 1970.", Spec(0, INT64)] = UNSET
+    since: Annotated[
+        Omittable[int], "Skips records older than this time, in milliseconds since 1970.", Spec(0, INT64)
+    ] = UNSET
     contains: Annotated[str, "Text in key, value or a header. Ignores case and JSON escapes.", Spec(maximum=1000)] = ""
     filter: Annotated[LongText, 'Conditions for fields, such as `value.customer == "ada" && value.total > 100`.'] = ""
     limit: Annotated[int, "Number of records. Default: 50.", Spec(1, MAX_MATCHES)] = 50
@@ -141,8 +153,8 @@ class SearchRequest(Struct):
 class FoundRecords(Struct, kw_only=True):
     records: Sequence[FoundRecord] = ()
     left_out: Annotated[Sequence[LeftOutRecord], "Records that cannot be read or searched, and may be matches."] = ()
-    held_back: Annotated[list[int], "Partitions with records behind an open transaction, which are not searched."]
-    unavailable: Annotated[list[int], "Partitions whose leaders do not answer now. They may have matches, too."]
+    held_back: Annotated[list[int], "Partitions with records after an open transaction, which are not searched."]
+    unavailable: Annotated[list[int], "Partitions whose leaders do not respond. They may also contain matches."]
 
 
 class SearchResult(FoundRecords, kw_only=True):
@@ -156,7 +168,9 @@ class SearchResult(FoundRecords, kw_only=True):
 class RecordsOfKey(FoundRecords, kw_only=True):
     more: Annotated[bool, "True if the key's history has older records."]
     searched: Annotated[list[int], "Partitions that were searched."]
-    unfinished: Annotated[list[int], "Partitions whose older records were not searched in 20 seconds and the quota."]
+    unfinished: Annotated[
+        list[int], "Partitions whose older records could not be searched within 20 seconds and the client's quota."
+    ]
     schema_problem: Annotated[str | None, "Reason why keys with a schema could not be compared."]
 
 
@@ -168,10 +182,10 @@ class KeyCopy(Struct):
     tombstone: Annotated[Literal["missing", "written", "present"] | None, "The key's tombstone in this partition."] = (
         None
     )
-    gone_by: Annotated[int | None, "Time by which the values are gone, once the tombstones exist; null: no limit."] = (
-        None
-    )
-    node: Annotated[int | None, "The node of a disk."] = None
+    gone_by: Annotated[
+        int | None, "Time by which the values will be removed, once the tombstones exist; null: no limit."
+    ] = None
+    node: Annotated[int | None, "For a disk, its broker."] = None
     file: Annotated[str | None, "One of the files or objects with a value."] = None
 
 

@@ -25,8 +25,8 @@ class SchemaField(Struct, frozen=True):
     optional: Annotated[bool, "The field may be null or missing."] = False
     choices: tuple[str, ...] = ()
     note: Annotated[str, "Description in the schema."] = ""
-    start: Annotated[str | None, "JSON with which a form begins. Null: the field may be missing."] = None
-    fields: Annotated[tuple[SchemaField, ...], "Fields of another record. They look like this one."] = ()
+    start: Annotated[str | None, "Initial JSON value for a form. Null if the field is optional."] = None
+    fields: Annotated[tuple[SchemaField, ...], "Fields of a nested record, in the same format as this field."] = ()
 
 
 class SchemaMessage(Struct):
@@ -37,10 +37,10 @@ class SchemaMessage(Struct):
 class TopicSchema(Struct):
     part: Annotated[str, Spec(choices=("key", "value"))]
     subject: str
-    schema: Annotated[str, "Id in the registry."]
+    schema: Annotated[str, "ID in the registry."]
     format: Annotated[str, Spec(choices=("AVRO", "JSON", "PROTOBUF"))]
-    fields: Annotated[tuple[SchemaField, ...], "Fields of the first level; none if the schema is no record."]
-    messages: Annotated[list[SchemaMessage], "Messages of a Protobuf schema. `fields` are of the first."]
+    fields: Annotated[tuple[SchemaField, ...], "Top-level fields; empty if the schema is not a record."]
+    messages: Annotated[list[SchemaMessage], "Messages of a Protobuf schema. `fields` describes the first one."]
 
 
 class RestRequest(Struct, frozen=True):

@@ -11,17 +11,19 @@ from sprawl.base.contract.calls import NodeCall, NoQuery
 
 class NodeSecrets(Struct):
     node: int
-    file: Annotated[str, "Path of the node's file."]
+    file: Annotated[str, "Path of the broker's file."]
     in_file: Annotated[list[str], "Fingerprints of the secrets in that file, the newest last."]
-    accepted: Annotated[list[str], "These, and removed secrets that the cluster still needs."]
-    signing: Annotated[str, "The secret with which the node proves, signs and encrypts."]
+    accepted: Annotated[
+        list[str], "Fingerprints of the file's secrets, plus removed secrets that the cluster still needs."
+    ]
+    signing: Annotated[str, "The secret that the broker uses to authenticate, sign and encrypt."]
     sealing_links: Annotated[list[str], "The secrets that passwords of links are encrypted with."]
-    problem: Annotated[str, "Reason why the node cannot use its file at present; empty if it can."] = ""
+    problem: Annotated[str, "Reason why the broker currently cannot use its secret file; empty if it can."] = ""
 
 
 class SecretRotation(Struct):
     nodes: list[NodeSecrets]
-    silent: Annotated[list[int], "Registered nodes that are down, do not answer, or are older than 0.6.0."]
+    silent: Annotated[list[int], "Registered brokers that are down, do not respond, or are older than 0.6.0."]
     is_recent: Annotated[bool, "True if the cluster had several secrets within the last day."]
 
 

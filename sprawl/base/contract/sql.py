@@ -13,10 +13,13 @@ from sprawl.base.contract.topics import RestField
 
 class SqlRequest(Struct):
     query: Annotated[str, "A query in DuckDB's SQL. Topics are its tables.", Spec(1, 100_000, is_long=True)]
-    rows: Annotated[int, "Largest number of rows. Default: 10000.", Spec(1, 100_000)] = 10_000
+    rows: Annotated[int, "Maximum number of rows. Default: 10000.", Spec(1, 100_000)] = 10_000
     records: Annotated[
         Omittable[int],
-        "Most records to read from each topic itself, the newest first. Default: 1000000, and no limit for `latest()`.",
+        (
+            "Maximum number of records to read from each topic itself, the newest first. Default: 1000000, and no "
+            "limit for `latest()`."
+        ),
         Spec(1, 100_000_000),
     ] = UNSET
 
@@ -32,13 +35,15 @@ class SqlTopic(Struct, kw_only=True):
     records: Annotated[int, "Number of records that were read from the topic itself."]
     left_out: Annotated[int, "Number of older records that were not read."]
     since: Annotated[int | None, "Time since which all records were read, in milliseconds since 1970."]
-    missing_partitions: Annotated[Sequence[int], "Partitions whose leaders do not answer."]
-    held_back: Annotated[int, "Number of offsets behind the start of open transactions, which were not read."] = 0
+    missing_partitions: Annotated[Sequence[int], "Partitions whose leaders do not respond."]
+    held_back: Annotated[int, "Number of offsets after the start of open transactions, which were not read."] = 0
     may_lack_fields: Annotated[bool, "True: fields are hidden from the caller."]
-    invalid: Annotated[int, "Number of records that cannot be read, and are not in the answer."]
+    invalid: Annotated[int, "Number of records that cannot be read, and are not in the response."]
     may_be_outdated: Annotated[bool, "True: `latest()` may have an older record in place of an unreadable one."] = False
-    without_fields: Annotated[int, "Number of records that are null in all columns: their values have no fields."] = 0
-    warnings: Annotated[Sequence[str], "All reasons why a number in the answer may not be that of all records."] = ()
+    without_fields: Annotated[
+        int, "Number of records that are null in all columns, because their values have no fields."
+    ] = 0
+    warnings: Annotated[Sequence[str], "All reasons why the result may not cover all records."] = ()
     rest: Annotated[list[RestField], "Fields with values that do not fit their column, and are in the column `rest`."]
 
 
@@ -46,6 +51,8 @@ class SqlResult(Struct):
     columns: list[SqlColumn]
     more_rows: Annotated[bool, "True if the query has further rows."]
     topics: list[SqlTopic]
-    notes: Annotated[list[str], "What people should know about the answer."]
+    notes: Annotated[list[str], "Notes about the result, for display."]
     milliseconds: int
-    rows: Annotated[list[list[Any]], "Numbers with more digits than a float has are text, and so are times."]
+    rows: Annotated[
+        list[list[Any]], "Numbers that exceed a float's precision are returned as strings, and so are times."
+    ]

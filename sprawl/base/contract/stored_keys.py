@@ -21,9 +21,9 @@ class StoredValues(Struct):
 
     place: StoragePlace
     partition: int
-    node: Annotated[int | None, "The node of a disk."]
+    node: Annotated[int | None, "For a disk, its broker."]
     key: Annotated[str, "In base64."]
-    schema_header: Annotated[str | None, "The header that names the key's schema, in base64."]
+    schema_header: Annotated[str | None, "The header that identifies the key's schema, in base64."]
     file: Annotated[str, "One of the files or objects."]
     records: int = 0
 

@@ -70,19 +70,25 @@ class SchemaRefusal(Struct, frozen=True):
     principal: str
     host: str
     subject: Annotated[str, "Subject that the topic expects."]
-    reason: Annotated[str, "Fault of the first wrong record of a batch. Only readers without a mask get its place."]
-    records: Annotated[int, "Wrong records in all such batches."]
+    reason: Annotated[
+        str, "The violation in the batch's first invalid record. Only callers without a mask see its location."
+    ]
+    records: Annotated[int, "Number of invalid records in all such batches."]
     latest: Annotated[int, "Milliseconds since 1970."]
-    summary: Annotated[str | None, "`reason` without any content of the record; null from a node before 0.5.0."] = None
+    summary: Annotated[str | None, "`reason` without any content of the record; null from a broker before 0.5.0."] = (
+        None
+    )
 
 
 class NodeSchemaRefusal(SchemaRefusal, frozen=True, kw_only=True):
-    node: Annotated[int, "Node that has refused the records."]
+    node: Annotated[int, "Broker that has rejected the records."]
 
 
 class TopicRefusals(Struct):
     validates: Annotated[bool, "True if the topic, or the target of this delay topic, validates schemas."]
-    refusals: Annotated[list[NodeSchemaRefusal], "The latest first. Each node keeps 20 for a topic, until it stops."]
+    refusals: Annotated[
+        list[NodeSchemaRefusal], "Rejections, newest first. Each broker keeps 20 per topic until it stops."
+    ]
 
 
 TOPIC_ACTIVITY: Final = NodeCall[ActivityQuery, NodeActivity]("topic-activity")

@@ -12,17 +12,25 @@ from msgspec import UNSET, Struct, field
 from sprawl.base.contract.calls import CONTROLLER, NodeCall
 from sprawl.base.contract.fields import INT16, INT32, Omittable, OnlyPlan, Spec
 
-TopicId = Annotated[UUID, "Topic id, a UUID."]
+TopicId = Annotated[UUID, "Topic ID, a UUID."]
 TopicMark = Literal["compacted", "protected", "validated", "delayed", "diskless", "tiered", "table", "mirror"]
 TopicSelection = Literal["all", "own", "unhealthy"]
-_Internal = Annotated[bool, "True for topics that the cluster creates for itself, `_schemas` too."]
+_Internal = Annotated[bool, "True for internal topics, including `_schemas`."]
 _Replicas = Annotated[int, "Number of replicas of the first partition."]
 _ReplicationFactor = Annotated[int, "The same as `replicas`.", Spec(deprecated=True)]
 _Leaderless = Annotated[int, "Partitions without a leader."]
 _UnderReplicated = Annotated[int, "Partitions with replicas out of sync."]
 _Marks = Annotated[list[TopicMark], "Kinds of the topic. Missing if the caller may not see its settings."]
-_RetentionMs = Annotated[int, "Age at which records are deleted; -1: never. Missing like `marks`."]
-_RetentionBytes = Annotated[int, "Size of a partition at which records are deleted; -1: never. Missing like `marks`."]
+_RetentionMs = Annotated[
+    int, "Age at which records are deleted; -1: never. Omitted if the caller may not see the topic's settings."
+]
+_RetentionBytes = Annotated[
+    int,
+    (
+        "Size of a partition at which records are deleted; -1: never. Omitted if the caller may not see the topic's "
+        "settings."
+    ),
+]
 
 
 class TopicFacts(Struct, kw_only=True):
@@ -30,7 +38,9 @@ class TopicFacts(Struct, kw_only=True):
 
     name: str
     id: TopicId
-    settings: Annotated[Omittable[dict[str, str | None]], "The topic's own settings. Missing like `marks`."] = UNSET
+    settings: Annotated[
+        Omittable[dict[str, str | None]], "The topic's own settings. Omitted if the caller may not see them."
+    ] = UNSET
     home: Annotated[Omittable[str], "For a topic of a link: the cluster that assigns the offsets."] = UNSET
 
 
@@ -75,13 +85,13 @@ class PartitionDetails(Struct):
     """A `DescribedPartition` by the names of the HTTP API."""
 
     id: Annotated[int, "Partition number."]
-    leader: Annotated[int, "Node id; -1: no leader."]
+    leader: Annotated[int, "Node ID; -1: no leader."]
     leader_epoch: int
     replicas: tuple[int, ...]
     in_sync: tuple[int, ...]
-    oldest_offset: Annotated[Omittable[int], "Offset of the oldest record; missing if the leader is silent."] = UNSET
-    next_offset: Annotated[Omittable[int], "Offset of the next committed record; missing likewise."] = UNSET
-    in_segments_to: Annotated[Omittable[int], "Of a diskless topic: records from here on are in the journal."] = UNSET
+    oldest_offset: Annotated[Omittable[int], "Log start offset; omitted if the leader does not respond."] = UNSET
+    next_offset: Annotated[Omittable[int], "High watermark; omitted if the leader does not respond."] = UNSET
+    in_segments_to: Annotated[Omittable[int], "For a diskless topic: the first offset that is in the journal."] = UNSET
 
 
 class TopicOutline(Struct):
@@ -107,15 +117,19 @@ class ActiveTopic(TopicSummary, kw_only=True):
     marks: Omittable[_Marks] = UNSET
     retention_ms: Omittable[_RetentionMs] = UNSET
     retention_bytes: Omittable[_RetentionBytes] = UNSET
-    bytes: Annotated[int | None, "Size on the leaders' disks. With the next four, null without all leaders."] = None
+    bytes: Annotated[
+        int | None, "Size on the leaders' disks. This field and the next four are null unless all leaders respond."
+    ] = None
     records: Annotated[int | None, "Offsets between the oldest record and the end, over all partitions."] = None
     newest: Annotated[int | None, "Time of the newest record, in milliseconds since 1970; null: no records."] = None
     bytes_in: Annotated[float | None, "Bytes from producers per second, in the last minute."] = None
     records_in: Annotated[float | None, "Records from producers per second, in the last minute."] = None
-    memory_bytes: Annotated[int | None, "Newest records in the leaders' memory; null: a leader does not tell."] = None
-    bucket_bytes: Annotated[int | None, "Segments in the object store; null likewise."] = None
-    memory_records: Annotated[int | None, "The newest of `records`, which are in memory; null: unknown."] = None
-    disk_records: Annotated[int | None, "Those on disk or in memory. Older ones are only in the object store."] = None
+    memory_bytes: Annotated[int | None, "Newest records in the leaders' memory; null: not reported."] = None
+    bucket_bytes: Annotated[int | None, "Segments in the object store; null: a leader did not report them."] = None
+    memory_records: Annotated[int | None, "Number of `records` that are in memory; null: unknown."] = None
+    disk_records: Annotated[
+        int | None, "Number of `records` that are on disk or in memory. Older ones are only in the object store."
+    ] = None
     groups: Annotated[list[str], "Groups that have committed offsets of the topic."]
 
 
@@ -144,7 +158,7 @@ class NewTopic(Struct):
 
 class TopicCreation(NewTopic):
     replication_factor: Annotated[_ReplicationFactor, Spec(1, INT16, deprecated=True)] = -1
-    validate_only: Annotated[bool, "Only check the request, create nothing."] = False
+    validate_only: Annotated[bool, "Validate the request without creating the topic."] = False
 
 
 class PartitionCount(Struct):
@@ -190,11 +204,13 @@ class TrimmedPartition(Struct):
 
 
 class StoreUse(Struct):
-    unstored_bytes: Annotated[int, "New records of diskless topics that wait for the object store."]
-    waiting_ms: Annotated[int, "Time for which the oldest of them has waited."]
-    journal_objects: Annotated[int, "Objects with records that are not in segments yet."]
-    writes_per_month: Annotated[int, "Puts, copies and lists in 30 days, at the average rate since the node's start."]
-    reads_per_month: Annotated[int, "Gets in 30 days, at the same rate."]
+    unstored_bytes: Annotated[int, "Records of diskless topics that are waiting for the object store."]
+    waiting_ms: Annotated[int, "Time that the oldest of these records has been waiting."]
+    journal_objects: Annotated[int, "Diskless journal objects whose records are not in segments yet."]
+    writes_per_month: Annotated[
+        int, "PUT, COPY and LIST requests per 30 days, at the average rate since the broker started."
+    ]
+    reads_per_month: Annotated[int, "GET requests per 30 days, at the average rate since the broker started."]
 
 
 class RestField(Struct):
@@ -204,11 +220,13 @@ class RestField(Struct):
 
 class TableOfTopic(Struct):
     mode: Annotated[str, "`sprawl.table.mode` of the topic; `off`: it has no table."]
-    location: Annotated[str | None, "Directory or bucket with the table; null until a node has written it."] = None
+    location: Annotated[str | None, "Directory or bucket with the table; null until a broker has written it."] = None
     rows: int | None = None
     files: int | None = None
-    query: Annotated[str | None, "For DuckDB: the newest rows."] = None
-    rest: Annotated[list[RestField] | None, "The 100 fields with most values that fit only the column `rest`."] = None
+    query: Annotated[str | None, "DuckDB query for the newest rows."] = None
+    rest: Annotated[
+        list[RestField] | None, "The 100 fields with the most values that match no column and are stored in `rest`."
+    ] = None
 
 
 class TableSummary(Struct):
@@ -250,15 +268,15 @@ WANTED_REPLICAS: Final = 3
 
 class GrowthOrder(Struct, omit_defaults=True):
     topics: Annotated[list[str], "Default: all but internal and diskless topics."] = field(default_factory=list)
-    replicas: Annotated[int, "Wanted number of replicas.", Spec(2, INT16)] = WANTED_REPLICAS
+    replicas: Annotated[int, "Target replication factor.", Spec(2, INT16)] = WANTED_REPLICAS
     plan: OnlyPlan = False
 
 
 class GrowingTopic(Struct):
     name: str
     partitions: int
-    replicas: Annotated[int, "Present number of replicas."]
-    wanted: Annotated[int, "Number of replicas once there are so many machines."]
+    replicas: Annotated[int, "Current replication factor."]
+    wanted: Annotated[int, "Target replication factor, reached once there are enough hosts."]
 
 
 GROW_TOPICS: Final = NodeCall[GrowthOrder, list[GrowingTopic]]("grow-topics", answered_by=CONTROLLER)

@@ -11,7 +11,9 @@ from sprawl.base.contract.diagnosis import Diagnosis
 class TrafficDrop(Diagnosis, frozen=True, kw_only=True):
     topic: str
     records_per_second: float
-    usual_per_second: Annotated[float, "At this time of day; for a topic without a learned limit, before it stopped."]
+    usual_per_second: Annotated[
+        float, "Usual traffic at this time of day. For a topic without a learned limit, its traffic before it stopped."
+    ]
 
 
 TRAFFIC_DROPS: Final = NodeCall[NoQuery, list[TrafficDrop]]("traffic-drops")

@@ -86,7 +86,7 @@ class MarkerRange(Struct, frozen=True):
 
     partition: int
     committed: int
-    until: Annotated[int, "The offset behind them."]
+    until: Annotated[int, "The offset after the last of these records."]
 
 
 class SuspectOffsets(Struct, frozen=True):
@@ -103,7 +103,9 @@ class VerdictCause(Struct, frozen=True):
     kind: VerdictKind
     cause: Annotated[str, "The evidence, as a sentence without its subject, the group."] = field(name="message")
     step: str | None = field(name="remedy", default=None)
-    command: Annotated[str | None, "The command of a guess never drops records."] = None
+    command: Annotated[
+        str | None, "Command of the next step. It never drops records if the cause is only inferred."
+    ] = None
     is_guess: Annotated[bool, "True if the broker infers the cause from a pattern that has other causes, too."] = False
     offsets: tuple[SuspectOffsets, ...] = ()
 
@@ -141,16 +143,20 @@ class Verdict(Diagnosis, frozen=True, kw_only=True):
     step: Annotated[str | None, "The next step; null if there is nothing to do."] = field(name="remedy", default=None)
     group: str
     topic: str
-    key: Annotated[str | None, "The hot key; null: none, or hidden. Bytes that are no UTF-8 are `\\xff`."] = None
+    key: Annotated[str | None, "The hot key; null: none, or hidden. Bytes that are not valid UTF-8 are `\\xff`."] = None
     transactional_id: Annotated[str | None, "The transaction that the group waits for; null: none, or hidden."] = None
-    behind_seconds: Annotated[float, "Age of the oldest unread record; 0 if the group is not behind."] = 0.0
-    loses_in_seconds: Annotated[float | None, "Least time until the group loses a record; null: not foreseen."] = None
+    behind_seconds: Annotated[float, "Age of the oldest unread record; 0 if the group has no lag."] = 0.0
+    loses_in_seconds: Annotated[
+        float | None, "Minimum time until the group loses a record; null: no loss is predicted."
+    ] = None
     cures: Annotated[tuple[Cure, ...], "Bodies for `POST /v1/groups/{group}/cures`."] = ()
     done_in_seconds: Annotated[float | None, "Time until the group has caught up; null: it does not catch up."] = None
-    markers: Annotated[tuple[MarkerRange, ...], "Transaction markers behind a committed offset. They are no lag."] = ()
+    markers: Annotated[
+        tuple[MarkerRange, ...], "Transaction markers after the committed offset, which do not count as lag."
+    ] = ()
     causes: Annotated[tuple[VerdictCause, ...], "All causes of the delay, facts first. `message` has them, too."] = ()
     delay_seconds: Annotated[float, "`behind_seconds` without the time before the group began or was moved back."] = 0.0
-    limit_seconds: Annotated[float | None, "A longer delay is a warning; null: no delay is."] = None
+    limit_seconds: Annotated[float | None, "Lag above this age is a warning; null: no limit."] = None
     by_fetches: Annotated[bool, "True if the group is judged by its fetch positions, not by its commits."] = False
     last_departure: Annotated[GroupMemberChange | None, "Set while no consumer reads the topic."] = None
     members: Annotated[int | None, "Members of the group; null: the coordinator is of an earlier release."] = None
@@ -172,7 +178,7 @@ class Verdict(Diagnosis, frozen=True, kw_only=True):
         if self.key is not None:
             return f"{self.cause}. The key is {self.key!r}"
         if self.transactional_id is not None:
-            return f"{self.cause}. The transactional id is {self.transactional_id}"
+            return f"{self.cause}. The transactional ID is {self.transactional_id}"
         return self.cause
 
 

@@ -101,7 +101,7 @@ class AzureBlobs:
         except _BehindTheEnd:
             data, info = b"", await self.head(key)
         if etag is not None and info.etag != etag:
-            raise PreconditionFailed(f"{key} in {self.url} has changed", "Retry with its present version")
+            raise PreconditionFailed(f"{key} in {self.url} has changed", "Retry with its current version")
         return data, info
 
     async def head(self, key: str) -> ObjectInfo:
@@ -271,15 +271,15 @@ class AzureBlobs:
             raise self._refusal(key, error.status_code or 0, getattr(code, "value", code), reason) from error
         except (AzureError, aiohttp.ClientError) as error:
             reason = str(error).partition("?")[0]  # a URL may end with a signature
-            raise StoreUnavailable(f"{self.url} did not answer ({reason})") from None
+            raise StoreUnavailable(f"{self.url} did not respond ({reason})") from None
 
     def _refusal(self, key: str, status: int, code: str, reason: str) -> Exception:
-        answered = f"{self.url} answered {status} {code} for {key} ({reason})"
+        answered = f"{self.url} returned {status} {code} for {key} ({reason})"
         match status, code:
             case 401, _:
                 return WrongCredentials(answered, _CREDENTIALS)
             case _, "AuthenticationFailed":
-                return WrongCredentials(answered, f"{_CREDENTIALS}. Check also this machine's clock")
+                return WrongCredentials(answered, f"{_CREDENTIALS}. Also check this host's clock")
             case 403, _:
                 return AccessDenied(answered, "Grant the role Storage Blob Data Contributor, and check the firewall")
             case _, "ContainerNotFound" | "ContainerBeingDeleted":
@@ -287,7 +287,7 @@ class AzureBlobs:
             case (404, _) | (_, "InvalidBlockList"):  # another upload's commit has dropped the blocks
                 return NotFound(f"{key} in {self.url}")
             case _, "ConditionNotMet" | "BlobAlreadyExists":
-                return PreconditionFailed(f"{key} in {self.url} exists already, or has changed")
+                return PreconditionFailed(f"{key} in {self.url} already exists, or has changed")
             case _, "BlobArchived" | "BlobBeingRehydrated":
                 return Archived(f"{key} in {self.url} is in the archive tier, and cannot be read", UNARCHIVE)
             case 416, _:

@@ -59,7 +59,7 @@ class _Calls:
             log.exception("%s", call)
             self._reply(
                 number,
-                StoreUnavailable(f"the bucket's client failed ({bug!r})", "The log has the traceback: report it"),
+                StoreUnavailable(f"the object store client failed ({bug!r})", "The log has the traceback: report it"),
             )
 
     def _reply(self, number: int, outcome: Any) -> None:

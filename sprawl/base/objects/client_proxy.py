@@ -144,7 +144,7 @@ class ClientProxy:
                 companion = await ChildProcess.start(_MODULE, [self._location.url], self._heard, self._lost)
             except OSError as problem:
                 raise StoreUnavailable(
-                    f"the bucket's client's process cannot start ({problem})", outcome_unknown=False
+                    f"the object store client process cannot start ({problem})", outcome_unknown=False
                 ) from problem
             try:
                 await ready
@@ -176,5 +176,5 @@ class ClientProxy:
         for waiting in self._waiting.values():
             if not waiting.done():
                 waiting.set_exception(
-                    StoreUnavailable("the bucket's client's process ended", "The next request starts it again")
+                    StoreUnavailable("the object store client process has exited", "The next request starts it again")
                 )

@@ -249,11 +249,11 @@ class RequestCounts:
 def check_key(key: str) -> str:
     """Allows plain names only, which cannot leave a directory, end an HTTP header or need quoting."""
     if len(key) > LONGEST_KEY or not _KEY.fullmatch(key) or max(map(len, key.split("/"))) > LONGEST_PART:
-        raise InvalidKey(f"{key[:80]!r} cannot be an object's name", _NAMES)
+        raise InvalidKey(f"{key[:80]!r} is not a valid object name", _NAMES)
     return key
 
 
 def check_prefix(prefix: str) -> str:
     if len(prefix) > LONGEST_KEY or not _PREFIX.fullmatch(prefix):
-        raise InvalidKey(f"{prefix[:80]!r} cannot begin an object's name", _NAMES)
+        raise InvalidKey(f"{prefix[:80]!r} is not a valid prefix of an object name", _NAMES)
     return prefix

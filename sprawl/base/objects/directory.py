@@ -85,7 +85,7 @@ class Directory:
         with translated(self.url, key), contextlib.closing(await self._open(key)) as file:
             info = await self._info(key, file)
             if etag is not None and etag != info.etag:
-                raise PreconditionFailed(f"{key} in {self.url} has changed", "Retry with its present version")
+                raise PreconditionFailed(f"{key} in {self.url} has changed", "Retry with its current version")
             left = max(0, info.size - start)
             return await self._read(file, start, left if size is None else min(size, left)), info
 
@@ -153,7 +153,7 @@ class Directory:
         key, path = upload.key, self._path(upload.key)
         size = sum(part.size for part in parts)
         if upload.id in self._unsynced:
-            raise NotFound(f"the upload of {key} to {self.url}: a sync failed, so its draft may lack bytes")
+            raise NotFound(f"the upload of {key} to {self.url}: fsync failed, so its temporary file may be incomplete")
         with translated(self.url, key):
             file = await self._runtime.in_thread(lambda: self._files.open(self._draft(upload)))
             with contextlib.closing(file):
@@ -252,8 +252,8 @@ class Directory:
         if trailer is None:
             raise Corrupt(
                 f"{key} in {self.url} has no valid trailer",
-                "It was cut short or damaged: repair it from a replica or the second region. Files that another "
-                "program copied here must be put through Sprawl",
+                "It is truncated or damaged: repair it from a replica or the second region. Files that another "
+                "program copied here must be written through Sprawl instead",
             )
         return ObjectInfo(
             key, trailer.size, trailer.mark, self._files.modified_ms(file.path), trailer.crc32c, trailer.mark
@@ -291,7 +291,7 @@ class Directory:
         if condition.if_absent and there:
             raise PreconditionFailed(
                 f"{key} already exists in {self.url}",
-                "Another writer was first: use its object, or choose another name",
+                "Another writer created it first: use its object, or choose another name",
             )
         if condition.if_match is None:
             return
@@ -301,7 +301,7 @@ class Directory:
             trailer = Trailer.parse(raw[-TRAILER_BYTES:], len(raw))
             etag = trailer.mark if trailer is not None else ""
         if etag != condition.if_match:
-            raise PreconditionFailed(f"{key} in {self.url} was changed or deleted since", "Read it again")
+            raise PreconditionFailed(f"{key} in {self.url} was changed or deleted since it was read", "Read it again")
 
     def _keys(self, directory: str, prefix: str, after: str) -> Iterator[str]:
         """Yields keys below `directory` (empty, or ending in a slash), in the order of their bytes."""
@@ -339,7 +339,8 @@ class Directory:
             self._files.make_dirs(path)
         except (FileExistsError, NotADirectoryError):
             raise InvalidKey(
-                f"{key} cannot be put into {self.url}: a part of its name is an object there", "Choose another name"
+                f"{key} cannot be written to {self.url}: a prefix of its name already exists as an object",
+                "Choose another name",
             ) from None
         self._files.sync_dir(parent)
 
@@ -415,18 +416,18 @@ def translated(url: str, key: str) -> Iterator[None]:
     except NotADirectoryError as error:
         place = str(error.filename or key).rstrip("/")
         if url.removeprefix("file://").startswith(place):
-            raise NoSuchBucket(f"{place} is a file, {url} needs a directory", "Change its URL") from error
+            raise NoSuchBucket(f"{place} is a file, but {url} needs a directory", "Change its URL") from error
         raise InvalidKey(f"{key} cannot be in {url}: {place} is an object", "Choose another name") from error
     except PermissionError as error:
         raise AccessDenied(
-            f"the node has no permission for {error.filename or key} for {url}",
-            "Give the user that runs the node the permission to read and write there (chown, chmod)",
+            f"the broker has no permission for {error.filename or key} for {url}",
+            "Grant read and write permission to the user that runs the broker (chown, chmod)",
         ) from error
     except IsADirectoryError as error:
         raise InvalidKey(f"{key} in {url} is a directory: it has objects in it", "Choose another") from error
     except OSError as error:
         if is_full(error):
             raise StoreUnavailable(
-                f"the disk of {url} is full", "Make room on it; the node retries", outcome_unknown=False
+                f"the disk of {url} is full", "Free up space; the broker retries automatically", outcome_unknown=False
             ) from error
         raise StoreUnavailable(f"{url} failed at {key}: {error}", "Check its disk") from error

@@ -70,8 +70,8 @@ _CONTINUED: Final = "?"
 _NONCURRENT: Final = "noncurrent"
 _SOFT_DELETED: Final = "soft-deleted"
 _CREDENTIALS: Final = (
-    "Set them as for any Google Cloud tool: a service account of the machine or pod, GOOGLE_APPLICATION_CREDENTIALS, "
-    "or `gcloud auth application-default login`"
+    "Set them as for any Google Cloud tool: a service account of the host or pod, GOOGLE_APPLICATION_CREDENTIALS, or "
+    "`gcloud auth application-default login`"
 )
 
 
@@ -123,7 +123,7 @@ class GoogleCloudStorage:
         answer = await self._ask(key, read)
         data, info = (b"", await self.head(key)) if answer is None else answer
         if etag is not None and info.etag != etag:
-            raise PreconditionFailed(f"{key} in {self.url} has changed", "Retry with its present version")
+            raise PreconditionFailed(f"{key} in {self.url} has changed", "Retry with its current version")
         return data, info
 
     async def head(self, key: str) -> ObjectInfo:
@@ -301,7 +301,7 @@ class GoogleCloudStorage:
             raise self._refusal(key, int(error.code or 0), str(error.message).partition("upload_id=")[0]) from None
         except (requests.RequestException, urllib3.exceptions.HTTPError, TransportError) as error:
             reason = str(error).partition("upload_id=")[0]  # the id lets anybody write to the upload
-            raise StoreUnavailable(f"{self.url} did not answer ({reason})") from None
+            raise StoreUnavailable(f"{self.url} did not respond ({reason})") from None
         except GoogleAuthError as error:
             self._bucket = None  # the next request looks for the credentials again
             if error.retryable:
@@ -320,7 +320,7 @@ class GoogleCloudStorage:
         return session, _storage_client(credentials, session).bucket(self._bucket_name)
 
     def _refusal(self, key: str, status: int, message: str) -> StoreError:
-        answered = f"{self.url} answered {status} for {key} ({message})"
+        answered = f"{self.url} returned {status} for {key} ({message})"
         match status:
             case 401:
                 return WrongCredentials(answered, _CREDENTIALS)
@@ -331,7 +331,7 @@ class GoogleCloudStorage:
             case 404 | 410:
                 return NotFound(f"{key} in {self.url}")
             case 412:
-                return PreconditionFailed(f"{key} in {self.url} exists already, or has changed")
+                return PreconditionFailed(f"{key} in {self.url} already exists, or has changed")
             case 429:  # also for the second write of one object within a second
                 return StoreUnavailable(answered, outcome_unknown=False)
             case 400 if "CRC32C" not in message:  # else the bytes were damaged on their way

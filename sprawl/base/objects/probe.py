@@ -65,7 +65,7 @@ async def check_conditions(store: ObjectStore, trial: str) -> None:
             conditional_writes = False
     store.record_probe(conditional_writes=conditional_writes, listing_order=order)
     if order == "none":
-        problem = Unsupported(f"{store.url} lists its objects in no order", UNRELIABLE_LISTINGS)
+        problem = Unsupported(f"{store.url} does not list its objects in order", UNRELIABLE_LISTINGS)
     with contextlib.suppress(StoreError):  # the tier removes old trials that stay
         await store.delete_many(keys)
     if problem is not None:
@@ -81,11 +81,11 @@ async def _only_winner(store: ObjectStore, header: str, put: Callable[[int], Awa
     results = await _all(_unless_refused(partial(put, number)) for number in range(_WRITERS))
     winners = [info for info in results if info is not None]
     if not winners:
-        raise StoreUnavailable(f"{store.url} refused all of {_WRITERS} simultaneous puts with {header}")
+        raise StoreUnavailable(f"{store.url} rejected all of {_WRITERS} simultaneous puts with {header}")
     if len(winners) > 1:
         raise Unsupported(
-            f"{store.url} carried out {len(winners)} of {_WRITERS} simultaneous puts with {header}, although only one "
-            "can meet the condition: nodes could overwrite each other's records",
+            f"{store.url} accepted {len(winners)} of {_WRITERS} simultaneous puts with {header}, although only one "
+            "can meet the condition: brokers could overwrite each other's records",
             OTHER_STORE,
         )
     return winners[0]
@@ -133,8 +133,8 @@ async def reject_same_place(first: ObjectStore, second: ObjectStore, trial: str)
     finally:
         await second.delete(key)
     raise Unsupported(
-        f"{second.url} is the tier's own place, and a copy there would protect nothing",
-        "Name another place: sprawl.tier.replica.url",
+        f"{second.url} is the same location as the primary tier, so a copy there would protect nothing",
+        "Set sprawl.tier.replica.url to a different location",
     )
 
 
@@ -154,7 +154,7 @@ async def _try_out(store: ObjectStore, key: str) -> None:
             await store.delete_many([key, large])
         raise
     if content != [b"second", b"parts"]:
-        raise Corrupt(f"{store.url} returns other data than was stored", "Do not use this store")
+        raise Corrupt(f"{store.url} returned different data than was stored", "Do not use this store")
     for each in (key, large):
         with contextlib.suppress(NotFound):
             await store.head(each)

@@ -123,7 +123,7 @@ class S3:
             return await (send(IfNoneMatch="*") if condition.if_absent else send())
         # MinIO of early 2025 ignores `If-Match` for a missing object, and would recreate a deleted one.
         if self._may_be_minio and await self._current_etag(key) is None:
-            raise PreconditionFailed(f"{key} in {self.url} was deleted", "Retry with its present version")
+            raise PreconditionFailed(f"{key} in {self.url} was deleted", "Retry with its current version")
         if not self._bare_etags:
             try:
                 answer = await send(IfMatch=etag)
@@ -158,7 +158,7 @@ class S3:
                 info = await self.head(key)
                 if etag is not None and info.etag != etag:
                     raise PreconditionFailed(
-                        f"{key} in {self.url} has changed", "Retry with its present version"
+                        f"{key} in {self.url} has changed", "Retry with its current version"
                     ) from error
                 return b"", info
             async with answer["Body"] as body:
@@ -392,7 +392,7 @@ class S3:
                 if not await self._client.renewed(client):
                     raise
             raise StoreUnavailable(
-                f"{self.url} refused the credentials, which have changed in the meantime", outcome_unknown=False
+                f"{self.url} rejected the credentials, which have changed in the meantime", outcome_unknown=False
             ) from refused
 
     def _info(self, key: str, size: int, answer: dict[str, Any]) -> ObjectInfo:
@@ -418,7 +418,7 @@ class S3:
         what = f"{len(errors)} objects could not be deleted in {self.url}, {first.get('Key')} among them: {first}"
         if first.get("Code") in ("AccessDenied", "403"):
             return AccessDenied(what, "Grant s3:DeleteObject on this bucket and prefix")
-        return StoreUnavailable(what, "The node retries")
+        return StoreUnavailable(what, "The broker retries automatically")
 
 
 class _Body(io.BytesIO):

@@ -89,7 +89,7 @@ _WRONG: Final = frozenset(
 _DENIED: Final = "AccessDenied"
 _FAILED_CONDITION: Final = "PreconditionFailed"
 _ARCHIVED: Final = "InvalidObjectState"
-_ENDPOINT: Final = "Check AWS_ENDPOINT_URL: the web console of a store has another port than its S3 interface"
+_ENDPOINT: Final = "Check AWS_ENDPOINT_URL: the web console of a store uses a different port than its S3 API"
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,26 +131,28 @@ _FAILURES: Final[tuple[tuple[tuple[type[Exception], ...], Callable[[Asked, Excep
     (
         (SSLError,),
         lambda asked, error: StoreUnavailable(
-            f"{asked.url} and this machine do not agree on TLS ({error})",
-            "Check that the endpoint speaks https and that its certificate is trusted here (AWS_CA_BUNDLE)",
+            f"the TLS handshake with {asked.url} failed ({error})",
+            "Check that the endpoint uses https and that its certificate is trusted here (AWS_CA_BUNDLE)",
         ),
     ),
     (
         (ServerConnectionError, HTTPClientError, IncompleteReadError),
         lambda asked, error: StoreUnavailable(
-            f"{asked.url} does not answer ({error})",
-            "Check that the store runs and that AWS_ENDPOINT_URL is correct; the node retries",
+            f"{asked.url} does not respond ({error})",
+            "Check that the store is running and that AWS_ENDPOINT_URL is correct; the broker retries automatically",
         ),
     ),
     (
         (ResponseParserError,),
         lambda asked, error: StoreUnavailable(
-            f"the answer of {asked.url} is not that of an S3 store, or was cut short ({str(error)[:200]})", _ENDPOINT
+            f"the response of {asked.url} is not from an S3 store, or was truncated ({str(error)[:200]})", _ENDPOINT
         ),
     ),
     (
         (aiohttp.ClientError, ConnectionError, ssl.SSLError, EOFError),
-        lambda asked, error: StoreUnavailable(f"the connection to {asked.url} broke ({error!r})", "The node retries"),
+        lambda asked, error: StoreUnavailable(
+            f"the connection to {asked.url} failed ({error!r})", "The broker retries automatically"
+        ),
     ),
     (
         (FlexibleChecksumError,),
@@ -235,12 +237,12 @@ _ANSWERS: Final[tuple[tuple[Callable[[_S3Refusal], bool], Callable[[_S3Refusal],
     ),
     (
         lambda it: it.code in _UNKNOWN_CREDENTIALS,
-        lambda it: WrongCredentials(f"{it.url} does not know these credentials ({it.said})", CREDENTIALS),
+        lambda it: WrongCredentials(f"{it.url} does not recognize these credentials ({it.said})", CREDENTIALS),
     ),
     (
         lambda it: it.code == _WITHOUT_REASON or (it.status == 401 and it.code != _DENIED),
         lambda it: WrongCredentials(
-            f"{it.url} refuses these credentials; they may have expired ({it.said})", CREDENTIALS
+            f"{it.url} rejects these credentials; they may have expired ({it.said})", CREDENTIALS
         ),
     ),
     (
@@ -253,14 +255,15 @@ _ANSWERS: Final[tuple[tuple[Callable[[_S3Refusal], bool], Callable[[_S3Refusal],
     (
         lambda it: it.code in _SKEWED,
         lambda it: ClockSkew(
-            f"this machine's clock is {it.skew} that of {it.url} ({it.said})",
-            "Set the clock (chrony, systemd-timesyncd): requests carry the time and are refused if it is off",
+            f"this host's clock is {it.skew} that of {it.url} ({it.said})",
+            "Synchronize the clock (chrony, systemd-timesyncd), because the store rejects requests with a skewed "
+            "timestamp",
         ),
     ),
     (
         lambda it: it.is_retriable,
         lambda it: StoreUnavailable(
-            f"{it.url} answers with a web page" if it.is_page else f"{it.url} is busy ({it.status} {it.said})",
+            f"{it.url} returned an HTML page" if it.is_page else f"{it.url} is busy ({it.status} {it.said})",
             _ENDPOINT if it.is_page else "",
             outcome_unknown=it.outcome_unknown,
         ),
@@ -269,12 +272,12 @@ _ANSWERS: Final[tuple[tuple[Callable[[_S3Refusal], bool], Callable[[_S3Refusal],
         lambda it: it.status == 412 or it.code == _FAILED_CONDITION,
         lambda it: PreconditionFailed(
             f"{it.asked.key} in {it.url} already exists, or has changed",
-            "Another writer was first: read the object again",
+            "Another writer changed it first: read the object again",
         ),
     ),
     (
         lambda it: it.code == "NoSuchKey" and it.asked.action == PUT,  # a put that should replace what is gone
-        lambda it: PreconditionFailed(f"{it.asked.key} in {it.url} was deleted since", "Read it again"),
+        lambda it: PreconditionFailed(f"{it.asked.key} in {it.url} was deleted since it was read", "Read it again"),
     ),
     (lambda it: it.code in _NOT_FOUND, lambda it: NotFound(f"{it.asked.key} in {it.url}")),
     (
@@ -286,13 +289,13 @@ _ANSWERS: Final[tuple[tuple[Callable[[_S3Refusal], bool], Callable[[_S3Refusal],
     (
         lambda it: it.status in (401, 403) or it.code == _DENIED,
         lambda it: AccessDenied(
-            f"the credentials are not allowed {it.asked.action} on {it.place} at {it.url} ({it.said})",
-            f"Grant {it.asked.action} on this bucket and prefix to the user or role that the node runs with",
+            f"the credentials are not authorized for {it.asked.action} on {it.place} at {it.url} ({it.said})",
+            f"Grant {it.asked.action} on this bucket and prefix to the user or role that the broker runs with",
         ),
     ),
     (
         lambda it: True,
-        lambda it: Unsupported(f"{it.url} refused {it.asked.action} on {it.place} ({it.status} {it.said})"),
+        lambda it: Unsupported(f"{it.url} rejected {it.asked.action} on {it.place} ({it.status} {it.said})"),
     ),
 )
 """The first row that applies counts."""

@@ -199,7 +199,7 @@ class ObjectStore:
                 await self._give_up(upload, _CLEAN_UP_WHEN_CANCELLED if cancelled else self.policy.attempt)
                 if isinstance(error, NotFound):
                     raise StoreUnavailable(
-                        f"the upload of {key} to {self.url} was deleted before it was complete", "Put it again"
+                        f"the upload of {key} to {self.url} was deleted before it was complete", "Upload it again"
                     ) from error
                 raise
             if begun > 1:
@@ -207,7 +207,7 @@ class ObjectStore:
         finally:
             await pieces.aclose()
         if info.crc32c not in (None, actual):
-            raise Corrupt(f"{self.url} stored other data for {key} than the node sent", "Put the object again")
+            raise Corrupt(f"{self.url} stored different data for {key} than the broker sent", "Upload the object again")
         return info
 
     async def _give_up_others(self, key: str) -> None:
@@ -232,7 +232,7 @@ class ObjectStore:
         """
         check_key(key)
         if start < 0 or (size is not None and size < 0):
-            raise ValueError(f"no range: {size} bytes from {start}")
+            raise ValueError(f"invalid range: {size} bytes from {start}")
         if size == 0:
             return b""
 
@@ -304,7 +304,7 @@ class ObjectStore:
         return await self._try("listing unfinished uploads", lambda: self._backend.uploads(prefix))
 
     async def abort_upload(self, upload: Upload) -> None:
-        await self._try(f"giving up {upload.key}", lambda: self._backend.abort_upload(upload))
+        await self._try(f"aborting the upload of {upload.key}", lambda: self._backend.abort_upload(upload))
 
     async def abort_uploads(self, key: str) -> None:
         for upload in await self.uploads(key):
@@ -351,7 +351,7 @@ class ObjectStore:
                 error = unavailable
                 lost_answer = lost_answer or unavailable.outcome_unknown
             except TimeoutError:
-                error = error or StoreUnavailable("it did not answer in time")  # an earlier answer tells more
+                error = error or StoreUnavailable("it did not respond in time")  # an earlier answer tells more
                 lost_answer = True
             except Corrupt as corrupt:
                 damaged += 1
@@ -370,7 +370,8 @@ class ObjectStore:
                     raise error
                 raise StoreUnavailable(
                     f"{what} in {self.url} failed {tries} times in {deadline:g} s; the last error: {error.what}",
-                    error.do or "Check that the store runs and that this node can reach it; the node retries later",
+                    error.do
+                    or "Check that the store is running and that the broker can reach it; the broker retries later",
                     outcome_unknown=lost_answer,
                 ) from error
             self.retries += 1
@@ -416,7 +417,7 @@ class ObjectStore:
     def _damaged_source(self, key: str, wanted: int, actual: int) -> Corrupt:
         return Corrupt(
             f"the bytes for {key} have the CRC-32C {actual:08x}, not {wanted:08x}",
-            "They were damaged on this machine, so nothing was uploaded. Check its disk and memory",
+            "They were damaged on this host, so nothing was uploaded. Check its disk and memory",
         )
 
 

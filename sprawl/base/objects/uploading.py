@@ -70,7 +70,7 @@ async def send_parts(
 
     async def send_one(number: int, offset: int, data: bytes, own: int) -> UploadedPart:
         return await send(
-            f"putting part {number} of {upload.key}", lambda: backend.put_part(upload, number, offset, data, own)
+            f"uploading part {number} of {upload.key}", lambda: backend.put_part(upload, number, offset, data, own)
         )
 
     try:

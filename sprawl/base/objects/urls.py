@@ -18,12 +18,18 @@ from sprawl.base.objects.errors import InvalidKey, WrongCredentials
 from sprawl.extras import install_advice
 
 _BUCKETS: Final = {
-    "s3": (re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]", re.ASCII), "a bucket's name has 3 to 63 of a-z 0-9 . -"),
+    "s3": (
+        re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]", re.ASCII),
+        "a bucket name must have 3 to 63 characters from a-z 0-9 . -",
+    ),
     "gs": (
         re.compile(r"[a-z0-9][a-z0-9._-]{1,220}[a-z0-9]", re.ASCII),
-        "a bucket's name has 3 to 222 of a-z 0-9 . _ -",
+        "a bucket name must have 3 to 222 characters from a-z 0-9 . _ -",
     ),
-    "az": (re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]", re.ASCII), "a container's name has 3 to 63 of a-z 0-9 -"),
+    "az": (
+        re.compile(r"[a-z0-9][a-z0-9-]{1,61}[a-z0-9]", re.ASCII),
+        "a container name must have 3 to 63 characters from a-z 0-9 -",
+    ),
 }
 _QUERIES: Final = {
     "s3": re.compile(r"(profile)=([A-Za-z0-9._@-]{1,100})", re.ASCII),
@@ -90,7 +96,7 @@ def parse_url(text: str) -> Location:
     if parts.scheme == "file":
         path = unquote(parts.path).rstrip("/")
         if parts.netloc not in ("", "localhost") or not path or "\0" in path or ".." in path.split("/"):
-            raise BadUrl(f"{text}: {_ALLOWED}; the directory's path is absolute, after three slashes")
+            raise BadUrl(f"{text}: {_ALLOWED}; a directory needs an absolute path, after three slashes")
         return DirectoryAt(path)
     if parts.scheme not in _BUCKETS:
         raise BadUrl(f"{text}: {_ALLOWED}")
@@ -110,8 +116,8 @@ def _check_bucket(text: str, scheme: str, name: str) -> None:
         raise BadUrl(f"{text}: {_ALLOWED}; {rule}")
     if scheme == "s3" and name.endswith(_DIRECTORY_BUCKET):
         raise BadUrl(
-            f"{text}: this is a directory bucket (S3 Express One Zone), which lists its objects in no order. Use a "
-            "general purpose bucket"
+            f"{text}: this is a directory bucket (S3 Express One Zone), which does not list its objects in order. "
+            "Use a general purpose bucket"
         )
     extra, libraries = _EXTRAS.get(scheme, ("", []))
     for library in libraries:

@@ -40,24 +40,30 @@ _REFUSALS: Final[Mapping[ErrorCode, str]] = {
     ErrorCode.RECORD_LIST_TOO_LARGE: "send smaller batches, or raise segment.bytes of the topic",
     ErrorCode.INVALID_TIMESTAMP: "set the producer's clock, or raise message.timestamp.after.max.ms or "
     "message.timestamp.before.max.ms of the topic",
-    ErrorCode.INVALID_RECORD: "the producer's error has the reason, such as a record that breaks the topic's schema, "
-    "or one without a key for cleanup.policy=compact",
+    ErrorCode.INVALID_RECORD: (
+        "check the producer's error for the reason, such as a record that violates the topic's schema, or a record "
+        "without a key in a compacted topic"
+    ),
     ErrorCode.CORRUPT_MESSAGE: "read the producer's error, and check its library and its network",
-    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "allow this user to write with an ACL, or stop the producer",
-    ErrorCode.POLICY_VIOLATION: "read the producer's error, and let it write elsewhere",
-    ErrorCode.INVALID_TOPIC_EXCEPTION: "let the producer write to another topic",
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: "add an ACL that allows this user to write, or stop the producer",
+    ErrorCode.POLICY_VIOLATION: "check the producer's error, and point it at another topic",
+    ErrorCode.INVALID_TOPIC_EXCEPTION: "point the producer at another topic",
     ErrorCode.INVALID_REQUIRED_ACKS: "set acks to all, 1 or 0",
     ErrorCode.UNSUPPORTED_COMPRESSION_TYPE: "upgrade the producer, or change its compression.type",
 }
 """The next step for each refusal of a topic that a retry does not cure."""
 _PRODUCER_REFUSALS: Final[Mapping[ErrorCode, str]] = {
-    ErrorCode.PRODUCER_FENCED: "give each running producer a transactional.id of its own. If only one has this id, its "
-    "transactions time out: raise its transaction.timeout.ms",
+    ErrorCode.PRODUCER_FENCED: (
+        "give each running producer its own transactional.id. If only one has this ID, its transactions time out: "
+        "raise its transaction.timeout.ms"
+    ),
     ErrorCode.INVALID_TRANSACTION_TIMEOUT: "lower the producer's transaction.timeout.ms, or raise "
     "transaction.max.timeout.ms of the brokers",
-    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: "allow this user to write to its transactional id with an ACL",
-    ErrorCode.GROUP_AUTHORIZATION_FAILED: "allow this user to read the group whose offsets it commits with an ACL",
-    ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "allow this user to write to its topics with an ACL",
+    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: (
+        "add an ACL that allows this user to write to its transactional ID"
+    ),
+    ErrorCode.GROUP_AUTHORIZATION_FAILED: "add an ACL that allows this user to read the group whose offsets it commits",
+    ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "add an ACL that allows this user to write to its topics",
 }
 """The same for refusals of the producer itself, by a transaction coordinator."""
 
@@ -206,17 +212,19 @@ def _condition(key: _HarmKey, counts: _HarmCounts, total: int) -> ActiveConditio
     subject = Subject(SubjectType.CLIENT, f"{key.principal} on {key.host}")
     client = f"client {counts.client_ids.most_common(1)[0][0]} ({subject.name})"
     if key.kind is HarmKind.PRODUCERS:
-        cause = f"{client} has taken {total:,} new producer ids in 5 minutes, and brokers must remember each"
-        return ActiveCondition(subject, total, cause, "keep one producer for all records")
+        cause = f"{client} has allocated {total:,} new producer IDs in 5 minutes, and brokers must keep state for each"
+        return ActiveCondition(subject, total, cause, "reuse one producer for all records")
     if key.kind is HarmKind.CONNECTIONS:
         cause = f"{client} has opened and closed {total:,} connections in 5 minutes"
-        return ActiveCondition(subject, total, cause, "keep one client for all requests")
+        return ActiveCondition(subject, total, cause, "reuse one client for all requests")
     if key.code in _PRODUCER_REFUSALS:
         return _producer_condition(key, subject, client, total)
     batches = "1 batch" if total == 1 else f"{total:,} batches"
-    cause = f"{key.topic} has refused {batches} of {client} in 5 minutes with {key.code.name}"
+    cause = f"{key.topic} has rejected {batches} of {client} in 5 minutes with {key.code.name}"
     if counts.may_have_stopped:
-        cause += f". After a refusal, the default producer of {_STOPS_AT_A_REFUSAL} sends nothing until it is restarted"
+        cause += (
+            f". After such an error, the default producer of {_STOPS_AT_A_REFUSAL} sends nothing until it is restarted"
+        )
     command = shlex.join(["sprawl-admin", "config", "describe", "topic", key.topic, "--all"])
     if key.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         command = "sprawl-admin acl list"
@@ -225,10 +233,10 @@ def _condition(key: _HarmKey, counts: _HarmCounts, total: int) -> ActiveConditio
 
 
 def _producer_condition(key: _HarmKey, subject: Subject, client: str, total: int) -> ActiveCondition:
-    cause = f"{client} was refused {total:,} times in 5 minutes with {key.code.name}"
+    cause = f"{client} was rejected {total:,} times in 5 minutes with {key.code.name}"
     command = None if key.code is ErrorCode.INVALID_TRANSACTION_TIMEOUT else "sprawl-admin acl list"
     if key.code is ErrorCode.PRODUCER_FENCED:
-        cause += f", under the transactional id {key.transactional_id}"
+        cause += f", under the transactional ID {key.transactional_id}"
         command = shlex.join(["sprawl-admin", "txn", "describe", key.transactional_id])
     label = f"{key.transactional_id}/{subject.name}/{key.code.name}"
     return ActiveCondition(subject, total, cause, _PRODUCER_REFUSALS[key.code], command, label)

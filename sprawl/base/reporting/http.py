@@ -230,7 +230,7 @@ class _Connection(asyncio.Protocol):
             self._unread = unread
             self._expect_activity()  # a large answer on a slow connection
         elif self._receiving is not None:
-            reason = f"request dropped: no more of its body arrived for {REQUEST_SECONDS:g} seconds; send it again"
+            reason = f"request dropped: its body stalled for {REQUEST_SECONDS:g} seconds; send it again"
             self._reject(h11.RemoteProtocolError(reason, error_status_hint=408))
         else:
             self.abort()
@@ -350,7 +350,7 @@ class _Connection(asyncio.Protocol):
             try:
                 made = await page
             except Exception:
-                log.exception("status: request failed, answered with status 500")
+                log.exception("status: request failed, responded with status 500")
                 made = HttpPage(500, _TEXT, b"internal error: see the log of this node\n")
             self._answering = None
             self.stage = None

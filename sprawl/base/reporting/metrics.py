@@ -241,7 +241,7 @@ class Registry:
             if isinstance(metric, Family | MetricTable) and metric.folded
         ]
         if folded:
-            text = "Series of a metric beyond the limit, which are summed up under `other`."
+            text = "Metric series beyond the cardinality limit, which are aggregated under `other`."
             yield FOLDED, (Gauge.KIND, text, MetricTable(("metric",), lambda: folded, len(folded)))
 
     def _add(self, name: str, kind: str, text: str, metric: M) -> M:

@@ -69,15 +69,15 @@ class Webhook:
                 tries += 1
                 done = tries >= _TRIES
                 log.warning(
-                    "alert webhook %s: message refused: %s; %s",
+                    "alert webhook %s: message rejected: %s; %s",
                     self._url.hostname,
                     refusal,
-                    "dropping it" if done else f"trying again in {_PAUSE:g} s",
+                    "dropping it" if done else f"retrying in {_PAUSE:g} s",
                 )
             except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
                 done = False
                 log.warning(
-                    "alert webhook %s: request failed, trying again in %g s: %s",
+                    "alert webhook %s: request failed, retrying in %g s: %s",
                     self._url.hostname,
                     _PAUSE,
                     str(problem) or repr(problem),

@@ -60,7 +60,7 @@ class DeferredState(SmallState):
     def _store_soon(self, name: str) -> None:
         self._unstored[name] = None
         if self._storing is None or self._storing.done():
-            self._storing = asyncio.create_task(self._store(), name="store the node's state")
+            self._storing = asyncio.create_task(self._store(), name="store the broker's state")
 
     async def _store(self) -> None:
         while self._unstored and not self.failed.done():
@@ -72,4 +72,4 @@ class DeferredState(SmallState):
                 else:
                     await self._runtime.in_disk_thread(partial(self._state.pop, name, None))
             except OSError as error:
-                self.failed.set_result(f"cannot store the node's state ({name}): {error}")
+                self.failed.set_result(f"cannot store the broker's state ({name}): {error}")

@@ -80,7 +80,7 @@ class _AnswerReader(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         if not self.answer.done():
-            self.answer.set_exception(exc or ConnectionError("connection closed before the end of the answer"))
+            self.answer.set_exception(exc or ConnectionError("connection closed before the end of the response"))
 
     def _receive(self, data: bytes) -> None:
         try:
@@ -94,7 +94,7 @@ class _AnswerReader(asyncio.Protocol):
                 if isinstance(event, h11.Data):
                     self._arrived += event.data
                     if len(self._arrived) > self._max_bytes:
-                        raise ValueError(f"the answer is larger than {self._max_bytes:,} bytes")
+                        raise ValueError(f"the response is larger than {self._max_bytes:,} bytes")
                 if isinstance(event, h11.EndOfMessage):
                     self.answer.set_result(HttpAnswer(self._status, bytes(self._arrived)))
                 if isinstance(event, h11.ConnectionClosed):

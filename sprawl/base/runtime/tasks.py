@@ -24,7 +24,7 @@ def restarting(work: Callable[[], Coroutine[Any, Any, object]], name: str) -> as
                 await asyncio.create_task(work(), name=name)  # a failed `TaskGroup` leaves its task `cancelling`
                 return
             except Exception as problem:  # noqa: BLE001 - the event loop logs it
-                message = f"{name} broke, and begins again in {_AFTER_BUG_SECONDS:g} s; this is a bug"
+                message = f"{name} failed, and restarts in {_AFTER_BUG_SECONDS:g} s; this is a bug"
                 asyncio.get_running_loop().call_exception_handler({"message": message, "exception": problem})
             if task.cancelling():
                 raise asyncio.CancelledError  # the work has failed while it was ending

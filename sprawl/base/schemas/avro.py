@@ -37,7 +37,7 @@ class AvroCodec:
         try:
             self.type = self._type_of(node)
         except (TypeError, ValueError, RecursionError) as problem:
-            raise SchemaError(f"its Avro schema cannot be understood: {problem!r}") from None
+            raise SchemaError(f"its Avro schema is invalid: {problem!r}") from None
         self._is_bytes = node.kind == "bytes" and "logicalType" not in node.extra
 
     def decode(self, framed: Framed) -> tuple[Any, str]:
@@ -50,7 +50,9 @@ class AvroCodec:
         except RecursionError:
             raise SchemaError("it is nested too deeply") from None
         if source.left:
-            raise SchemaError(f"{source.left:,} bytes are left over: it has another schema than it names")
+            raise SchemaError(
+                f"{source.left:,} bytes are left over, so it was not written with the schema that it refers to"
+            )
         return value, ""
 
     def check(self, framed: Framed) -> str:
@@ -69,7 +71,7 @@ class AvroCodec:
     def encode(self, value: Any, message: str) -> tuple[bytes, bytes]:
         """Returns no indexes, and the data. Raises `SchemaError`."""
         if message:
-            raise SchemaError(f"an Avro schema has no message {message}: only Protobuf's have several")
+            raise SchemaError(f"an Avro schema has no message {message}: only Protobuf schemas contain messages")
         out = bytearray()
         try:
             self.type.write(value, out)

@@ -35,7 +35,7 @@ class AvroInput:
     def take(self, size: int) -> bytes:
         """Raises `SchemaError`."""
         if not 0 <= size <= self.left:
-            raise SchemaError(f"the data end too early: {size:,} bytes are due, {self.left:,} are left")
+            raise SchemaError(f"the data is truncated: expected {size:,} bytes, but only {self.left:,} remain")
         begun = self._at
         self._at += size
         return self._data[begun : self._at]
@@ -44,7 +44,7 @@ class AvroInput:
         """Counts items of a list before they are read. Raises `SchemaError`."""
         self._items -= items
         if self._items < 0:
-            raise SchemaError(f"a list of {items:,} items cannot be in {self.left:,} bytes")
+            raise SchemaError(f"a list of {items:,} items does not fit into {self.left:,} bytes")
         self.spend(items * ITEM_BYTES)
 
     def spend(self, size: int) -> None:
@@ -58,7 +58,7 @@ class AvroInput:
         number = 0
         for place in range(_LONGEST):
             if self._at >= len(self._data):
-                raise SchemaError("the data end within a number")
+                raise SchemaError("the data ends inside a number")
             byte = self._data[self._at]
             self._at += 1
             number |= (byte & 0x7F) << 7 * place

@@ -89,7 +89,7 @@ def read_avro(text: str) -> Any:
     try:
         return json.loads(_COMMENT.sub(_without_comment, text) if "/" in text else text, parse_float=exact_number)
     except ValueError as problem:
-        raise SchemaError(f"it is no JSON: {problem}") from None
+        raise SchemaError(f"it is not valid JSON: {problem}") from None
 
 
 def _without_comment(matched: re.Match[str]) -> str:
@@ -127,7 +127,7 @@ class AvroParser:
         except SchemaError:  # a ValueError whose message already has the cause
             raise
         except (KeyError, TypeError, AttributeError, ValueError) as problem:
-            raise SchemaError(f"its Avro schema cannot be understood: {problem!r}") from None
+            raise SchemaError(f"its Avro schema is invalid: {problem!r}") from None
         except RecursionError:
             raise SchemaError("its Avro schema is nested too deeply") from None
 

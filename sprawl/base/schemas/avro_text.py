@@ -110,14 +110,14 @@ def _string(given: Any) -> str:
 
 def _sized(data: bytes, size: int | None) -> bytes:
     if len(data) != size:
-        raise ValueError(f"{len(data)} bytes are given, {size} are due")
+        raise ValueError(f"got {len(data)} bytes, but expected {size}")
     return data
 
 
 def _read_whole(bits: int, given: Any) -> int:
     whole = isinstance(given, int) or (isinstance(given, float) and given.is_integer())
     if not whole or isinstance(given, bool) or not -(1 << bits - 1) <= given < 1 << bits - 1:
-        raise ValueError(f"{given!r} is no whole number of {bits} bits")
+        raise ValueError(f"{given!r} is not a {bits}-bit integer")
     return int(given)
 
 
@@ -125,7 +125,7 @@ def _read_float(given: Any) -> float:
     if isinstance(given, str) and given in _INFINITE:
         return _INFINITE[given]
     if isinstance(given, bool) or not isinstance(given, (int, float)):
-        raise ValueError(f"{given!r} is no number")
+        raise ValueError(f"{given!r} is not a number")
     try:
         return float(given)
     except OverflowError:
@@ -168,7 +168,7 @@ def _read_time(digits: int, given: str) -> int:
     found = _TIME.fullmatch(given)
     hours, minutes, seconds = (int(group or 0) for group in found.groups()[:3]) if found else (24, 0, 0)
     if found is None or hours > 23 or minutes > 59 or seconds > 59:
-        raise ValueError(f"{given!r} is no time such as 12:30:00.250")
+        raise ValueError(f"{given!r} is not a time such as 12:30:00.250")
     return (hours * 3600 + minutes * 60 + seconds) * int(10**digits) + _fraction(digits, found[4])
 
 
@@ -189,7 +189,7 @@ def _read_moment(digits: int, given: str) -> int:
     """A moment without a zone is in UTC."""
     found = _MOMENT.fullmatch(given)
     if found is None:
-        raise ValueError(f"{given!r} is no time such as 2026-01-31T12:00:00Z")
+        raise ValueError(f"{given!r} is not a time such as 2026-01-31T12:00:00Z")
     moment = datetime.fromisoformat(found[1] + (found[3] or ""))
     if moment.tzinfo is not None:
         moment = moment.astimezone(UTC).replace(tzinfo=None)
@@ -199,7 +199,7 @@ def _read_moment(digits: int, given: str) -> int:
 def _fraction(digits: int, text: str | None) -> int:
     text = (text or "").ljust(digits, "0")
     if text[digits:].strip("0"):
-        raise ValueError(f"the schema keeps {digits} digits of a second")
+        raise ValueError(f"the schema allows only {digits} fractional digits for seconds")
     return int(text[:digits])
 
 
@@ -211,7 +211,7 @@ def _show_duration(data: bytes) -> str:
 def _read_duration(given: Any) -> bytes:
     found = _DURATION.fullmatch(_string(given))
     if found is None:
-        raise ValueError(f"{given!r} is no duration such as P1M2DT3.500S")
+        raise ValueError(f"{given!r} is not a duration such as P1M2DT3.500S")
     months, days, seconds, millis = map(int, found.groups())
     try:
         return struct.pack("<III", months, days, seconds * 1000 + millis)

@@ -70,7 +70,7 @@ class AvroEnum:
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
         if given not in self.symbols:
-            raise SchemaError(f"{given!r} is none of {', '.join(self.symbols)}")
+            raise SchemaError(f"{given!r} must be one of {', '.join(self.symbols)}")
         write_long(self.symbols.index(given), out)
 
 
@@ -84,7 +84,7 @@ class AvroArray:
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
         if not isinstance(given, list):
-            raise SchemaError(f"{given!r} is no list")
+            raise SchemaError(f"{given!r} is not a list")
         if given:
             write_long(len(given), out)
         for at, each in enumerate(given):
@@ -103,7 +103,7 @@ class AvroMap:
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
         if not isinstance(given, dict):
-            raise SchemaError(f"{given!r} is no object")
+            raise SchemaError(f"{given!r} is not an object")
         if given:
             write_long(len(given), out)
         for key, each in given.items():
@@ -138,7 +138,7 @@ class AvroRecord:
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
         if not isinstance(given, dict):
-            raise SchemaError(f"{given!r} is no object: it must have the fields of {self.name}")
+            raise SchemaError(f"{given!r} is not an object: it must have the fields of {self.name}")
         unknown = given.keys() - {each.name for each in self.fields}
         if unknown and not default:
             known = ", ".join(each.name for each in self.fields)
@@ -189,7 +189,7 @@ class AvroUnion:
         if len(fitting) == 1 or (fitting and default):
             out += fitting[0]
         elif default:
-            raise SchemaError(f"no type of the union takes the default {given!r}")
+            raise SchemaError(f"no type of the union matches the default {given!r}")
         elif named is not None:
             self._write_named(named, given, out)
         elif self._plain:
@@ -198,7 +198,7 @@ class AvroUnion:
             names = ", ".join(branch.name for branch in self.branches)
             fits = "several" if fitting else "none"
             example = self.branches[-1].name
-            raise SchemaError(f'{given!r} fits {fits} of {names}: name one, such as {{"{example}": ...}}')
+            raise SchemaError(f'{given!r} matches {fits} of {names}: specify one, such as {{"{example}": ...}}')
 
     def _write_named(self, number: int, given: Any, out: bytearray) -> None:
         branch = self.branches[number]
@@ -244,7 +244,7 @@ class FieldError(SchemaError):
 
 def _default_bytes(given: Any) -> bytes:
     if not isinstance(given, str) or max(given, default="") > "\xff":
-        raise SchemaError(f"the default {given!r} is no string of letters of ISO 8859-1")
+        raise SchemaError(f"the default {given!r} is not an ISO 8859-1 string")
     return given.encode("latin-1")
 
 

@@ -91,7 +91,9 @@ class CompiledSchemas:
         """Returns the id of the `latest` schema. Raises `RegistryError`."""
         name, found = await self.latest(subject, at_present=at_present)
         if found.id is None:
-            raise RegistryError(f"subject {name}: the registry does not tell the id of its newest schema; name the id")
+            raise RegistryError(
+                f"subject {name}: the registry did not return the ID of its latest schema; specify the ID"
+            )
         return found.id
 
     async def references(self, schema: Schema) -> dict[str, str]:
@@ -131,7 +133,7 @@ def compiled(schema: Schema, references: Mapping[str, str]) -> SchemaCodec | Sch
                 with needs_extra("Protobuf"):
                     from sprawl.base.schemas.protobuf import ProtobufCodec
                 return ProtobufCodec(schema.text, references)
-        return SchemaError(f"schemas of type {schema.kind} are not known: only AVRO, PROTOBUF and JSON")
+        return SchemaError(f"schemas of type {schema.kind} are not supported: use AVRO, PROTOBUF or JSON")
     except SchemaError as problem:
         return problem
 
@@ -156,7 +158,7 @@ class SchemaEncoder:
         try:
             indexes, data = await self._runtime.in_thread(partial(codec.encode, value, name.message))
         except UnicodeEncodeError:
-            raise SchemaError("it contains half a surrogate pair, which is invalid text") from None
+            raise SchemaError("it contains an unpaired surrogate, which is not valid Unicode") from None
         return Encoded(*frame(part, schema, indexes, data))
 
 

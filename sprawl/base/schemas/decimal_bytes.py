@@ -28,9 +28,9 @@ def read_decimal(scale: int, precision: int | None, size: int | None, given: Any
     try:
         number = Decimal(str(given))
     except InvalidOperation:
-        raise ValueError(f"{given!r} is no decimal number") from None
+        raise ValueError(f"{given!r} is not a decimal number") from None
     if isinstance(given, bool) or not number.is_finite():
-        raise ValueError(f"{given!r} is no decimal number")
+        raise ValueError(f"{given!r} is not a decimal number")
     if abs(scale) > _MAX_DIGITS:
         raise ValueError(f"a decimal number cannot have scale {scale}")
     sign, digits, exponent = number.as_tuple()
@@ -38,7 +38,7 @@ def read_decimal(scale: int, precision: int | None, size: int | None, given: Any
     text = "".join(map(str, digits)) if any(digits) else "0"
     shift = exponent + scale if text != "0" else 0
     if shift < 0 and text[shift:].strip("0"):
-        raise ValueError(f"{given} has more than {scale} digits behind the point")
+        raise ValueError(f"{given} has more than {scale} digits after the decimal point")
     maximum = _MAX_DIGITS if precision is None else min(precision, _MAX_DIGITS)
     if len(text) + shift > maximum:
         raise ValueError(f"{given} has more than {maximum} digits")

@@ -94,7 +94,7 @@ def bytes_of_json(given: Any) -> bytes:
     if isinstance(given, str):
         return given.encode()
     if not isinstance(given, dict) or set(given) != {"base64"}:
-        raise ValueError('bytes are a string or {"base64": ...}')
+        raise ValueError('bytes must be a string or {"base64": ...}')
     try:
         return base64.b64decode(given["base64"], validate=True)
     except (binascii.Error, TypeError) as problem:

@@ -25,12 +25,12 @@ class JsonSchemaCodec:
         try:
             return json.loads(framed.data, parse_float=exact_number), ""
         except (ValueError, RecursionError) as problem:
-            raise SchemaError(f"it is no JSON: {problem}") from None
+            raise SchemaError(f"it is not valid JSON: {problem}") from None
 
     def encode(self, value: Any, message: str) -> tuple[bytes, bytes]:
         """Raises `SchemaError` for a value that the schema does not allow."""
         if message:
-            raise SchemaError(f"a JSON schema has no message {message}: only Protobuf's have several")
+            raise SchemaError(f"a JSON schema has no message {message}: only Protobuf schemas contain messages")
         data = write_json(value, COMPACT).encode()
         if (problem := self._first_problem(value)) is not None:
             raise SchemaError(_at(problem, problem.message))
@@ -41,9 +41,9 @@ class JsonSchemaCodec:
         try:
             value = json.loads(framed.data.decode(), parse_constant=_reject_constant)
         except UnicodeDecodeError:
-            raise SchemaError("it is no JSON: it is not UTF-8") from None
+            raise SchemaError("it is not valid JSON: it is not UTF-8") from None
         except (ValueError, RecursionError) as invalid:
-            raise SchemaError(f"it is no JSON: {invalid}") from None
+            raise SchemaError(f"it is not valid JSON: {invalid}") from None
         if (problem := self._first_problem(value)) is None:
             return ""
         if problem.validator in (
@@ -53,7 +53,7 @@ class JsonSchemaCodec:
         ):  # their messages have only names
             raise SchemaError(_at(problem, problem.message))
         raise SchemaError(
-            _at(problem, f"it breaks {json.dumps({problem.validator or 'schema': problem.validator_value})}")
+            _at(problem, f"it violates {json.dumps({problem.validator or 'schema': problem.validator_value})}")
         )
 
     def record_names(self) -> list[str]:
@@ -72,7 +72,7 @@ class JsonSchemaCodec:
         except RecursionError:
             raise SchemaError("the JSON schema cannot be used: it or the value is nested too deeply") from None
         except UnicodeEncodeError:
-            raise SchemaError("it contains half a surrogate pair, which is invalid text") from None
+            raise SchemaError("it contains an unpaired surrogate, which is not valid Unicode") from None
         except Unresolvable as invalid:
             raise SchemaError(f"the JSON schema cannot be used: {invalid}") from None
 

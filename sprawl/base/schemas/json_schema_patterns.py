@@ -88,7 +88,7 @@ def _backtracking_matcher(pattern: str) -> Callable[[str], bool]:
             return compiled.search(text, concurrent=True, timeout=seconds) is not None
         except (TimeoutError, MemoryError):
             raise SlowPattern(
-                f"the pattern {pattern!r:.200} takes more than {seconds:.0f} s for one text: simplify the pattern"
+                f"the pattern {pattern!r:.200} takes more than {seconds:.0f} s for one string: simplify the pattern"
             ) from None
 
     return matches

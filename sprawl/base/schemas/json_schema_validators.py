@@ -246,7 +246,7 @@ def _pattern_properties(validator: Any, patterns: Any, value: Any, schema: Any) 
 def _unique_items(validator: Any, must_differ: bool, value: Any, schema: Any) -> Iterator[ValidationError]:
     """The library compares each object with each other one."""
     if must_differ and isinstance(value, list) and len(set(map(_hashable, value))) < len(value):
-        yield ValidationError("it has equal items")
+        yield ValidationError("it has duplicate items")
 
 
 def _hashable(value: Any) -> Hashable:

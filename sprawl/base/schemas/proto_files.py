@@ -47,7 +47,7 @@ class ProtoFiles:
             self._add(read_proto(_NAME, text))
             self.main: FileDescriptor = self.pool.FindFileByName(_NAME)
         except (TypeError, ValueError, KeyError, RecursionError) as problem:
-            raise SchemaError(f"its Protobuf schema cannot be understood: {problem}") from None
+            raise SchemaError(f"its Protobuf schema is invalid: {problem}") from None
 
     def _add(self, file: FileDescriptorProto) -> None:
         """Adds a file after those that it imports. Imports without a source only have options."""

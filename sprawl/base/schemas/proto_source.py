@@ -275,7 +275,7 @@ class _ProtoParser:
     def _expect(self, wanted: str) -> None:
         token = self._next()
         if token != wanted:
-            raise SchemaError(f"{self._file.name}: {wanted!r} is due in the .proto file, not {token!r}")
+            raise SchemaError(f"{self._file.name}: expected {wanted!r} in the .proto file, but found {token!r}")
 
     def _number(self) -> int:
         sign = self._next() if self._peek() == "-" else ""
@@ -284,7 +284,7 @@ class _ProtoParser:
             octal = len(token) > 1 and token.isdecimal() and token[0] == "0"
             number = int(sign + token, 8 if octal else 0)
         except ValueError:
-            raise SchemaError(f"{self._file.name}: {token!r} is no number") from None
+            raise SchemaError(f"{self._file.name}: {token!r} is not a number") from None
         if not -(2**31) <= number < 2**31:
             raise SchemaError(f"{self._file.name}: the number {token:.30} has more than 32 bits")
         return number
@@ -330,5 +330,5 @@ def _split(tokens: list[str]) -> Iterator[list[str]]:
 
 def _unquoted(token: str) -> str:
     if token[:1] not in ("'", '"'):
-        raise SchemaError(f"a text in quotes is due in the .proto file, not {token!r}")
+        raise SchemaError(f"expected a quoted string in the .proto file, but found {token!r}")
     return token[1:-1]

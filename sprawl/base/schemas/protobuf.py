@@ -55,7 +55,7 @@ class ProtobufCodec:
         try:
             return GetMessageClass(kind).FromString(data)
         except DecodeError as problem:
-            raise SchemaError(f"it is no {kind.full_name}: {problem}") from None
+            raise SchemaError(f"it is not a {kind.full_name}: {problem}") from None
 
     @cached_property
     def _counted_by_protoc(self) -> dict[tuple[int, ...], Descriptor]:
@@ -80,7 +80,7 @@ class ProtobufCodec:
             for each in self._decimals(kind, value):
                 each["value"] = show_decimal(each["scale"], base64.b64decode(each["value"]))
         except (json_format.Error, ValueError, TypeError, RecursionError) as problem:
-            raise SchemaError(f"it is no {kind.full_name}: {problem}") from None
+            raise SchemaError(f"it is not a {kind.full_name}: {problem}") from None
         return value, kind.full_name
 
     def check(self, framed: Framed) -> str:
@@ -88,9 +88,9 @@ class ProtobufCodec:
         message = self.parse(framed)
         name: str = message.DESCRIPTOR.full_name
         if not message.IsInitialized():
-            raise SchemaError(f"it is no {name}: it lacks {', '.join(message.FindInitializationErrors())}")
+            raise SchemaError(f"it is not a {name}: it lacks {', '.join(message.FindInitializationErrors())}")
         if _discard_unknown_fields(message):
-            raise SchemaError(f"it is no {name}: it has fields with other numbers or types")
+            raise SchemaError(f"it is not a {name}: its field numbers or types differ")
         return name
 
     def record_names(self) -> list[str]:
@@ -172,7 +172,7 @@ def _read_indexes(source: AvroInput) -> tuple[int, ...]:
     """Their count comes first. Numbers are written as in Avro."""
     count = source.long()
     if not 0 <= count <= source.left:
-        raise SchemaError(f"it names its message by {count} indexes")
+        raise SchemaError(f"it identifies its message with {count} indexes")
     return tuple(source.long() for _ in range(count)) or _FIRST
 
 

@@ -88,7 +88,7 @@ class RecordFilter:
     def parse(cls, text: str) -> RecordFilter:
         """Raises `FilterError`."""
         if len(text) > MAX_CHARACTERS:
-            raise FilterError(f"the filter has {len(text):,} characters: {MAX_CHARACTERS:,} are allowed")
+            raise FilterError(f"the filter has {len(text):,} characters, but the limit is {MAX_CHARACTERS:,}")
         found = _FilterParser(text).whole()
         return cls(partial(_without_recursion, found.matches), found.needle, found.key)
 
@@ -120,7 +120,7 @@ class _FilterParser:
         if self._kind == "name" and self._token not in ROOTS:
             return f"the comparisons are {', '.join(_COMPARISONS)}, not"
         if self._kind == "number":
-            return 'texts and times need quotes, such as "2026-01-31": unexpected'
+            return 'strings and times need quotes, such as "2026-01-31": unexpected'
         return "unexpected" if self._kind == "sign" else "&& or || is missing before"
 
     def _either(self) -> RecordFilter:
@@ -144,7 +144,7 @@ class _FilterParser:
     def _one(self) -> RecordFilter:
         self._depth += 1
         if self._depth > _DEEPEST:
-            raise FilterError(f"more than {_DEEPEST} parentheses and negations are around one comparison")
+            raise FilterError(f"a comparison is nested in more than {_DEEPEST} parentheses and negations")
         try:
             if self._takes("!"):
                 inner = self._one().matches
@@ -195,7 +195,9 @@ class _FilterParser:
             self._next()
             return _constant(_CONSTANTS[name]), "", _CONSTANTS[name]
         if name not in ROOTS:
-            raise self._wrong(f'fields begin with {", ".join(ROOTS)}: write value.{name}, or "{name}" for a text, not')
+            raise self._wrong(
+                f'fields begin with {", ".join(ROOTS)}: write value.{name}, or "{name}" for a string, not'
+            )
         self._next()
         return self._path(name), name, None
 
@@ -214,7 +216,7 @@ class _FilterParser:
                     steps.append(index)
                     self._next()
                 else:
-                    raise self._wrong('[0] or ["name"] is due, not')
+                    raise self._wrong('expected [0] or ["name"], not')
                 self._must_take("]")
             else:
                 return lambda record: _values(record.field(root), steps, 0)
@@ -227,7 +229,7 @@ class _FilterParser:
         try:
             text = json.loads(token, strict=False)
         except ValueError:
-            raise self._wrong("a backslash in a text must be written twice:") from None
+            raise self._wrong("a backslash in a string must be written twice:") from None
         self._next()
         assert isinstance(text, str), "the token is quoted"
         return text
@@ -346,4 +348,6 @@ def _milliseconds(text: str) -> int:
     try:
         return int(datetime.fromisoformat(text).timestamp() * 1000)
     except (ValueError, OverflowError, OSError):
-        raise FilterError(f'"{text}" is no time: write it as 2026-01-31T12:00, or with a Z behind it for UTC') from None
+        raise FilterError(
+            f'"{text}" is not a time: write it as 2026-01-31T12:00, or with a trailing Z for UTC'
+        ) from None

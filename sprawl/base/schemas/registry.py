@@ -39,7 +39,7 @@ _ASSOCIATIONS: Final = "/associations/"
 """Most registries and many proxies lack this path. If the registry is away, the question for the schema shows it."""
 _MAX_BYTES: Final = 16 * 1024 * 1024
 _REFUSED: Final = {
-    401: "refuses the login: check basic.auth.user.info or bearer.auth.token",
+    401: "rejected the credentials: check basic.auth.user.info or bearer.auth.token",
     403: "does not allow this user to read it",
     404: "does not have it",
 }
@@ -108,7 +108,10 @@ class RegistryUrl:
             return answer
         if (code or target.startswith(_NOT_EVERYWHERE)) and (await self.ask("GET", _TYPES)).status == 200:
             return await self.ask("GET", target)  # the registry may have come back just now
-        raise OSError("its address answers with a 404 that is no registry's; check the path, and any proxy before it")
+        raise OSError(
+            "its address returned a 404 that is not from a schema registry; check the path, and any proxy in front "
+            "of it"
+        )
 
     async def ask(self, method: str, target: str, body: bytes = b"") -> HttpAnswer:
         path, _, query = target.partition("?")
@@ -226,16 +229,14 @@ class SchemaRegistry:
     def _read(self, answer: HttpAnswer, registry: str, what: str, kept: float, *, is_schema: bool) -> _CachedAnswer:
         now = self._runtime.clock.monotonic()
         if answer.status != 200:
-            reason = _REFUSED.get(answer.status, f"answers with HTTP status {answer.status}")
+            reason = _REFUSED.get(answer.status, f"returned HTTP status {answer.status}")
             return _CachedAnswer(now + _AGAIN_AFTER, {}, f"{what}: {registry} {reason}", answer.status == 404)
         try:
             found = json.loads(answer.body)
             if is_schema:
                 _schema(found)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-            return _CachedAnswer(
-                now + _AGAIN_AFTER, {}, f"{what}: {registry} answers with no schema; is the address right?"
-            )
+            return _CachedAnswer(now + _AGAIN_AFTER, {}, f"{what}: {registry} returned no schema; check its address")
         return _CachedAnswer(now + kept, found, "")
 
 
@@ -257,7 +258,7 @@ def versions_path(schema: int, subject: str) -> str:
 def subjects_in(versions: Any) -> list[str]:
     """Returns the subjects in an answer from `versions_path`. Raises `RegistryError` for any other answer."""
     if not isinstance(versions, list) or not all(isinstance(item, dict) and "subject" in item for item in versions):
-        raise RegistryError("the schema registry answers with no list of versions; is its address right?")
+        raise RegistryError("the schema registry returned no list of versions; check its address")
     return list(dict.fromkeys(str(version["subject"]) for version in versions))
 
 
@@ -283,9 +284,9 @@ def _schema(found: Mapping[str, Any]) -> Schema:
 
 def _reason(problem: Exception) -> str:
     if isinstance(problem, ssl.SSLCertVerificationError):
-        return f"has a certificate that is not trusted ({problem.verify_message}): name its CA by {_CA}"
+        return f"has a certificate that is not trusted ({problem.verify_message}): specify its CA with {_CA}"
     if isinstance(problem, TimeoutError):
-        return "does not answer in time"
+        return "does not respond in time"
     return f"cannot be reached: {str(problem) or repr(problem)}"
 
 

@@ -62,7 +62,7 @@ def _url(text: str) -> SplitResult:
     except ValueError:
         valid = False
     if not valid:
-        raise SchemaError(f"{URL} is no address such as http://127.0.0.1:8081")
+        raise SchemaError(f"{URL} is not a valid URL, such as http://127.0.0.1:8081")
     return found
 
 
@@ -72,24 +72,24 @@ def _login(own: Mapping[str, str], of_url: str | None) -> dict[str, str]:
     source = own.get("bearer.auth.credentials.source", "STATIC_TOKEN")
     if source != "STATIC_TOKEN":
         raise SchemaError(
-            f"bearer.auth.credentials.source={source}: only STATIC_TOKEN is known, with bearer.auth.token"
+            f"bearer.auth.credentials.source={source}: only STATIC_TOKEN is supported, with bearer.auth.token"
         )
     if token and own.get("basic.auth.user.info"):
-        raise SchemaError("basic.auth.user.info and bearer.auth.token are both set: the registry takes one login")
+        raise SchemaError("basic.auth.user.info and bearer.auth.token are both set: use only one of them")
     if token:
         more = {header: own[name] for name, header in _HEADERS.items() if own.get(name)}
         return {"Authorization": f"Bearer {_one_line('bearer.auth.token', token)}", **more}
     if not user:
         return {}
     if ":" not in user:
-        raise SchemaError("basic.auth.user.info is no USER:PASSWORD")
+        raise SchemaError("basic.auth.user.info must be USER:PASSWORD")
     return {"Authorization": f"Basic {base64.b64encode(user.encode()).decode()}"}
 
 
 def _one_line(name: str, secret: str) -> str:
     """Raises `SchemaError` if the secret cannot stand in a header."""
     if not secret.strip().isascii() or not secret.strip().isprintable():
-        raise SchemaError(f"{name} has letters that no token has")
+        raise SchemaError(f"{name} contains characters that are not valid in a token")
     return secret.strip()
 
 

@@ -149,4 +149,4 @@ def _ids_in(answer: Any) -> list[tuple[int, str]]:
     try:
         return [(int(item["id"]), "" if item["context"] == "." else f":{item['context']}:") for item in answer]
     except (KeyError, TypeError, ValueError):
-        raise RegistryError("the schema registry answers with no list of ids; is its address right?") from None
+        raise RegistryError("the schema registry returned no list of IDs; check its address") from None

@@ -214,7 +214,7 @@ def check_access(authorizer: Authorizer, requester: Requester, operation: Operat
     """Raises `ApiError`, with Kafka's error code for this type of resource."""
     if not authorizer.authorize(requester, operation, resource):
         name = "the cluster" if resource.type is ResourceType.CLUSTER else str(resource)
-        raise ApiError(_DENIED[resource.type], f"{requester.principal} may not {operation.name} {name}.")
+        raise ApiError(_DENIED[resource.type], f"{requester.principal} is not authorized to {operation.name} {name}.")
 
 
 def may_see_topic(authorizer: Authorizer, requester: Requester, name: str) -> bool:
@@ -225,7 +225,7 @@ def may_see_topic(authorizer: Authorizer, requester: Requester, name: str) -> bo
 def check_topics_visible(authorizer: Authorizer, requester: Requester, names: Iterable[str]) -> None:
     """Raises `ApiError` unless the requester may describe all topics of a group."""
     if not all(may_see_topic(authorizer, requester, name) for name in names):
-        message = f"{requester.principal} may not DESCRIBE all topics of the group."
+        message = f"{requester.principal} is not authorized to DESCRIBE all topics of the group."
         raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, message)
 
 

@@ -72,7 +72,7 @@ def token_in(message: bytes) -> tuple[str, str]:
     client = _HEADER.fullmatch(header)
     tokens = [found[1] for field in fields if (found := _BEARER.fullmatch(field))]
     if client is None or len(tokens) != 1 or fields[-2:] != ["", ""]:
-        raise LoginRefused("Login refused: the OAUTHBEARER message is invalid.")
+        raise LoginRefused("Authentication failed: the OAUTHBEARER message is invalid.")
     return (client[1] or "").replace("=2C", ",").replace("=3D", "="), tokens[0]
 
 
@@ -133,7 +133,7 @@ def user_in(claims: Mapping[str, Any], rules: BearerRules) -> BearerUser:
     if not isinstance(user, str) or not user.strip():
         raise InvalidToken(f"the token has no {rules.user_claim}")
     if rules.user_claim == "email" and has_unverified_email(claims):
-        raise InvalidToken("the issuer has not verified the email address that names the user")
+        raise InvalidToken("the issuer has not verified the email address that identifies the user")
     groups = frozenset(GROUP_PREFIX + name for name in groups_in(claims, rules.groups_claim) or ())
     if groups_in(claims, f"_claim_names.{rules.groups_claim}"):  # Entra ID leaves out more than 200 groups
         groups |= {UNKNOWN_GROUPS}
@@ -251,7 +251,9 @@ class SigningKeys:
             self._refresh.succeeded(self._runtime.clock.monotonic())
         except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
             reason = str(problem) or type(problem).__name__
-            log.warning("keys of bearer tokens not read from %s, retrying: %s", self._url.geturl(), reason)
+            log.warning(
+                "cannot read the signing keys for bearer tokens from %s, retrying: %s", self._url.geturl(), reason
+            )
         self._refresh.fetched(self._runtime.clock.monotonic(), has_news=self._text != before)
 
     async def _read(self) -> bytes:
@@ -276,7 +278,7 @@ def keys_in(text: bytes) -> KeySet:
     except _UNREADABLE as failure:
         problem = failure
     if problem is not None and not found:
-        raise ValueError(f"no set of keys: {problem!r}") from problem
+        raise ValueError(f"invalid JWKS: {problem!r}") from problem
     return KeySet(found)
 
 
@@ -321,9 +323,9 @@ class BearerExchange:
         try:
             user = await self._tokens.user_of(token)
         except (InvalidToken, KeysUnavailable) as problem:
-            self._refusal = f"Login refused: {problem}."
+            self._refusal = f"Authentication failed: {problem}."
             status = "invalid_token" if isinstance(problem, InvalidToken) else "temporarily_unavailable"
             return SaslReply(json.dumps({"status": status}).encode())
         if authorization_id not in ("", user.name):
-            raise LoginRefused("Login refused: a client may only act as the user whom its token names.")
+            raise LoginRefused("Authentication failed: the authorization ID must match the user in the token.")
         return SaslReply(b"", AuthenticatedClient(user.principal, expires_ms=user.expires_ms))

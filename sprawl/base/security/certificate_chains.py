@@ -38,8 +38,8 @@ def broken_link(chain: Sequence[Certificate]) -> str:
     for certificate, issuer in pairwise(chain):
         if not _has_issued(issuer, certificate):
             return (
-                f"the certificate of {certificate.subject.rfc4514_string()} was signed with another key than that of "
-                f"{issuer.subject.rfc4514_string()} in this file: use the issuer's present certificate"
+                f"the certificate of {certificate.subject.rfc4514_string()} was signed with a different key than "
+                f"that of {issuer.subject.rfc4514_string()} in this file: use the issuer's current certificate"
             )
     return ""
 

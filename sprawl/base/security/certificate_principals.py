@@ -69,7 +69,7 @@ class PrincipalMapping:
             end = at if match is None else match.end()
             separator = _SEPARATOR.match(text, end)
             if separator is None:
-                raise ValueError(f"{text[at:]!r} is no rule: write RULE:pattern/replacement/ or DEFAULT")
+                raise ValueError(f"{text[at:]!r} is not a rule: write RULE:pattern/replacement/ or DEFAULT")
             if match is not None:
                 self._rules.append(None if match["default"] else _rule_of(match))
             at = separator.end()
@@ -85,7 +85,7 @@ class PrincipalMapping:
             except InvalidFieldError as problem:
                 raise PrincipalRefused(str(problem)) from None
             return name
-        raise PrincipalRefused(f"no rule of ssl.principal.mapping.rules fits the certificate of {subject!r}")
+        raise PrincipalRefused(f"no rule of ssl.principal.mapping.rules matches the certificate of {subject!r}")
 
 
 def subject_of(certificate: bytes) -> str:
@@ -133,7 +133,9 @@ def _rule_of(match: re.Match[str]) -> _MappingRule:
         raise ValueError(f"the pattern {match['pattern']!r} is invalid: {problem}") from None
     unknown = {each["name"] for each in _JAVA_REPLACEMENT.finditer(match["replacement"])} - {None, *pattern.groupindex}
     if unknown:
-        raise ValueError(f"the replacement {match['replacement']!r} names no group of its pattern: {unknown.pop()}")
+        raise ValueError(
+            f"the replacement {match['replacement']!r} refers to a group that its pattern lacks: {unknown.pop()}"
+        )
     return _MappingRule(pattern, match["replacement"], case)
 
 

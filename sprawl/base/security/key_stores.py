@@ -130,7 +130,7 @@ def _is_binary(store: bytes, kind: str) -> bool:
         raise KeyStoreError(_CONVERT)
     binary = store.startswith(_SEQUENCE)
     if binary and kind.upper() == "PEM":
-        raise KeyStoreError("is PKCS12 and not PEM, as its type says")
+        raise KeyStoreError("is PKCS12, but its type is set to PEM")
     return binary
 
 

@@ -125,7 +125,7 @@ class ListenerTls:
         self._directories = frozenset(map(self._directory_of, locations))
         self._stores = self.read()
         if reason := _not_for_servers(self._stores.key_store.chain):
-            log.warning("listener %s: clients will refuse to connect: %s", name, reason)
+            log.warning("listener %s: clients will reject its certificate: %s", name, reason)
         self._client: ssl.SSLContext | None = None
         self.context = _ListenerContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.present = self._context_of(self._stores)
@@ -168,7 +168,7 @@ class ListenerTls:
             for path in (config.value_of(key) or "").split(","):
                 if path and self._directory_of(path) not in self._directories:
                     raise self._error(
-                        key, f"{path.strip()} is not in the directory of a present key store or trust store."
+                        key, f"{path.strip()} is not in the directory of a current key store or trust store."
                     )
         self._config = config
 
@@ -191,7 +191,7 @@ class ListenerTls:
         if not self._config.ssl_allow_dn_changes and new.subject != present.subject:
             raise self._error(
                 "ssl.keystore.location",
-                f"the new certificate is for {new.subject.rfc4514_string()}, the present one for "
+                f"the new certificate is for {new.subject.rfc4514_string()}, the current one for "
                 f"{present.subject.rfc4514_string()}. If this is intended, set ssl.allow.dn.changes=true.",
             )
         missing = _names(present) - _names(new)
@@ -205,8 +205,8 @@ class ListenerTls:
         if self.checks_nodes and (refusal := stores.refusal_by_peer()) and not self._stores.refusal_by_peer():
             raise self._error(
                 "ssl.truststore.location",
-                f"nodes would refuse each other ({refusal}). The trust store of each node needs the authority of the "
-                f"node's certificate, {stores.key_store.chain[-1].issuer.rfc4514_string()}.",
+                f"brokers would reject each other's certificates ({refusal}). Each broker's trust store needs the CA "
+                f"that issued this certificate, {stores.key_store.chain[-1].issuer.rfc4514_string()}.",
             )
         return context
 
@@ -220,13 +220,13 @@ class ListenerTls:
             problem = ""  # nothing gets worse
         elif not problem and self._nodes_log_in_with(present[0]) and not self._nodes_log_in_with(new[0]):
             problem = (
-                "the certificate is only for servers, but nodes show it to each other as clients: get one with the "
-                "extended key usage clientAuth, too. If the cluster has only this node, restart it"
+                "the certificate is only valid for servers, but brokers also present it to each other as clients: "
+                "add the extended key usage clientAuth. If this is the cluster's only broker, restart it"
             )
         elif not problem and lacks_issuer and any(each.subject != each.issuer for each in present[1:]):
             problem = (
-                f"has no certificate of its issuer {new[0].issuer.rfc4514_string()}, which clients may not know: "
-                "add it to the file. If they know this issuer, restart the node"
+                f"lacks the certificate of its issuer {new[0].issuer.rfc4514_string()}, which clients may not trust: "
+                "add it to the file. If clients already trust this issuer, restart the broker"
             )
         if problem:
             raise self._error("ssl.keystore.location", f"{problem}.")
@@ -246,7 +246,7 @@ class ListenerTls:
             return self._used("ssl.keystore.key", lambda: read_key_store(text.encode(), config.ssl_key_password))
         if not config.ssl_keystore_location:
             raise self._error(
-                "ssl.keystore.location", "must name a file with the listener's private key and certificate chain."
+                "ssl.keystore.location", "must specify a file with the listener's private key and certificate chain."
             )
         content = self._content("ssl.keystore.location", config.ssl_keystore_location)
         password = config.ssl_keystore_password or config.ssl_key_password
@@ -271,7 +271,7 @@ class ListenerTls:
         if self._client_auth != "none":
             raise self._error(
                 "ssl.truststore.location",
-                "must name the authorities that sign certificates of clients: ssl.client.auth asks for them.",
+                "must specify the CAs that sign client certificates, because ssl.client.auth is enabled.",
             )
         return ()
 
@@ -293,7 +293,7 @@ class ListenerTls:
             if stores.trusted:
                 trust(context, stores.trusted)
         except ssl.SSLError as problem:
-            raise self._error("ssl.keystore.location", f"OpenSSL refuses it: {_reason(problem)}.") from None
+            raise self._error("ssl.keystore.location", f"OpenSSL rejects it: {_reason(problem)}.") from None
         versions = {protocol for protocol in self._config.ssl_enabled_protocols or _VERSIONS if protocol in _VERSIONS}
         if self._config.ssl_cipher_suites:
             versions &= self._choose_suites(context, self._config.ssl_cipher_suites)
@@ -316,11 +316,11 @@ class ListenerTls:
             elif new and set(new) != _TLS_1_3_SUITES:
                 raise self._error(
                     "ssl.cipher.suites",
-                    "this version of Python cannot choose among the suites of TLS 1.3. Name all of "
+                    "this version of Python cannot choose among the suites of TLS 1.3. List all of "
                     f"{', '.join(sorted(_TLS_1_3_SUITES))}, or none, which turns TLS 1.3 off.",
                 )
         except ssl.SSLError:
-            raise self._error("ssl.cipher.suites", "OpenSSL knows none of these suites.") from None
+            raise self._error("ssl.cipher.suites", "OpenSSL supports none of these cipher suites.") from None
         return {*(["TLSv1.2"] if old else ()), *(["TLSv1.3"] if new else ())}
 
     def _error(self, key: str, problem: str) -> ConfigError:

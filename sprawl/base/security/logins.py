@@ -28,7 +28,7 @@ LONGEST_DELAY: Final = 5.0
 _FAILURES_KEPT_SECONDS: Final = 60.0
 _MAX_ADDRESSES: Final = 4096
 _PLAIN_PARTS: Final = 3
-WRONG_CREDENTIALS: Final = "Login refused: wrong user name or password."
+WRONG_CREDENTIALS: Final = "Authentication failed: wrong user name or password."
 
 
 class LoginRefused(Exception):
@@ -156,7 +156,7 @@ class ConnectionLogin:
     def begin(self, mechanism: str, exchange: SaslExchange, *, raw: bool = False) -> None:
         """Raises `LoginRefused` if the client changes its mechanism during a session."""
         if self.client is not None and (mechanism != self.mechanism or raw):
-            raise LoginRefused(f"A session that began with {self.mechanism} goes on only with {self.mechanism}.")
+            raise LoginRefused(f"A session that began with {self.mechanism} must reauthenticate with {self.mechanism}.")
         self.mechanism, self.exchange, self.raw = mechanism, exchange, raw
         if self.phase is not LoginPhase.OPEN:
             self.phase = LoginPhase.EXCHANGE
@@ -206,7 +206,7 @@ class PlainExchange:
         if expected is None or not is_right:
             raise LoginRefused(WRONG_CREDENTIALS)
         if authorization_id not in ("", user):
-            raise LoginRefused("Login refused: a client may only act as the user whose password it sends.")
+            raise LoginRefused("Authentication failed: the authorization ID must match the user name.")
         return SaslReply(b"", AuthenticatedClient(Principal("User", user)))
 
     def _digest(self, password: str) -> bytes:
@@ -220,5 +220,7 @@ def _parsed(message: bytes) -> tuple[str, str, str]:
     except UnicodeDecodeError:
         parts = []
     if len(parts) != _PLAIN_PARTS or not parts[1] or not parts[2]:
-        raise LoginRefused("Login refused: a PLAIN message holds a user name and a password, each after a zero byte.")
+        raise LoginRefused(
+            "Authentication failed: a PLAIN message must contain a user name and a password, each after a zero byte."
+        )
     return parts[0], parts[1], parts[2]

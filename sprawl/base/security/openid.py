@@ -103,7 +103,9 @@ class OpenIdProvider:
             if endpoints.user_info and access_token and self._lacks_claims(claims):
                 user_info = await self._user_info(endpoints.user_info, access_token, claims.get("sub"))
                 if user_info is None and self.rules.user_claim == "email" and "email_verified" not in claims:
-                    raise CodeRefused("UserInfo refuses to tell whether the email address of the user is verified")
+                    raise CodeRefused(
+                        "the UserInfo endpoint did not report whether the user's email address is verified"
+                    )
                 is_complete = is_complete and user_info is not None
                 claims = {**(user_info or {}), **claims}
             user = user_in(claims, endpoints.tokens.rules)
@@ -113,7 +115,7 @@ class OpenIdProvider:
             raise CodeRefused(str(problem)) from problem
         is_email = self.rules.user_claim != "sub" and user.name.lower() == str(claims.get("email")).lower()
         if is_email and has_unverified_email(claims):
-            raise CodeRefused("the provider has not verified the email address that names the user")
+            raise CodeRefused("the provider has not verified the email address that identifies the user")
         if groups_in(claims, f"_claim_names.{self.rules.groups_claim}"):
             raise CodeRefused(
                 f"{user.name!r} has too many groups for a token: let the provider send only those of this application, "
@@ -141,12 +143,17 @@ class OpenIdProvider:
         `CodeRefused`."""
         status, claims = await self._ask(url, headers=[("Authorization", f"Bearer {access_token}")])
         if status in (401, 403):
-            log.warning("%s refuses the console with status %d: without groups, each DENY of one applies", url, status)
+            log.warning(
+                "%s rejected the console with status %d: the user's groups are unknown, so every DENY ACL for a "
+                "group applies",
+                url,
+                status,
+            )
             return None
         if status != 200:
-            raise ProviderUnavailable(f"{url} answers with status {status}")
+            raise ProviderUnavailable(f"{url} returned status {status}")
         if claims.get("sub") != subject:  # OpenID Connect Core, 5.3.2
-            raise CodeRefused("UserInfo describes another person than the ID token")
+            raise CodeRefused("UserInfo describes a different user than the ID token")
         return claims
 
     async def _tokens(self, endpoints: _Endpoints, code: str, redirect_url: str, verifier: str) -> tuple[str, str, str]:
@@ -168,7 +175,9 @@ class OpenIdProvider:
                 form["client_secret"] = rules.client_secret
         status, answer = await self._ask(endpoints.token, urlencode(form).encode(), headers)
         if status != 200:
-            raise CodeRefused(f"the token endpoint answers {answer.get('error', 'without a reason')} (status {status})")
+            raise CodeRefused(
+                f"the token endpoint returned {answer.get('error', 'without a reason')} (status {status})"
+            )
         id_token = answer.get("id_token")
         if not isinstance(id_token, str):
             raise CodeRefused("the provider has sent no ID token")
@@ -186,14 +195,14 @@ class OpenIdProvider:
         issuer = self.rules.issuer
         status, document = await self._ask(issuer.rstrip("/") + _DISCOVERY)
         if status != 200:
-            raise ProviderUnavailable(f"{issuer}{_DISCOVERY} answers with status {status}")
+            raise ProviderUnavailable(f"{issuer}{_DISCOVERY} returned status {status}")
         if document.get("issuer") != issuer:
-            raise ProviderUnavailable(f"its document names the issuer {document.get('issuer')!r} instead of {issuer!r}")
+            raise ProviderUnavailable(f"its document has the issuer {document.get('issuer')!r} instead of {issuer!r}")
         urls = [document.get(name) for name in ("authorization_endpoint", "token_endpoint", "jwks_uri")]
         user_info = document.get("userinfo_endpoint") or ""
         for url in [*urls, user_info] if user_info else urls:
             if not isinstance(url, str) or not _is_safe(url, issuer):
-                raise ProviderUnavailable(f"its document has an endpoint that is no https URL: {url!r}")
+                raise ProviderUnavailable(f"its document has an endpoint that is not an https URL: {url!r}")
         authorization, token, keys = map(str, urls)
         methods = document.get("token_endpoint_auth_methods_supported", [_BASIC])
         rules = BearerRules(
@@ -234,7 +243,7 @@ class OpenIdProvider:
             content = json.loads(answer.body)
         except (ValueError, RecursionError):
             if answer.status == 200:
-                raise ProviderUnavailable(f"{url} answers with something other than JSON") from None
+                raise ProviderUnavailable(f"{url} returned something other than JSON") from None
             content = {}
         return answer.status, content if isinstance(content, dict) else {}
 

@@ -63,7 +63,7 @@ class PeerIdentity:
     cluster_id: str
 
     def __str__(self) -> str:
-        return f"node {self.node_id}"
+        return f"broker {self.node_id}"
 
 
 STRANGER: Final = PeerIdentity(2**31 - 1, "", "")
@@ -154,7 +154,7 @@ class PeerClientHandshake:
         assert server is not None, "answer() comes first"
         if not self._server_proved:
             raise PeerRefused(
-                f"{server} and {self._me} have different cluster secrets: copy the cluster.secret file of one"
+                f"{server} and {self._me} have different cluster secrets: copy cluster.secret from one to the other"
             )
         _check(self._me, server)
         return server
@@ -191,7 +191,7 @@ class PeerServerHandshake:
         parsed = _parsed(_Hello, hello)
         if self._can_encrypt and not self._certificate_hash and bytes(parsed.nonce).endswith(COULD_ENCRYPT):
             raise PeerRefused(
-                "both nodes can encrypt, but an attacker or proxy between them changed their messages to prevent it"
+                "both brokers can encrypt, but an attacker or proxy between them changed their messages to prevent it"
             )
         me = self._me
         self._client = PeerIdentity(parsed.node_id, parsed.directory_id, parsed.cluster_id)
@@ -214,7 +214,7 @@ class PeerServerHandshake:
         assert client is not None, "challenge() comes first"
         if not _proved(self._key, _CLIENT, self._transcript, proof):
             raise PeerRefused(
-                f"{client} and {self._me} have different cluster secrets: copy the cluster.secret file of one"
+                f"{client} and {self._me} have different cluster secrets: copy cluster.secret from one to the other"
             )
         _check(self._me, client)
         return client
@@ -232,7 +232,7 @@ def _check(me: PeerIdentity, other: PeerIdentity) -> None:
         return
     if other.directory_id == me.directory_id:
         raise ConnectedToItself(f"{me} connected to itself")
-    raise PeerRefused(f"two nodes have id {me.node_id}: give one of them another node.id")
+    raise PeerRefused(f"two brokers have node.id {me.node_id}: change it on one of them")
 
 
 def _parsed(kind: type[S], data: Buffer) -> S:
@@ -241,11 +241,11 @@ def _parsed(kind: type[S], data: Buffer) -> S:
     try:
         found = kind.parse(data, 0)
     except ProtocolError as problem:
-        raise PeerRefused(f"invalid handshake between nodes: {problem}") from problem
+        raise PeerRefused(f"invalid handshake between brokers: {problem}") from problem
     if len(found.nonce) != NONCE_BYTES:
         raise PeerRefused(f"handshake nonce has {len(found.nonce)} bytes instead of {NONCE_BYTES}")
     if found.node_id < 0:
-        raise PeerRefused(f"invalid node id {found.node_id}")
+        raise PeerRefused(f"invalid node ID {found.node_id}")
     return found
 
 

@@ -21,7 +21,7 @@ def check_transactional_id(authorizer: Authorizer, requester: Requester, transac
     if transactional_id.startswith(PROGRESS_GROUP) and requester.principal.kind != NODE:
         raise ApiError(
             ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-            f"transactional ids that begin with {PROGRESS_GROUP} deliver delayed records: choose another id",
+            f"transactional IDs that begin with {PROGRESS_GROUP} are reserved for delay topics: choose another ID",
         )
 
 
@@ -32,7 +32,7 @@ def check_offsets_may_change(group_id: str) -> None:
     if group_id.startswith(PROGRESS_GROUP):
         raise ApiError(
             ErrorCode.INVALID_GROUP_ID,
-            f"the offsets of {group_id} tell which delayed records are delivered: only brokers change them",
+            f"the offsets of {group_id} track the delivery of delayed records, so only brokers may change them",
         )
 
 
@@ -44,5 +44,5 @@ def check_group_for_applications(group_id: str) -> None:
     if group_id.startswith(TABLE_GROUP):
         raise ApiError(
             ErrorCode.INVALID_GROUP_ID,
-            f"groups that begin with {TABLE_GROUP} tell how far tables are: choose another group id",
+            f"groups that begin with {TABLE_GROUP} are reserved for tables: choose another group ID",
         )

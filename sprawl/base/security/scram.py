@@ -35,9 +35,9 @@ _FIRST: Final = re.compile(
     rf"(?P<bare>n=(?P<name>{_NAME}),r=(?P<nonce>[!-+\--~]+)(?P<extensions>(?:,[A-Za-z]+=[^,\0]+)*))"
 )
 _FINAL: Final = re.compile(
-    r"(?P<signed>c=(?P<header>[A-Za-z0-9+/=]+),r=(?P<nonce>[!-+\--~]+)(?:,[A-Za-z]+=[^,\0]+)*),p=(?P<proof>[A-Za-z0-9+/=]+)"
+    "(?P<signed>c=(?P<header>[A-Za-z0-9+/=]+),r=(?P<nonce>[!-+\\--~]+)(?:,[A-Za-z]+=[^,\\0]+)*),p=(?P<proof>[A-Za-z0-9+/=]+)"
 )
-_INVALID: Final = "Login refused: the SCRAM message is invalid."
+_INVALID: Final = "Authentication failed: the SCRAM message is invalid."
 
 
 class ScramMechanism(IntEnum):
@@ -94,7 +94,7 @@ class ScramServer:
     def __init__(self, mechanism: ScramMechanism, nonce: str) -> None:
         """`nonce` is random, and new for each login."""
         self._hash = _HASHES[mechanism]
-        self._wrong = f"Login refused: wrong user name or password ({mechanism.sasl_name})."
+        self._wrong = f"Authentication failed: wrong user name or password ({mechanism.sasl_name})."
         self._nonce = nonce
         self._client_nonce = ""
         self._header = ""
@@ -109,7 +109,7 @@ class ScramServer:
             raise LoginRefused(_INVALID)
         name = _unescaped(found["name"])
         if found["authorization_id"] is not None and _unescaped(found["authorization_id"]) != name:
-            raise LoginRefused("Login refused: a client may only act as the user whose password it proves.")
+            raise LoginRefused("Authentication failed: the authorization ID must match the user name.")
         self._header, self._client_first = found["header"], found["bare"]
         self._client_nonce = found["nonce"]
         self._nonce = self._client_nonce + self._nonce
@@ -133,7 +133,9 @@ class ScramServer:
         if found is None or _decoded(found["header"]) != self._header.encode():
             raise LoginRefused(_INVALID)
         if found["nonce"] not in (self._nonce, self._client_nonce + self._nonce):
-            raise LoginRefused("Login refused: the client did not repeat the server's SCRAM nonce. Upgrade the client.")
+            raise LoginRefused(
+                "Authentication failed: the client did not repeat the server's SCRAM nonce. Upgrade the client."
+            )
         signed = f"{self._client_first},{self._server_first},{found['signed']}".encode()
         signature = self._mac(credential.stored_key, signed)
         proof = _decoded(found["proof"])

@@ -122,7 +122,7 @@ class Admission:
         maximum = rules.of_address(address)
         if self._by_address[address] >= maximum:
             connection.refused = (
-                f"is refused: {maximum:.0f} connections is the limit of one host (max.connections.per.ip)"
+                f"is rejected: the limit is {maximum:.0f} connections per host (max.connections.per.ip)"
             )
         elif not self._has_place(connection, rules):
             connection.queued = True
@@ -173,11 +173,11 @@ class Admission:
 
     def _mark_full(self, connection: Connection, rules: AdmissionRules) -> None:
         if self._taken >= rules.total:
-            limit = f"{self._taken} connections are open, which is the limit of this node: {rules.total_source}"
+            limit = f"{self._taken} connections are open, which is the broker's limit: {rules.total_source}"
         else:
             maximum, name = rules.of_listener(connection.listener), connection.listener
             limit = f"listener {name} has {maximum:.0f} connections: listener.name.{name.lower()}.max.connections"
-        self._full = f"new clients wait until others disconnect, because {limit}"
+        self._full = f"new clients must wait until others disconnect, because {limit}"
         if self._log_limiter.due(connection.listener, asyncio.get_running_loop().time()):
             log.warning("%s; raise it, or close connections", self._full)
 
@@ -191,7 +191,7 @@ class Admission:
         if len(self._without_login) >= _WITHOUT_LOGIN:
             for oldest in list(islice(self._without_login, _MAKING_ROOM)):
                 del self._without_login[oldest]
-                oldest.hang_up(f"is the oldest of more than {_WITHOUT_LOGIN} connections without a login")
+                oldest.hang_up(f"is the oldest of more than {_WITHOUT_LOGIN} unauthenticated connections")
         self._without_login[connection] = None
 
     def _slow_down(self, connection: Connection, rules: AdmissionRules) -> None:

@@ -77,7 +77,7 @@ class Certificates:
             except ConfigError as problem:
                 self.refused[listener.name] = str(problem)
                 if self._log_limiter.due((listener.name, str(problem)), self._runtime.clock.monotonic()):
-                    log.error("new certificate refused, still using the present one: %s", problem)
+                    log.error("new certificate rejected, still using the current one: %s", problem)
 
     async def _approach(self, listener: ListenerTls, wanted: TlsStores) -> None:
         """Applies as much of the new stores as the peers accept. Raises `ConfigError` unless that is everything.
@@ -95,9 +95,9 @@ class Certificates:
         raise ConfigError(
             "ssl.truststore.location",
             None,
-            f"listener {listener.name}: this node and node {', '.join(map(str, nodes))} would refuse each other. "
-            "Let all nodes trust the old and the new authority, until all have new certificates. Do not restart this "
-            "node before.",
+            f"listener {listener.name}: this broker and broker {', '.join(map(str, nodes))} would reject each "
+            "other's certificates. Make all brokers trust both the old and the new CA until all have new "
+            "certificates, and do not restart this broker until then.",
         )
 
     async def _try_stores(self, listener: ListenerTls, stores: TlsStores) -> list[int]:
@@ -133,10 +133,10 @@ class Certificates:
         for name, left in self.seconds_left().items():
             if left <= 0:
                 authority = self.limiting_authorities().get(name)
-                certificate = f"the authority {authority}" if authority else "the certificate"
-                yield f"{certificate} of listener {name} has expired, and clients refuse it"
+                certificate = f"the CA {authority}" if authority else "the certificate"
+                yield f"{certificate} of listener {name} has expired, and clients reject it"
         for name, problem in self.refused.items():
-            yield f"listener {name} keeps its certificate and refuses the new one: {problem}"
+            yield f"listener {name} keeps its certificate and rejects the new one: {problem}"
 
     def seconds_left(self) -> dict[str, float]:
         """Returns the time until each listener's certificate, or a CA that it depends on, expires."""

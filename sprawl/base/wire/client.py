@@ -174,7 +174,7 @@ class KafkaClient:
             raise UntrustedBrokerError(f"{self._peer}: {problem}") from None
         except OSError as problem:
             kind = NotListeningError if isinstance(problem, ConnectionRefusedError) else NotConnectedError
-            reason = problem.strerror or str(problem) or "closed at once; it may not speak TLS"
+            reason = problem.strerror or str(problem) or "closed immediately; it may not support TLS"
             raise kind(f"{self._peer}: {reason}") from None
         try:
             if authenticate is not None:
@@ -242,12 +242,12 @@ class KafkaClient:
         name = request.__name__.removesuffix("Request")
         offered = self.versions.get(int(request.API_KEY))
         if offered is None:
-            raise UnsupportedError(f"{self._peer} does not offer {name}")
+            raise UnsupportedError(f"{self._peer} does not support {name}")
         version = min(request.MAX_VERSION, offered.highest)
         if version < max(request.MIN_VERSION, offered.lowest):
             raise UnsupportedError(
-                f"{name}: {self._peer} knows versions {offered.lowest} to {offered.highest}, "
-                f"this client {request.MIN_VERSION} to {request.MAX_VERSION}"
+                f"{name}: {self._peer} supports versions {offered.lowest} to {offered.highest}, but this client "
+                f"supports {request.MIN_VERSION} to {request.MAX_VERSION}"
             )
         self._chosen[request] = version
         return version
@@ -267,7 +267,7 @@ class KafkaClient:
             response = type(message).RESPONSE.parse(body, chosen)
         except ProtocolError as problem:
             self.abort()
-            raise ConnectionLostError(f"{self._peer} sent an answer that cannot be read: {problem}") from problem
+            raise ConnectionLostError(f"{self._peer} sent a response that cannot be read: {problem}") from problem
         assert expect is None or isinstance(response, expect)
         return cast("R", response)
 
@@ -329,7 +329,7 @@ class KafkaClient:
             return await pending.answer
         except TimeoutError:
             name = type(message).__name__
-            raise TimedOutError(f"{self._peer}: no answer to {name} within {seconds:g} s") from None
+            raise TimedOutError(f"{self._peer}: no response to {name} within {seconds:g} s") from None
         finally:
             self._in_flight.end()
 
@@ -378,9 +378,9 @@ class KafkaClient:
         try:
             error_code, versions = _offered_versions(bytes(body), version)
         except ProtocolError as problem:
-            raise ConnectionLostError(f"{self._peer} is no Kafka broker: {problem}") from problem
+            raise ConnectionLostError(f"{self._peer} is not a Kafka broker: {problem}") from problem
         if error_code != ErrorCode.NONE:
-            raise UnsupportedError(f"{self._peer} refuses ApiVersions: error {error_code}")
+            raise UnsupportedError(f"{self._peer} rejected ApiVersions: error {error_code}")
         return versions
 
     def _correlation_id(self) -> int:
@@ -431,7 +431,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
                 else:
                     self.receive(frame)
         except ProtocolError as problem:
-            self._fail(f"the broker sent what is no answer: {problem}")
+            self._fail(f"the broker sent an invalid response: {problem}")
             self.abort()
 
     @property
@@ -518,11 +518,11 @@ class _ClientProtocol(asyncio.BufferedProtocol):
 
     def _take(self, frame: Buffer) -> None:
         if not self._pending:
-            raise ProtocolError("an answer that nobody asked for")
+            raise ProtocolError("an unexpected response")
         pending = self._pending[0]
         correlation_id = correlation_id_of(frame)
         if correlation_id != pending.correlation_id:
-            raise ProtocolError(f"correlation id {correlation_id} where {pending.correlation_id} is due")
+            raise ProtocolError(f"got correlation ID {correlation_id}, but expected {pending.correlation_id}")
         body = frame[pending.asked.body_start(frame) :]
         self._pending.popleft()
         self.answered = True

@@ -23,7 +23,7 @@ from sprawl.base.wire.memory import AnswerMemory, ArrivingRequest, Progress, Req
 from sprawl.base.wire.pipeline import Pipeline
 from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
-from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.errors import ObsoleteVersionError, ProtocolError
 from sprawl_protocol.framing import FrameReader
 from sprawl_protocol.primitives import Buffer
 
@@ -364,7 +364,7 @@ class Connection(asyncio.BufferedProtocol):
     def end_if_revoked(self) -> None:
         client = None if self.context.login is None else self.context.login.client
         if client is not None and not self._draining and client.is_revoked():
-            self._complain(f"has lost its login as {client.principal}")
+            self._complain(f"is no longer authenticated as {client.principal}")
             self.drain()
             asyncio.get_running_loop().call_later(_REVOKED_SECONDS, self.abort)
 
@@ -403,7 +403,7 @@ class Connection(asyncio.BufferedProtocol):
                 login.expire()
                 self._gate = login
             elif not self._pipeline.under_way:
-                self.hang_up(f"has not logged in within {self._limits_after_login.login_seconds:g} s")
+                self.hang_up(f"did not authenticate within {self._limits_after_login.login_seconds:g} s")
                 return
         timeout = self._limits.max_stall
         if self._memory.contended and now - self._receiving.since > timeout:
@@ -412,7 +412,7 @@ class Connection(asyncio.BufferedProtocol):
                 "clients wait for memory (queued.max.request.bytes)"
             )
         elif unread.stalled(timeout, now):
-            self.hang_up(f"has not read {unread.left} bytes of answers for {timeout:.0f} s, while memory is short")
+            self.hang_up(f"has not read {unread.left} bytes of responses for {timeout:.0f} s, while memory is low")
         elif self._idle and now - self._last_activity > self._limits.max_idle:
             log.debug("%s: idle for more than %.0f s, closing", self, self._limits.max_idle)
             self.abort()  # to close would wait until the client has read everything
@@ -450,12 +450,12 @@ class Connection(asyncio.BufferedProtocol):
         if gate is None:
             return self._dispatcher.dispatch(frame, self.context)
         if len(self._pipeline.received) >= _MAX_BEFORE_LOGIN:
-            raise Hangup("sent many requests before it logged in")
+            raise Hangup("sent too many requests before it authenticated")
         if gate.raw:
             return dispatch_token(self._dispatcher, frame, self.context)
         key, version = int.from_bytes(frame[:2], "big"), int.from_bytes(frame[2:4], "big")
         if not gate.admits(key, version):
-            raise Hangup(f"sent a request before it logged in: API key {key}")
+            raise Hangup(f"sent a request before it authenticated: API key {key}")
         return self._dispatcher.dispatch(frame, self.context)
 
     def _logged_in(self) -> None:
@@ -505,7 +505,9 @@ class Connection(asyncio.BufferedProtocol):
         asyncio.get_running_loop().call_later(self._limits.linger, self.close)
 
     def end_after_failure(self, problem: Exception) -> None:
-        if isinstance(problem, ProtocolError):
+        if isinstance(problem, ObsoleteVersionError):
+            self.hang_up(f"is too old: {problem}")
+        elif isinstance(problem, ProtocolError):
             self.hang_up(f"sent a request that cannot be read: {problem}")
         elif isinstance(problem, Hangup):
             self._end_after_violation(str(problem))
@@ -516,9 +518,9 @@ class Connection(asyncio.BufferedProtocol):
     def reject_relayed(self, correlation_id: int, problem: Exception) -> list[Buffer]:
         """Returns a response without a body, which fails one of a relay's requests without affecting the others."""
         if not isinstance(problem, ProtocolError | Hangup):
-            log.error("%s: internal error in a relayed request, which is refused", self, exc_info=problem)
+            log.error("%s: internal error in a relayed request, which is rejected", self, exc_info=problem)
         elif self._log_limiter.due((self.client_host, "relayed"), self._now()):
-            log.warning("%s has relayed an invalid request, which is refused: %s", self, problem)
+            log.warning("%s has relayed an invalid request, which is rejected: %s", self, problem)
         return [_RECEIPT[:4] + correlation_id.to_bytes(4, "big")]
 
     def _end_after_violation(self, reason: str) -> None:

@@ -18,7 +18,7 @@ from sprawl.base.security.logins import ConnectionLogin
 from sprawl.base.security.peers import PeerIdentity
 from sprawl.base.wire.produce_window import WindowShare
 from sprawl_protocol.api import CONTROLLER_APIS, ApiKey
-from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.errors import ApiError, ErrorCode, ObsoleteVersionError, ProtocolError
 from sprawl_protocol.framing import parse_request_header
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import REQUESTS, ApiVersionsRequest, SaslAuthenticateRequest, SaslAuthenticateResponse
@@ -311,7 +311,7 @@ class Dispatcher:
         api_key, correlation_id = header.api_key, header.correlation_id
         if connection.to_controller and api_key not in CONTROLLER_APIS:
             raise ProtocolError(f"API key {api_key} is not served on controller listener {connection.listener}")
-        served = self._served_version(api_key, header.api_version)
+        served = self._served_version(api_key, header.api_version, header.client_id)
         version = served.version
         try:
             request = served.parse(frame, header.body) if version == header.api_version else ApiVersionsRequest()
@@ -342,7 +342,7 @@ class Dispatcher:
             result = _refusal(request, version, logged_failure(client, request))
         return Pending(request, served, correlation_id, result)
 
-    def _served_version(self, api_key: int, version: int) -> ServedVersion:
+    def _served_version(self, api_key: int, version: int, client_id: str | None) -> ServedVersion:
         """Returns the version of the response. Raises `ProtocolError`."""
         versions = self._served.get(api_key)
         if versions is not None and (served := versions.get(version)) is not None:
@@ -358,7 +358,13 @@ class Dispatcher:
         if api_key == _API_VERSIONS:
             # A client that speaks a newer ApiVersions than we know must still learn what we know: the handler
             # answers a version it does not know with a version 0 body and error 35 (KIP-511).
-            return self._served_version(api_key, 0)
+            return self._served_version(api_key, 0, client_id)
+        if version < request_type.MIN_VERSION:
+            raise ObsoleteVersionError(
+                f"client ID {(client_id or '')[:100]!r} sent {request_type.__name__} version {version}, but the "
+                f"broker supports versions {request_type.MIN_VERSION} to {request_type.MAX_VERSION}. Upgrade its "
+                "client library, or raise the protocol version in its configuration"
+            )
         raise ProtocolError(
             f"{request_type.__name__} version {version} is not supported; supported versions: "
             f"{request_type.MIN_VERSION} to {request_type.MAX_VERSION}"
@@ -368,7 +374,7 @@ class Dispatcher:
         """Raises `ApiError`."""
         handler = self._routes.get(api_key)
         if handler is None:
-            raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "This node is still starting.")
+            raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "This broker is still starting.")
         return handler
 
     async def _once_open(self, opened: asyncio.Event, context: RequestContext, request: Request) -> Response | None:
@@ -405,7 +411,7 @@ async def answer_of(result: Outcome) -> Response | None:
 def logged_failure(client: str, request: Request) -> ApiError:
     """Logs a handler's unexpected exception, and returns the error for its client."""
     log.exception("%s: %s failed; the client gets UNKNOWN_SERVER_ERROR", client, type(request).__name__)
-    return ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "internal error: the broker's log has the reason")
+    return ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "internal error: check the broker's log")
 
 
 def close_unstarted(work: object) -> None:

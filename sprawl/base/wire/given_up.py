@@ -20,8 +20,8 @@ GIVEN_UP: Final = ErrorCode.INVALID_REGISTRATION
 class PeerGivenUp(PeerRefused):
     def __init__(self, peer: PeerIdentity) -> None:
         super().__init__(
-            f"{peer} with directory {peer.directory_id} was given up by `sprawl recover-quorum`: stop it, and let it "
-            "join with an empty data directory"
+            f"{peer} with directory {peer.directory_id} was removed by `sprawl recover-quorum`: stop it, and rejoin "
+            "it with an empty data directory"
         )
 
 

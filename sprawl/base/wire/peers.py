@@ -100,7 +100,7 @@ class PeerConnections:
         """Raises `ClientError`."""
         address = self._address_of(node_id)
         if address is None:
-            raise NotConnectedError(f"the address of node {node_id} is unknown")
+            raise NotConnectedError(f"the address of broker {node_id} is unknown")
         try:
             return await self._ask(self._channel(node_id, channel), address, message, expect, timeout)
         except ClientError:
@@ -135,7 +135,7 @@ class PeerConnections:
         """Returns the connection of a channel that has a single user. Raises `ClientError`."""
         address = self._address_of(node_id)
         if address is None:
-            raise NotConnectedError(f"the address of node {node_id} is unknown")
+            raise NotConnectedError(f"the address of broker {node_id} is unknown")
         return (await self._channel(node_id, channel).connected(address)).client
 
     def prepare(self, node_id: int, message: Request, *, channel: str = "") -> None:
@@ -193,7 +193,7 @@ class PeerConnections:
 
     def _channel(self, to: int | Address, name: str) -> _Channel:
         if self._closed:
-            raise NotConnectedError("this node is stopping")
+            raise NotConnectedError("this broker is stopping")
         found = self._channels.get((to, name))
         if found is None:
             node_id = to if isinstance(to, int) else None
@@ -250,7 +250,7 @@ class PeerConnections:
         nonce = self._runtime.token_bytes(NONCE_BYTES)
         if not await self._encrypted(client, host):
             if not await _offers(client, MECHANISM):
-                raise PeerRefused("no Sprawl node, or not the first listener of one: check the address")
+                raise PeerRefused("not a Sprawl broker, or not its first listener: check the address")
             if self._encryption is not None and not self._encryption.stays_here(host):
                 nonce = nonce[: -len(COULD_ENCRYPT)] + COULD_ENCRYPT
         shown = client.certificate
@@ -269,7 +269,7 @@ class PeerConnections:
         if verdict.error_code:
             raise PeerRefused(_readable(verdict.error_message))
         if node_id is not None and peer.node_id != node_id:
-            raise PeerRefused(f"this address belongs to {peer}, not to node {node_id}")
+            raise PeerRefused(f"this address belongs to {peer}, not to broker {node_id}")
         return _PeerConnection(client, handshake.session())
 
     async def _encrypted(self, client: KafkaClient, host: str) -> bool:
@@ -363,7 +363,7 @@ class _Channel:
 
     def _check_may_try(self) -> None:
         if self._closed:
-            raise NotConnectedError("this node is stopping")
+            raise NotConnectedError("this broker is stopping")
         failure = self._failed()
         if failure is None:
             return
@@ -411,4 +411,4 @@ def _name(address: Address) -> str:
 
 def _readable(reason: str | None) -> str:
     """Sanitizes text from an unknown sender for the log."""
-    return "".join(filter(str.isprintable, reason or ""))[:_LONGEST_REASON] or "refused without a reason"
+    return "".join(filter(str.isprintable, reason or ""))[:_LONGEST_REASON] or "rejected without a reason"

@@ -55,7 +55,7 @@ class ProxyGate:
                     accepted.skip(len(waiting))
                     received += waiting
         except TimeoutError:
-            raise ProtocolError(f"no whole PROXY header has arrived within {_HEADER_SECONDS:g} s") from None
+            raise ProtocolError(f"no complete PROXY header arrived within {_HEADER_SECONDS:g} s") from None
 
     async def skip_header(self, accepted: AcceptedSocket) -> None:
         """Discards a health check's header on the HTTP port, if there is one. Raises `ProtocolError`, `OSError`.
@@ -90,7 +90,8 @@ def parse_proxy_header(data: bytes) -> ProxyHeader | None:
     if _V1_SIGNATURE.startswith(data[: len(_V1_SIGNATURE)]):
         return _parse_v1(data)
     raise ProtocolError(
-        "the PROXY header is missing: let the load balancer send it, or take this address out of sprawl.trusted.proxies"
+        "the PROXY header is missing: enable it on the load balancer, or remove this address from "
+        "sprawl.trusted.proxies"
     )
 
 
@@ -133,7 +134,9 @@ def _parse_v2(data: bytes) -> ProxyHeader | None:
         return ProxyHeader(size, None)
     layout = _V2_TCP.get(family)
     if layout is None or length < layout.size:
-        raise ProtocolError(f"the PROXY header names no TCP client: it has the family {family:#x}, and {size} bytes")
+        raise ProtocolError(
+            f"the PROXY header does not describe a TCP client: it has the family {family:#x}, and {size} bytes"
+        )
     source, port = layout.unpack_from(data, _V2_HEAD.size)
     return ProxyHeader(size, (str(_unmapped(ip_address(source))), port))
 

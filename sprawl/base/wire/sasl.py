@@ -60,14 +60,14 @@ def credentials_in(given: Mapping[str, str]) -> Credentials:
     """Returns the credentials in a client's settings. Raises `ValueError`."""
     mechanism = given.get("sasl.mechanism", _DEFAULT_MECHANISM).upper()
     if mechanism not in MECHANISMS:
-        raise ValueError(f"sasl.mechanism={mechanism}: Sprawl's clients know {', '.join(MECHANISMS)}")
+        raise ValueError(f"sasl.mechanism={mechanism}: Sprawl's clients support {', '.join(MECHANISMS)}")
     options = jaas_options(given)
     username = options.get("username", given.get("sasl.username"))
     password = options.get("password", given.get("sasl.password"))
     if username is None or password is None:
         raise ValueError(
-            'the login is missing: username="..." and password="..." in sasl.jaas.config, or sasl.username and '
-            "sasl.password"
+            'credentials are missing: set username="..." and password="..." in sasl.jaas.config, or '
+            "sasl.username and sasl.password"
         )
     return Credentials(mechanism, username, password)
 
@@ -94,7 +94,7 @@ class Scram:
         except (KeyError, ValueError):
             raise SaslError("the broker's SCRAM challenge cannot be read") from None
         if not nonce.startswith(self._nonce) or len(nonce) == len(self._nonce):
-            raise SaslError("the broker's SCRAM challenge is for another login")
+            raise SaslError("the broker's SCRAM challenge has the wrong nonce")
         if not 0 < iterations <= _MAX_ITERATIONS:
             raise SaslError(f"the broker asks for {iterations} SCRAM iterations")
         salted = hashlib.pbkdf2_hmac(self._hash, self._password, salt, iterations)
@@ -110,7 +110,7 @@ class Scram:
         """Raises `SaslError`."""
         said = _attributes(last)
         if "e" in said:
-            raise SaslError(f"the broker refuses: {said['e']}")
+            raise SaslError(f"the broker rejected the credentials: {said['e']}")
         expected = base64.b64encode(self._server_proof).decode()
         if not hmac.compare_digest(said.get("v", "").encode(), expected.encode()):
             raise SaslError("the broker could not prove that it knows the password: do not trust it")
@@ -134,7 +134,7 @@ async def prove(client: KafkaClient, credentials: Credentials, random_bytes: byt
         last = await _say(client, f"n,,\1{credentials.password}\1".encode())
         if last.auth_bytes:
             await _say(client, b"\1")  # the broker tells its reason only after this
-            raise SaslError("the broker refuses the token")
+            raise SaslError("the broker rejects the token")
     else:
         scram = Scram(credentials, base64.b64encode(random_bytes[:_NONCE_BYTES]).decode())
         challenge = await _say(client, scram.first())
@@ -146,7 +146,7 @@ async def prove(client: KafkaClient, credentials: Credentials, random_bytes: byt
 async def _say(client: KafkaClient, what: bytes) -> SaslAuthenticateResponse:
     answer = await client.request(SaslAuthenticateRequest(auth_bytes=what), _VERSION, expect=SaslAuthenticateResponse)
     if answer.error_code:
-        raise SaslError(f"login failed: {answer.error_message or f'error {answer.error_code}'}")
+        raise SaslError(f"authentication failed: {answer.error_message or f'error {answer.error_code}'}")
     return answer
 
 

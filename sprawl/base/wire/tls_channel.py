@@ -82,7 +82,7 @@ class TlsChannel(asyncio.BufferedProtocol):
         try:
             principal = self._principal_of(tls.getpeercert(binary_form=True))
         except PrincipalRefused as refused:
-            self._connection.refused = f"is refused: {refused}"
+            self._connection.refused = f"is rejected: {refused}"
         if shown := tls.getpeercert():
             times = (ssl.cert_time_to_seconds(str(shown[name])) for name in ("notBefore", "notAfter"))
             self._connection.certificate = Validity(*times)

@@ -170,7 +170,7 @@ class LeaderSession:
             self.is_asking = self.is_loading = True
             self._may_be_replaced = False
             loading = self._load_piece(context, consumer, max_bytes, is_kept)
-            self._relays.pieces.keep(asyncio.create_task(loading, name=f"piece from node {self.node}"))
+            self._relays.pieces.keep(asyncio.create_task(loading, name=f"piece from broker {self.node}"))
             return
         request = self._request(context, consumer, min(max_bytes, INITIAL_WINDOW), is_kept)
         answered = partial(self._answered, context, self.requests, consumer.min_bytes, request.max_bytes)

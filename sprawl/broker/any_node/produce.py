@@ -152,7 +152,7 @@ class _RoutedProduce(Later):
 async def _hang_up(response: ProduceResponse) -> None:
     """Closes the connection, as a leader does, because a client with acks=0 learns of no refusal otherwise."""
     codes = [row.error_code for topic in response.responses for row in topic.partition_responses if row.error_code]
-    raise Hangup(f"produced with acks=0 and was refused: {ErrorCode(codes[0]).name}")
+    raise Hangup(f"a Produce request with acks=0 was rejected: {ErrorCode(codes[0]).name}")
 
 
 class AnyNodeProduce:
@@ -360,7 +360,9 @@ def _rows_of(outcome: Any, batches: list[_RoutedBatch]) -> list[PartitionProduce
         rows = [row for topic in outcome.responses for row in topic.partition_responses]
         if len(rows) == len(batches):
             return rows
-        outcome = ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"{len(batches)} batches were sent, {len(rows)} answered")
+        outcome = ApiError(
+            ErrorCode.UNKNOWN_SERVER_ERROR, f"{len(batches)} batches were sent, but the response has {len(rows)}"
+        )
     if isinstance(outcome, ApiError):
         return [_refused(batch, int(outcome.code), outcome.message) for batch in batches]
     return [_refused(batch, _NO_LEADER if outcome.not_done else _TIMED_OUT) for batch in batches]

@@ -75,7 +75,7 @@ class _RelayedRequest:
         try:
             self.answered(outcome)
         except Exception:
-            log.exception("client %s gets no answer to a relayed request; this is a bug", self.context.client_host)
+            log.exception("a relayed request of client %s got no response; this is a bug", self.context.client_host)
 
 
 class NodeRelays:
@@ -102,11 +102,11 @@ class NodeRelays:
         relay = self._relays.get(node)
         if relay is None:
             relay = self._relays[node] = _Relay(self, node)
-            self.keep(asyncio.create_task(self._run(node, relay), name=f"relay to node {node}"))
+            self.keep(asyncio.create_task(self._run(node, relay), name=f"relay to broker {node}"))
         if relay.is_refused or len(_name_of(context)) > _LONGEST_NAME:
             self.in_envelope(node, relayed)
         elif relay.client is None and asyncio.get_running_loop().time() < self.absent_until.get(node, -inf):
-            asyncio.get_running_loop().call_soon(answered, NotConnectedError(f"node {node} does not answer"))
+            asyncio.get_running_loop().call_soon(answered, NotConnectedError(f"broker {node} does not respond"))
         else:
             relay.add(relayed)
 
@@ -140,7 +140,7 @@ class NodeRelays:
 
     async def _run(self, node: int, relay: _Relay) -> None:
         """Ends with the connection, which the node closes when it stops."""
-        reason = f"the connection to node {node} was lost"
+        reason = f"the connection to broker {node} was lost"
         try:
             await relay.run()
         except ClientError as problem:
@@ -148,7 +148,7 @@ class NodeRelays:
             if not isinstance(problem, NotListeningError):
                 self.mark_absent(node)
         except Exception:
-            log.exception("the relay to node %d broke, and the next request opens another; this is a bug", node)
+            log.exception("the relay to broker %d failed, and reconnects on the next request; this is a bug", node)
         del self._relays[node]
         relay.fail(reason)
 
@@ -202,7 +202,7 @@ class _Relay:
                 self._write()
                 return
             if answer.error_code != ErrorCode.INVALID_REQUEST:
-                raise NotConnectedError(f"node {self._node} is still starting")
+                raise NotConnectedError(f"broker {self._node} is still starting")
             self._has_receipts = False
         self.is_refused = True
         for relayed in self._take_unsent():
@@ -247,7 +247,7 @@ class _Relay:
             if buffers:
                 client.write_frames(buffers)
         if unsent and client.connected:
-            self._relays.keep(asyncio.create_task(self._write_later(client), name=f"full relay to node {self._node}"))
+            self._relays.keep(asyncio.create_task(self._write_later(client), name=f"full relay to broker {self._node}"))
         if not self._is_watching:
             self._watch(-1, 0.0)
 
@@ -260,7 +260,7 @@ class _Relay:
         context = relayed.context
         is_gone = context.connection is None or context.connection.is_closed
         if is_gone and asyncio.get_running_loop().time() > relayed.deadline:
-            return _dropped(relayed, NotConnectedError("the client has gone"))
+            return _dropped(relayed, NotConnectedError("the client has disconnected"))
         number = self._correlation_id = self._correlation_id % _LARGEST_ID + 1
         try:
             frames = frame_request(number, _name_of(context), relayed.request, context.api_version)
@@ -290,7 +290,7 @@ class _Relay:
         try:
             outcome = asked.response(frame) if len(frame) > _REFUSAL_BYTES else _invalid_request()
         except ProtocolError as problem:
-            outcome = ConnectionLostError(f"node {self._node} sent an answer that cannot be read: {problem}")
+            outcome = ConnectionLostError(f"broker {self._node} sent an unreadable response: {problem}")
         relayed.hand_over(outcome)
 
     def _watch(self, received_before: int, silence: float) -> None:
@@ -356,7 +356,7 @@ class _RelayedClients:
             host, principal, client_id = client.split(" ", 2)
             client_host, packed = b64decode(host).decode(), b64decode(principal)
         except ValueError:
-            raise ProtocolError("a relayed request that names no client") from None
+            raise ProtocolError("a relayed request without a client") from None
         connection = None if latest is None else latest.connection
         if connection is None:
             self._connection_id -= 1

@@ -50,7 +50,7 @@ _WAITING_SHARE: Final = 64
 """A round that waits for news reserves so many times less, because idle members would take the memory of busy ones."""
 _IN_SESSION: Final = 1
 """Epoch of passed-on requests that do not end the session. Leaders do not count them."""
-_NO_LEADER: Final = ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "the partition has no leader at present: retry")
+_NO_LEADER: Final = ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "the partition currently has no leader: retry")
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,9 +226,9 @@ class AnyNodeShares:
             answer = await self._forwarder.ask(node, own, replace(context, passed_on=True), request, _TIMEOUT)
         except ClientError as problem:
             code = ErrorCode.NOT_LEADER_OR_FOLLOWER if problem.not_done else ErrorCode.REQUEST_TIMED_OUT
-            raise ApiError(code, f"node {node} does not answer: {problem}") from None
+            raise ApiError(code, f"broker {node} does not respond: {problem}") from None
         if answer.error_code:
-            raise ApiError(ErrorCode(answer.error_code), answer.error_message or f"node {node} refused the request")
+            raise ApiError(ErrorCode(answer.error_code), answer.error_message or f"broker {node} rejected the request")
         return [
             ((topic.topic_id, partition.partition_index), partition)
             for topic in answer.responses

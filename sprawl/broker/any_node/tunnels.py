@@ -63,7 +63,7 @@ class Tunnels:
         image, me = self._forwarder.image, self._forwarder.node_id
         broker = me if request.node_id < 0 else request.node_id
         if request.cluster_id not in (None, image.cluster_id) or (broker != me and broker not in image.brokers):
-            raise ApiError(ErrorCode.REBOOTSTRAP_REQUIRED, f"Cluster {image.cluster_id} does not have this broker.")
+            raise ApiError(ErrorCode.REBOOTSTRAP_REQUIRED, f"This broker is not part of cluster {image.cluster_id}.")
         answer = await self._ask(broker, replace(context, api_version=_API_VERSIONS_OF_ALL_RELEASES), request)
         assert isinstance(answer, ApiVersionsResponse), "only nodes get encoded versions"
         answer.supported_features.append(SupportedFeatureKey(name=f"{TUNNEL_FEATURE}{me}"))
@@ -81,5 +81,5 @@ class Tunnels:
         try:
             answer: Response = await self._forwarder.ask_other(broker, context, request, _SECONDS + waits)
         except ClientError as problem:
-            raise Hangup(f"broker {broker} does not answer through the tunnel: {problem}") from None
+            raise Hangup(f"broker {broker} does not respond through the tunnel: {problem}") from None
         return answer

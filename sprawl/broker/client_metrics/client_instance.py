@@ -78,13 +78,15 @@ class ClientInstance:
 
     def _judge(self, attempt: PushAttempt, max_bytes: int, now: float) -> None:
         if self._terminated:
-            raise ApiError(ErrorCode.INVALID_REQUEST, f"Client instance {self.id} has announced its last push before.")
+            raise ApiError(
+                ErrorCode.INVALID_REQUEST, f"Client instance {self.id} has already sent its terminating push."
+            )
         in_time = self._has_new_subscription or self._pushed_at is None or self._interval_is_over(self._pushed_at, now)
         if in_time:
             self._pushed_at = now
             self._has_new_subscription = False
         elif not attempt.terminating:
-            raise self._too_early("it has pushed before")
+            raise self._too_early("it has already pushed in this interval")
         if attempt.subscription_id != self.requested.subscription_id:
             raise ApiError(
                 ErrorCode.UNKNOWN_SUBSCRIPTION_ID,

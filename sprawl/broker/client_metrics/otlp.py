@@ -107,7 +107,7 @@ def _fields(data: bytes, span: Span) -> Iterator[tuple[int, Span]]:
         else:
             raise ProtocolError(f"OTLP: wire type {wire_type} is unknown")
         if size > end - at:
-            raise ProtocolError(f"OTLP: a field of {size} bytes where {end - at} are left")
+            raise ProtocolError(f"OTLP: a field of {size} bytes, but only {end - at} remain")
         yield tag, (at, at + size)
         at += size
 
@@ -121,14 +121,14 @@ def _varint(data: bytes, at: int, end: int) -> tuple[int, int]:
         if byte < 0x80:
             return value & 0xFFFF_FFFF_FFFF_FFFF, place + 1
         shift += 7
-    raise ProtocolError("OTLP: a number does not end")
+    raise ProtocolError("OTLP: unterminated varint")
 
 
 def _text(data: bytes, span: Span) -> str:
     try:
         return data[span[0] : span[1]].decode()
     except UnicodeDecodeError as problem:
-        raise ProtocolError(f"OTLP: a text is not UTF-8: {problem}") from None
+        raise ProtocolError(f"OTLP: a string is not UTF-8: {problem}") from None
 
 
 # -- OTLP ----------------------------------------------------------------------------------------------------------

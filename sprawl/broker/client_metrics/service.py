@@ -106,7 +106,10 @@ class ClientTelemetry:
     ) -> None:
         """Raises `ApiError`."""
         if instance_id in _RESERVED_IDS:
-            raise ApiError(ErrorCode.INVALID_REQUEST, f"{instance_id} is no client instance id; get one first.")
+            raise ApiError(
+                ErrorCode.INVALID_REQUEST,
+                f"{instance_id} is not a valid client instance ID; request one with GetTelemetrySubscriptions.",
+            )
         instance = self._instance(instance_id, connection)
         instance.push(attempt, self.max_bytes, self._runtime.clock.monotonic())
         if not payload:
@@ -130,7 +133,7 @@ class ClientTelemetry:
         too_large = isinstance(problem, TooLargeError)
         if self._complaints.due("large push" if too_large else "invalid push", self._runtime.clock.monotonic()):
             log.warning(
-                "telemetry of client %r refused, %s: %s",
+                "telemetry of client %r rejected, %s: %s",
                 instance.attributes["client_id"],
                 "raise telemetry.max.bytes or subscribe to fewer metrics"
                 if too_large
@@ -138,7 +141,7 @@ class ClientTelemetry:
                 problem,
             )
         if too_large:
-            return ApiError(ErrorCode.TELEMETRY_TOO_LARGE, f"The pushed metrics are too many: {problem}")
+            return ApiError(ErrorCode.TELEMETRY_TOO_LARGE, f"Too many metrics were pushed: {problem}")
         return ApiError(ErrorCode.INVALID_RECORD, f"The pushed metrics cannot be read: {problem}")
 
     def _instance(self, instance_id: UUID, connection: TelemetryConnection) -> ClientInstance:

@@ -140,7 +140,7 @@ class LedPartitions(Generic[ShardT]):
         """Raises `ApiError` if this node does not lead the partition or is still loading it."""
         led, topic = self._led.get(partition), self._settings.topic
         if led is None:
-            message = f"{topic}-{partition} is not led by this node: find the coordinator again"
+            message = f"{topic}-{partition} is not led by this broker: find the coordinator again"
             raise ApiError(ErrorCode.NOT_COORDINATOR, message)
         self._proof(partition)  # the replica follows, or is in doubt, some turns before its shard is dropped
         if led.shard is None:
@@ -275,7 +275,7 @@ class LedPartition(Generic[ShardT]):
         finally:
             self.shard = None
             error = ApiError(
-                ErrorCode.NOT_COORDINATOR, f"{self.name} is no longer led by this node: find the coordinator again"
+                ErrorCode.NOT_COORDINATOR, f"{self.name} is no longer led by this broker: find the coordinator again"
             )
             if shard is not None:
                 shard.end(error)

@@ -319,7 +319,9 @@ class CoordinatorWriter:
             return deque()
         except Exception as bug:
             # The coordinator loads its state again. UNKNOWN_SERVER_ERROR keeps clients from repeating the request.
-            entry.done(ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"the coordinator failed at this request: {bug!r}"))
+            entry.done(
+                ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"the coordinator failed to process this request: {bug!r}")
+            )
             raise
         return deque([_QueuedWrite(records, entry.done, _size(records), producer=entry.producer)])
 
@@ -361,7 +363,7 @@ def _settling(settle: Done, apply: Apply) -> Done:
             try:
                 apply()
             except BaseException:
-                message = "the decision is written, but the coordinator failed and loads its state again"
+                message = "the decision was written, but the coordinator failed and is reloading its state"
                 settle(ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, message))
                 raise
         settle(error)

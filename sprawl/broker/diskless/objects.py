@@ -108,7 +108,7 @@ class JournalHeader:
         try:
             fields = json.loads(body)
             if fields["version"] != 1:
-                raise BadJournalObject(f"a newer Sprawl wrote it, in version {fields['version']}")
+                raise BadJournalObject(f"it was written by a newer Sprawl, in format version {fields['version']}")
             parts, positions = list[JournalPart](), list[int]()
             for each in fields["parts"]:
                 if sections is None or each[0] in sections:  # an object may have parts of thousands of others
@@ -125,7 +125,7 @@ class JournalHeader:
 def header_end(raw: Buffer) -> int:
     """Returns the size of prefix and header. Raises `BadJournalObject`."""
     if len(raw) < _PREFIX.size or bytes(memoryview(raw)[: len(_MAGIC)]) != _MAGIC:
-        raise BadJournalObject("it does not begin like an object of a journal")
+        raise BadJournalObject("it is not a diskless journal object")
     return _PREFIX.size + int(_PREFIX.unpack_from(raw)[1])
 
 

@@ -76,7 +76,7 @@ _MAX_PAUSE: Final = 5.0
 _AT_ONCE: Final = 64
 """Takeovers at the same time, and those that begin in one turn of the event loop."""
 _BRING_BACK: Final = (
-    ". Bring the object back from an older version or a copy of the bucket, or restore the cluster with --accept-loss"
+    ". Restore the object from an older version or a copy of the bucket, or restore the cluster with --accept-loss"
 )
 _ERRORS: Final = (
     ApiError,
@@ -246,7 +246,7 @@ class DisklessPartitions:
                 await self.writer.trim(self._is_needed, self._confirm, self._delete_seconds)
                 await self._end_journal_of_deleted_topic()
             except (StoreError, BadJournalObject) as problem:
-                log_.warning("journal %s: old objects not deleted, retrying: %s", self.writer.journal, problem)
+                log_.warning("journal %s: cannot delete old objects, retrying: %s", self.writer.journal, problem)
 
     async def _end_journal_of_deleted_topic(self) -> None:
         """Seals a long journal whose oldest records belong to a deleted topic that is kept.
@@ -261,7 +261,10 @@ class DisklessPartitions:
             and self._is_part_needed(f"{writer.journal}/{part.section}", part, recent=False)
             for part in oldest.parts.values()
         ):
-            log_.info("journal %s: sealing it, because a deleted topic keeps its oldest records", writer.journal)
+            log_.info(
+                "journal %s: sealing it, because its oldest records belong to a deleted topic that is still retained",
+                writer.journal,
+            )
             await self._sealed(writer.journal)
             self._ended_writer = writer
 
@@ -315,7 +318,7 @@ class DisklessPartitions:
                 if deleted:
                     log_.info("deleted %d objects of former journals", deleted)
             except StoreError as problem:
-                log_.warning("former journals not deleted, retrying: %s", problem)
+                log_.warning("cannot delete former journals, retrying: %s", problem)
 
     def _is_needed(self, stored: StoredObjects) -> bool:
         journal, recent = self.writer.journal, self._runtime.clock.monotonic() - stored.stored_at < _REPEATED_SECONDS
@@ -393,7 +396,7 @@ class DisklessPartitions:
                 return
             except (ApiError, ClientError, TimeoutError) as problem:
                 log_.debug(
-                    "%s: its next leader does not know the end of section %s yet: %s", gone, section.name, problem
+                    "%s: cannot record the end of section %s for the next leader yet: %s", gone, section.name, problem
                 )
             await sleep(_MAX_PAUSE)
 
@@ -407,7 +410,7 @@ class DisklessPartitions:
         """Drops what the disk has, and takes the partition over from the object store, which has all acknowledged
         records."""
         if self._assigned.get(assigned.key) is assigned and assigned.partition is not None:
-            log_.error("%s: taking it over again, because %s", assigned, why)
+            log_.error("%s: reloading it from the object store, because %s", assigned, why)
             self._take_over_again(assigned)
 
     def _take_over_again(self, assigned: _Assigned) -> None:
@@ -438,7 +441,7 @@ class DisklessPartitions:
                 level = logging.INFO if retriable else logging.WARNING
                 next_step = _BRING_BACK if isinstance(problem, BadJournalObject) else ""
                 log_.log(
-                    level, "%s: not taken over yet, retrying: %s%s", assigned, str(problem) or repr(problem), next_step
+                    level, "%s: takeover failed, retrying: %s%s", assigned, str(problem) or repr(problem), next_step
                 )
             await sleep(pause_after(tries, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng))
 
@@ -480,7 +483,7 @@ class DisklessPartitions:
         except BaseException:
             if replica.section is not None:
                 self._end(assigned, replica.section, writer)  # `__sprawl_tier` may name it already
-            replica.close(ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{log}: the takeover was given up"))
+            replica.close(ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{log}: the takeover was abandoned"))
             self._mark_leaving(key, self._spawn(self._discard(log), f"discard {log}"))
             raise
         partition = Partition(replica, self._runtime.clock, self._cold(*key))
@@ -547,7 +550,7 @@ class DisklessPartitions:
             await self._catalog.record_start(key, leader_epoch, offset)
         except (ClientError, TimeoutError, LeaderReplaced) as problem:
             raise ApiError(
-                ErrorCode.REQUEST_TIMED_OUT, f"the deletion may not survive a change of the leader, retry: {problem}"
+                ErrorCode.REQUEST_TIMED_OUT, f"the deletion may not survive a leader change, retry: {problem}"
             ) from problem
 
 
@@ -559,4 +562,4 @@ def _owner(image: MetadataImage, journal: str) -> BrokerImage | None:
 
 
 def _moved(topic: TopicImage, wanted: PartitionImage) -> ApiError:
-    return ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{wanted.index} has moved to another node")
+    return ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{wanted.index} has moved to another broker")

@@ -72,8 +72,8 @@ class DisklessReplica(Replica):
         if self._writer.full:
             raise ApiError(
                 ErrorCode.NOT_ENOUGH_REPLICAS,
-                f"{self}: {self._writer.unstored_bytes} bytes of new records wait for the object store, and this node "
-                "takes no more for now: retry",
+                f"{self}: {self._writer.unstored_bytes} bytes of new records are waiting for the object store, which "
+                "is the broker's limit: retry",
             )
 
     def settle_when_safe(self, commit: Commit, *, all_replicas: bool) -> None:

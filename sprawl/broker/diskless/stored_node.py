@@ -99,8 +99,8 @@ class TakenOver(Exception):
 
     def __init__(self, url: str) -> None:
         super().__init__(
-            f"another node has taken over the state in {url}, and this one stops: only one node may run with "
-            "sprawl.diskless.node=true and this URL. Give each its own sprawl.tier.url, or stop one of them"
+            f"another broker has taken over the state in {url}, so this one is stopping: only one broker may run "
+            "with sprawl.diskless.node=true and this URL. Give each its own sprawl.tier.url, or stop one of them"
         )
 
 
@@ -140,7 +140,7 @@ class StoredNode:
         except (BadJournalObject, NotFound, TakenOver) as problem:
             if not isinstance(problem, TakenOver) and await self._read_current() == former:
                 raise
-            raise StoreUnavailable("another node has just replaced it") from None
+            raise StoreUnavailable("another broker has just replaced it") from None
 
     async def _take_over(self, former: _Current | None) -> None:
         if former is not None:
@@ -148,7 +148,7 @@ class StoredNode:
             packed = await self._store.get(former.files)
             await self._runtime.in_thread(lambda: self._unpack(bytes(packed)))
             batches = await self._replay(former.journal, until)
-            log_.info("node state restored from %s, with %d batches of its journal", self._store.url, batches)
+            log_.info("broker state restored from %s, with %d batches of its journal", self._store.url, batches)
         with closing(open_kept_twice(self._runtime, self._directory)) as state:
             if former is None:
                 # Another cluster would delete this node's journal.
@@ -163,8 +163,8 @@ class StoredNode:
         Raises `StoreError`."""
         if await read_marker(self._store) is not None:
             raise StoreError(
-                f"{_CURRENT} is missing in {self._store.url}, although this node has used the bucket",
-                "Bring the object back from an older version or a copy of the bucket, or use `sprawl-admin cluster "
+                f"{_CURRENT} is missing in {self._store.url}, although this broker has used the bucket",
+                "Restore the object from an older version or a copy of the bucket, or use `sprawl-admin cluster "
                 "restore`",
             )
 
@@ -263,12 +263,14 @@ class StoredNode:
 
     async def run(self, state: SmallState) -> str:
         """Returns the reason when the node must stop, and may start again. Raises `TakenOver`."""
-        copying = asyncio.create_task(self._copy_for_ever(state), name="copy node state")
+        copying = asyncio.create_task(self._copy_for_ever(state), name="copy broker state")
         writing = asyncio.create_task(self.writer.run(), name="node journal")
         try:
             await until_first_ends(copying, writing)
         except ApiError as problem:
-            return f"the cache of this node's state on the disk is damaged, and must be read from the store: {problem}"
+            return (
+                f"the cache of this broker's state on the disk is damaged, and must be read from the store: {problem}"
+            )
         finally:
             await cancel_all((copying, writing))
         return await self._until_replaced()
@@ -281,11 +283,11 @@ class StoredNode:
             try:
                 await self._read_own()
             except StoreError as problem:
-                log_.warning("%s not read, retrying: %s", _CURRENT, problem)
+                log_.warning("cannot read %s, retrying: %s", _CURRENT, problem)
             await sleep(_RETRY_SECONDS)
         return (
-            f"another node began to take over the state in {self._store.url}, and did not finish: this one "
-            "must start again to write"
+            f"another broker started to take over the state in {self._store.url}, but did not finish: restart this "
+            "broker to resume writes"
         )
 
     async def _copy_for_ever(self, state: SmallState) -> None:
@@ -302,7 +304,7 @@ class StoredNode:
                 await self.writer.trim(lambda stored, number=number: stored.end > number, self._read_own)  # type: ignore[misc]
                 await self._delete_copies(former)
             except (StoreError, OSError) as problem:
-                log_.warning("no new copy of the node's state stored, retrying: %s", problem)
+                log_.warning("cannot store a new copy of the broker's state, retrying: %s", problem)
 
     async def _store_copy(self, state: SmallState) -> None:
         """Raises `TakenOver`, `StoreError`, `OSError`."""
@@ -393,7 +395,7 @@ async def restored_node(
             await node.restore()
             return node, store
         except StoreUnavailable as problem:
-            log_.error("the node's state cannot be read, retrying: %s", problem)
+            log_.error("the broker's state cannot be read, retrying: %s", problem)
             await sleep(_RETRY_SECONDS)
         except ConfigError:
             await store.close()

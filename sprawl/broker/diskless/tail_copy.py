@@ -40,7 +40,10 @@ def write_now(log: Log, held: memoryview, batches: list[tuple[int, BatchHeader]]
     log.flusher.end_turn()
     if log.failed is not None or log.log_end_offset != last[1].next_offset:
         reason = log.failed or "it is full: add space"
-        raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log}: the disk lacks records of the object store: {reason}")
+        raise ApiError(
+            ErrorCode.KAFKA_STORAGE_ERROR,
+            f"{log}: the local cache lacks records that are in the object store: {reason}",
+        )
 
 
 class TailCopy:

@@ -211,7 +211,7 @@ class _Pass:
                 self._task.cancel()
 
     async def _run(self, closed: Callable[[], object]) -> None:
-        problem: Exception | None = StoreUnavailable(f"reading journal {self._journal} was given up")
+        problem: Exception | None = StoreUnavailable(f"reading journal {self._journal} was abandoned")
         try:
             try:
                 await sleep(_COLLECT_SECONDS)

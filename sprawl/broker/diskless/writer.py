@@ -311,7 +311,7 @@ class JournalWriter:
             self.latency = clock.monotonic() - began
             self._usual_latency += (min(self.latency, 4 * self._usual_latency) - self._usual_latency) / 8
             if self.failing_since is not None:
-                log_.warning("journal %s: the store takes records again", self.journal)
+                log_.warning("journal %s: the object store accepts writes again", self.journal)
                 self.failing_since = None
             return True
         finally:
@@ -352,7 +352,8 @@ class JournalWriter:
         if self.failing_since is None:
             self.failing_since = began
             log_.error(
-                "journal %s: the store does not take new records, and producers of diskless topics wait; retrying: %s",
+                "journal %s: writes to the object store are failing, which blocks producers of diskless topics; "
+                "retrying: %s",
                 self.journal,
                 problem,
             )
@@ -366,7 +367,7 @@ class JournalWriter:
             wanted, putting = self._under_way[0]
             if not await asyncio.shield(putting):
                 log_.warning(
-                    "journal %s: ended at object %d, by another node or by the loss of the bucket",
+                    "journal %s: ended at object %d, because another broker sealed it or the bucket was lost",
                     self.journal,
                     wanted.header.number,
                 )
@@ -463,5 +464,5 @@ async def _number_at(store: ObjectStore, key: str, etag: str | None = None) -> i
     """Raises `StoreError`."""
     raw = bytes(await store.get(key, etag=etag))
     if not raw.isdigit():
-        raise Corrupt(f"{key} in {store.url} is no number", "Write the number of the journal's first object into it")
+        raise Corrupt(f"{key} in {store.url} is not a number", "Write the number of the journal's first object into it")
     return int(raw)

@@ -135,7 +135,7 @@ class EventLog:
             lost = self._waiting.popleft()
             if lost.own or self._quorum.leading:
                 self.dropped += 1
-                log.warning("event dropped, %d events are waiting: %s", MAX_WAITING, lost.value.decode())
+                log.warning("event dropped, because %d events are already queued: %s", MAX_WAITING, lost.value.decode())
         self._waiting.append(event)
         self._wake.set()
 
@@ -184,7 +184,7 @@ class EventLog:
             except (ApiError, ClientError) as problem:
                 self._in_doubt = True
                 if not failing:
-                    log.warning("%d events not written, retrying: %s", len(self._waiting), problem)
+                    log.warning("cannot write %d events, retrying: %s", len(self._waiting), problem)
                 failing = True
                 await sleep(_PAUSE)
 
@@ -283,7 +283,7 @@ class Audit:
         self._events.record(
             "denied",
             str(resource),
-            f"{principal} may not {what} it",
+            f"{principal} is not authorized to {what} it",
             principal=principal,
             host=requester.client_host,
             operation=what,

@@ -78,7 +78,7 @@ def _of_brokers(step: Step, records: Iterable[MetadataRecord]) -> Iterator[Metad
             reason = "controlled shutdown" if before.shutting_down else "session expired: no heartbeat in time"
             yield MetadataEvent("fenced", subject, reason, more)
         if before.fenced and not after.fenced:
-            yield MetadataEvent("unfenced", subject, "heartbeats arrive, metadata caught up", more)
+            yield MetadataEvent("unfenced", subject, "sends heartbeats, and has caught up with the metadata", more)
         if after.shutting_down and not before.shutting_down:
             yield MetadataEvent(
                 "leaving", subject, "controlled shutdown requested: its partitions get new leaders", more
@@ -144,9 +144,9 @@ def _of_partition(step: Step, before: PartitionImage, after: PartitionImage) -> 
     if after.directories is before.directories and after.replicas is before.replicas:
         return  # as after nearly all changes, of which there may be thousands at once
     for replica in sorted(set(after.lost) - set(before.lost)):
-        yield "damaged", f"node {replica} reports that data of its replica is missing", replica, NO_LEADER
+        yield "damaged", f"broker {replica} reports that its replica is missing data", replica, NO_LEADER
     for replica in sorted(set(after.offline) - set(before.offline)):
-        yield "damaged", f"node {replica} reports that its replica does not open", replica, NO_LEADER
+        yield "damaged", f"broker {replica} cannot open its replica", replica, NO_LEADER
     for replica in sorted(set(before.offline) - {*after.offline, *after.lost}):
         if replica in after.replicas:
             yield "repaired", "its log is open again", replica, NO_LEADER
@@ -158,20 +158,20 @@ def _of_partition(step: Step, before: PartitionImage, after: PartitionImage) -> 
 def _why_elected(step: Step, before: PartitionImage, after: PartitionImage) -> str:
     old, new = before.leader, after.leader
     if after.recovering and not before.recovering:
-        return "unclean election, allowed by the topic: no in-sync replica is alive, records may be lost"
+        return "unclean election, allowed by the topic: no in-sync replica is online, so records may be lost"
     if old == NO_LEADER:
-        return f"node {new} returned with all acknowledged records"
+        return f"broker {new} rejoined with all acknowledged records"
     gone = _why_gone(step.before.brokers.get(old), step.after.brokers.get(old))
     if gone:
-        return f"leader node {old}: {gone}" + ("" if new != NO_LEADER else "; no other replica can lead")
+        return f"leader broker {old}: {gone}" + ("" if new != NO_LEADER else "; no other replica can lead")
     if old in after.lost:
-        return f"leader node {old}: replica damaged"
+        return f"leader broker {old}: replica damaged"
     if old in after.offline:
-        return f"leader node {old}: replica does not open"
+        return f"leader broker {old}: replica cannot be opened"
     if old not in after.replicas or old in after.removing_replicas:
         return "partition moved"
     if old in stepped_aside(step.after):
-        return f"leader node {old}: slow disk"
+        return f"leader broker {old}: slow disk"
     if new == after.replicas[0]:
         return "preferred leader is in sync again"
     return "another replica was elected"
@@ -199,7 +199,7 @@ def _of_drains(
         if was and not is_now:
             yield MetadataEvent("drain-ended", subject, "weight is no longer 0", more)
         if is_now and not _holds(after, broker_id) and (not was or _holds(before, broker_id)):
-            yield MetadataEvent("drained", subject, "all its replicas are on other nodes", more)
+            yield MetadataEvent("drained", subject, "all its replicas are on other brokers", more)
 
 
 def _who_left(before: MetadataImage, record: MetadataRecord) -> set[int]:
@@ -226,7 +226,7 @@ def _of_voters(step: Step) -> Iterator[MetadataEvent]:
     brokers = step.after.brokers
     away = [key.node_id for key in sorted(before.keys) if _why_lost(brokers, key)]
     for key in sorted(after.keys - before.keys):
-        reason = f"replaces node {away[0]}: {_why_lost(brokers, _key(before.keys, away[0]))}" if away else ""
+        reason = f"replaces broker {away[0]}: {_why_lost(brokers, _key(before.keys, away[0]))}" if away else ""
         yield _voter("voter-added", key, reason or "caught up with the metadata", after.ids)
     for key in sorted(before.keys - after.keys):
         yield _voter("voter-removed", key, _why_lost(brokers, key) or _why_spare(brokers, key, after.ids), after.ids)
@@ -246,7 +246,7 @@ def _why_spare(brokers: Mapping[int, BrokerImage], key: ReplicaKey, voters: Iter
     machines = {machine_of(brokers[voter]) for voter in voters if voter in brokers}
     racks = {machine.rack for machine in machines}
     if own in machines and len(machines) > 1:
-        return "shares a machine with another voter"
+        return "shares a host with another voter"
     return "shares a rack with another voter" if own.rack in racks and len(racks) > 1 else "more voters than needed"
 
 
@@ -255,5 +255,5 @@ def _why_lost(brokers: Mapping[int, BrokerImage], key: ReplicaKey) -> str:
     if broker is None:
         return "not registered"
     if broker.directories and broker.directories[0] != key.directory_id:
-        return "returned with another disk"
+        return "rejoined with a different disk"
     return "fenced" if broker.fenced else ""

@@ -128,7 +128,8 @@ class GroupMembership(Generic[S, C]):
         if len(state.members) >= self.settings.max_size and not known:
             raise ApiError(
                 ErrorCode.GROUP_MAX_SIZE_REACHED,
-                f"group {state.group_id!r} has {len(state.members)} members, which is {self.max_size_name}",
+                f"group {state.group_id!r} is full: it has {len(state.members)} members, the limit of "
+                f"{self.max_size_name}",
             )
 
     def must_have(self, member_id: str, instance_id: str | None = None) -> Any:
@@ -136,7 +137,8 @@ class GroupMembership(Generic[S, C]):
         holder = self.state.member_of_instance(instance_id)
         if holder is not None and holder != member_id:
             raise ApiError(
-                ErrorCode.FENCED_INSTANCE_ID, f"instance id {instance_id!r} belongs to member {holder} now: stop"
+                ErrorCode.FENCED_INSTANCE_ID,
+                f"instance ID {instance_id!r} now belongs to member {holder}: stop this consumer",
             )
         details = self.state.members.get(member_id)
         if details is None or (instance_id is not None and holder is None):

@@ -172,7 +172,9 @@ def _partitions_of(
             group.group_id, f"the metadata of member {member.member_id} is not readable: {problem}"
         ) from None
     if assignment.user_data and group.protocol_name not in _STICKY:
-        raise _not_upgraded(group.group_id, "its assignor keeps data of its own in the assignment: use another one")
+        raise _not_upgraded(
+            group.group_id, "its assignor stores custom user data in the assignment: use another assignor"
+        )
     return subscription, partition_ids(named_partitions(assignment), image)
 
 

@@ -74,7 +74,9 @@ class GroupService:
                 try:
                     await shard.start_added_partitions()
                 except ApiError as refusal:
-                    log.info("%s: positions in added partitions not written, retrying: %s", led.name, refusal.message)
+                    log.info(
+                        "%s: cannot write the offsets for added partitions, retrying: %s", led.name, refusal.message
+                    )
 
     async def _forget(self, deleted: Mapping[UUID, str]) -> None:
         await self.coordinator.forget_topics({name: topic_id for topic_id, name in deleted.items()})

@@ -45,5 +45,5 @@ def compile_regex(regex: str) -> Any:
         return compile_pattern(regex)
     except ValueError as reason:
         raise ApiError(
-            ErrorCode.INVALID_REGULAR_EXPRESSION, f"{regex!r} is no regular expression in RE2's syntax: {reason}"
+            ErrorCode.INVALID_REGULAR_EXPRESSION, f"{regex!r} is not a valid RE2 regular expression: {reason}"
         ) from None

@@ -128,7 +128,7 @@ class AclHandlers(ApiHandlers):
     def _check_enabled(self) -> None:
         if isinstance(self._authorizer, AllowAll):
             raise ApiError(
-                ErrorCode.SECURITY_DISABLED, "No authorizer is configured: set authorizer.class.name on all nodes."
+                ErrorCode.SECURITY_DISABLED, "No authorizer is configured: set authorizer.class.name on all brokers."
             )
 
 
@@ -162,7 +162,7 @@ def _member(kind: type[T], number: int) -> T:
     try:
         return kind(number)
     except ValueError:
-        raise ApiError(ErrorCode.INVALID_REQUEST, f"{number} is no {kind.__name__}.") from None
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"{number} is not a {kind.__name__}.") from None
 
 
 def _deleted(entry: AclEntry) -> DeleteAclsMatchingAcl:

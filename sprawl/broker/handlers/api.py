@@ -163,7 +163,9 @@ def for_callers(declared: Api, handler: Handler) -> Handler:
 
     def for_nodes(context: RequestContext, request: Any) -> Any:
         if context.peer is None:
-            raise ApiError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Only nodes of this cluster may send this request.")
+            raise ApiError(
+                ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Only brokers of this cluster may send this request."
+            )
         return handler(context, request)
 
     return for_nodes

@@ -102,7 +102,7 @@ class ClusterHandlers(ApiHandlers):
         if request.endpoint_type not in (_BROKERS, _CONTROLLERS):
             return DescribeClusterResponse(
                 error_code=ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,
-                error_message=f"There is no endpoint type {request.endpoint_type}; ask for 1 or 2.",
+                error_message=f"Unknown endpoint type {request.endpoint_type}; use 1 or 2.",
             )
         if request.endpoint_type == _BROKERS and context.to_controller:
             return DescribeClusterResponse(
@@ -259,7 +259,7 @@ class ClusterHandlers(ApiHandlers):
             self._check_cluster(request.cluster_id)
             address = _address_in(request.listeners)
             if address is None:
-                raise ApiError(ErrorCode.INVALID_REQUEST, "A voter needs a listener that other nodes can reach.")
+                raise ApiError(ErrorCode.INVALID_REQUEST, "A voter needs a listener that other brokers can reach.")
             await self._controller.voters.add(
                 _key(request.voter_id, request.voter_directory_id),
                 address,
@@ -321,7 +321,7 @@ def _address_in(listeners: Sequence[Listener]) -> Address | None:
 
 def _key(voter_id: int, directory_id: UUID) -> ReplicaKey:
     if voter_id < 0 or directory_id == NO_ID:
-        raise ApiError(ErrorCode.INVALID_REQUEST, "A voter is named by its node id and its directory id.")
+        raise ApiError(ErrorCode.INVALID_REQUEST, "A voter requires a node ID and a directory ID.")
     return ReplicaKey(voter_id, directory_id)
 
 

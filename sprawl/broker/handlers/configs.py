@@ -144,7 +144,7 @@ class ConfigHandlers(ApiHandlers):
             case ConfigKind.TOPIC:
                 check_topic_name(name)
                 if name not in image.topics:
-                    raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic '{name}'.")
+                    raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Topic '{name}' does not exist.")
                 return self._topics.of_topic(image, name)
             case ConfigKind.BROKER:
                 if name == CLUSTER_WIDE:
@@ -169,7 +169,7 @@ class ConfigHandlers(ApiHandlers):
         if name != self._settings.node_name:
             raise ApiError(
                 ErrorCode.INVALID_REQUEST,
-                f"Unexpected broker id: this is broker {self._settings.node_name}, the request is for {name!r}.",
+                f"Unexpected broker ID: this is broker {self._settings.node_name}, the request is for {name!r}.",
             )
 
     # AlterConfigs, IncrementalAlterConfigs
@@ -333,7 +333,9 @@ def _warn_without_effect(changed: Iterable[tuple[ConfigTarget, Iterable[str]]]) 
     """Logs the warning instead of returning it, because some clients treat any message as a failure."""
     for target, names in changed:
         for name, reason in without_effect(target, names).items():
-            log.warning("%s %s: %s stored, but has no effect: %s", target.kind.name, target.name or "*", name, reason)
+            log.warning(
+                "%s %s: %s was stored, but has no effect: %s", target.kind.name, target.name or "*", name, reason
+            )
 
 
 def _loggers() -> list[ConfigEntry]:

@@ -87,15 +87,18 @@ class ConsumerGroupHandlers(ApiHandlers):
         needs_member_id = context.api_version >= _MEMBER_ID_REQUIRED_SINCE or epoch > JOINING or epoch == LEAVING
         subscribes = request.subscribed_topic_names is not None or request.subscribed_topic_regex is not None
         for wrong, problem in (
-            (needs_member_id and not request.member_id, "the member id is missing"),
-            (not request.group_id, "the group id is missing"),
-            (request.instance_id == "", "the instance id is empty"),
-            (request.rack_id == "", "the rack id is empty"),
+            (needs_member_id and not request.member_id, "the member ID is missing"),
+            (not request.group_id, "the group ID is missing"),
+            (request.instance_id == "", "the instance ID is empty"),
+            (request.rack_id == "", "the rack ID is empty"),
             (epoch == JOINING and request.rebalance_timeout_ms == -1, "a joining member needs a rebalance timeout"),
             (epoch == JOINING and request.topic_partitions != [], "a joining member must own no partitions"),
             (epoch == JOINING and not subscribes, "a joining member needs topic names or a regular expression"),
-            (epoch == LEAVING_FOR_A_WHILE and request.instance_id is None, "only a static member can return"),
-            (epoch < LEAVING_FOR_A_WHILE, f"{epoch} is no member epoch"),
+            (
+                epoch == LEAVING_FOR_A_WHILE and request.instance_id is None,
+                "only a static member can leave temporarily",
+            ),
+            (epoch < LEAVING_FOR_A_WHILE, f"{epoch} is not a member epoch"),
         ):
             if wrong:
                 raise ApiError(ErrorCode.INVALID_REQUEST, f"heartbeat of group {request.group_id!r}: {problem}")

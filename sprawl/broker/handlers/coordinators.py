@@ -65,7 +65,7 @@ class CoordinatorHandlers(ApiHandlers):
         elif key_type == CoordinatorKind.TRANSACTION:
             resource = transaction(key)
         else:
-            message = f"{key_type} is an invalid type of coordinator key: use 0 for a group or 1 for a transactional id"
+            message = f"{key_type} is an invalid type of coordinator key: use 0 for a group or 1 for a transactional ID"
             raise ApiError(ErrorCode.INVALID_REQUEST, message)
         check_access(self._authorizer, context, operation, resource)
         return self._coordinators[CoordinatorKind(key_type)]
@@ -79,6 +79,6 @@ class CoordinatorHandlers(ApiHandlers):
             leader = locator.leader_of(key)
         node = None if leader is None else self._endpoints.find(context, leader)
         if node is None:
-            message = f"the partition of {key!r} has no leader that this client can reach at present: retry"
+            message = f"the coordinator partition of {key!r} currently has no leader that this client can reach: retry"
             raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, message)
         return node

@@ -98,7 +98,8 @@ class TokenHandlers(ApiHandlers):
             for_user = Resource(ResourceType.USER, str(owner))
             if owner != requester and not self._authorizer.authorize(context, Operation.CREATE_TOKENS, for_user):
                 raise ApiError(
-                    ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED, f"{requester} may not create tokens for {owner}."
+                    ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED,
+                    f"{requester} is not authorized to create tokens for {owner}.",
                 )
             if any(renewer.principal_type != _USER for renewer in request.renewers) or owner.kind != _USER:
                 raise ApiError(ErrorCode.INVALID_PRINCIPAL_TYPE, "Owner and renewers must be users.")
@@ -180,14 +181,14 @@ class TokenHandlers(ApiHandlers):
         it."""
         for entry in self._image().security.acls.values() if owner.groups else ():
             if entry.permission is Permission.DENY and is_for_groups(entry, owner.groups):
-                message = f"{owner} gets no token, because an ACL denies something to {entry.principal}."
+                message = f"Cannot create a token for {owner}, because a DENY ACL exists for {entry.principal}."
                 raise ApiError(ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED, message)
 
     def _check_enabled(self) -> None:
         if not self._passwords.enabled:
             raise ApiError(
                 ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED,
-                "Delegation tokens are disabled: set delegation.token.secret.key on all nodes.",
+                "Delegation tokens are disabled: set delegation.token.secret.key on all brokers.",
             )
 
     def _named(self, context: RequestContext, hmac: bytes) -> DelegationToken:
@@ -218,7 +219,7 @@ def _check_login(context: RequestContext) -> None:
     if context.principal.by_token or context.principal == ANONYMOUS:
         raise ApiError(
             ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED,
-            "Only clients that logged in without a token may manage tokens.",
+            "Tokens cannot be managed over a connection that authenticated with a token.",
         )
 
 

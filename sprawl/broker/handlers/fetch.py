@@ -211,7 +211,9 @@ class ConsumerFetch(PendingFetch):
         named.traffic = node.traffic.of(named.name, named.id) if context.peer is None else node.traffic.to_nodes
         name = node.router.topic_name(named.name, named.id)
         if name and not node.authorizer.authorize(context, Operation.READ, topic(name)):
-            raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not read {name}")
+            raise ApiError(
+                ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to read {name}"
+            )
         partition = wanted.partition = _readable(node.router, context, wanted)
         partition.readers.began(context.connection_id, wanted.place.fetch_offset)
         return partition
@@ -277,7 +279,7 @@ class FollowerFetch(PendingFetch):
             raise ApiError(
                 ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE,
                 f"{partition}: offset {offset} is in the cloud tier; replicas can fetch from offset "
-                f"{log.local_start_offset} on",
+                f"{log.local_start_offset} onward",
             )
         if self._scans == 1:
             if wanted.place.last_fetched_epoch >= 0 and _diverged(self, wanted, partition):
@@ -338,7 +340,8 @@ def _diverged(fetch: PendingFetch, wanted: Wanted, partition: Partition) -> bool
     if epoch < 0:
         raise ApiError(
             ErrorCode.OFFSET_OUT_OF_RANGE if partition.leading else ErrorCode.OFFSET_NOT_AVAILABLE,
-            f"{partition}: this leader does not know leader epoch {place.last_fetched_epoch} of the last fetch",
+            f"{partition}: the leader has no epoch {place.last_fetched_epoch}, which the request gives as its last "
+            "fetched epoch",
         )
     if epoch == place.last_fetched_epoch and end_offset >= place.fetch_offset:
         return False

@@ -136,7 +136,7 @@ class Forwarder:
             )
         except ClientError as problem:
             message = (
-                f"The controller did not answer. It may have carried out the request: check before you retry: {problem}"
+                f"The controller did not respond, but may have applied the request; check before you retry: {problem}"
             )
             return refused(context, request, ApiError(ErrorCode.REQUEST_TIMED_OUT, message))
         except ApiError as refusal:
@@ -167,13 +167,13 @@ def sealed(context: RequestContext, request: Request) -> EnvelopeRequest:
 def opened(request: Request, version: int, answer: EnvelopeResponse) -> Response:
     """Returns the response inside an envelope. Raises `ApiError` if the other broker rejected the envelope."""
     if answer.error_code:
-        raise ApiError(ErrorCode(answer.error_code), "The node that received the forwarded request refused it.")
+        raise ApiError(ErrorCode(answer.error_code), "The broker that received the forwarded request rejected it.")
     kind = type(request).RESPONSE
     body = 5 if kind.header_version(version) else _LENGTH_BYTES  # no tagged fields: our own nodes send none
     try:
         return kind.parse(memoryview(answer.response_data or b"")[body:], version)
     except ProtocolError as problem:
-        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"An answer that cannot be read: {problem}") from problem
+        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"The response cannot be read: {problem}") from problem
 
 
 class EnvelopeHandlers(ApiHandlers):

@@ -254,5 +254,5 @@ def _not_available(partition: Partition) -> ApiError:
     """Returns the error for a new leader whose high watermark may still lag its predecessor's (KIP-207)."""
     return ApiError(
         ErrorCode.OFFSET_NOT_AVAILABLE,
-        f"{partition} has a new leader, which does not know the high watermark yet: retry",
+        f"{partition} has a new leader, whose high watermark is not established yet: retry",
     )

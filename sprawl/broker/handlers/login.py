@@ -108,9 +108,11 @@ class LoginHandlers(ApiHandlers):
             try:
                 exchange = await family.begin(request.mechanism, connection)
             except MechanismNotReady as early:
-                log.debug("failed login of another node at %s, which retries: %s", context.client_host, early)
+                log.debug(
+                    "another broker failed to authenticate from %s, and will retry: %s", context.client_host, early
+                )
                 refusal = SaslHandshakeResponse(error_code=ErrorCode.UNSUPPORTED_SASL_MECHANISM, mechanisms=mechanisms)
-                raise Hangup("sent a login before this node was ready", refusal) from None
+                raise Hangup("tried to authenticate before the broker was ready", refusal) from None
             if exchange is not None:
                 break
         else:
@@ -179,13 +181,13 @@ class LoginHandlers(ApiHandlers):
         """Delays to slow down password guessing, and returns the `Hangup` that follows the response."""
         self._log(context.client_host, reason)
         await sleep(self._delays.after_failure(context.client_host, self._clock.monotonic()))
-        return Hangup("failed to log in", answer)
+        return Hangup("failed to authenticate", answer)
 
     def _log(self, host: str, reason: str) -> None:
         times = self._log_limiter.due(host, self._clock.monotonic())
         if times:
             again = f" ({times} times recently)" if times > 1 else ""
-            log.warning("login from %s is refused%s: %s", host, again, reason)
+            log.warning("authentication from %s failed%s: %s", host, again, reason)
 
 
 class ScramCredentials:

@@ -73,7 +73,7 @@ class NodeLogins:
         if mechanism == GOSSIP_MECHANISM:
             push_pull = self._push_pull(connection.client_host)
             if push_pull is None:
-                raise MechanismNotReady("this node does not gossip yet")
+                raise MechanismNotReady("this broker has not started gossip yet")
             return GossipExchange(push_pull, self._admit)
         return None
 

@@ -264,11 +264,15 @@ class ProduceHandlers(ApiHandlers):
         if not -1 <= terms.acks <= 1:
             raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks must be 0, 1 or -1 (all), not {terms.acks}")
         if self._checks_access and name and not self._authorizer.authorize(context, Operation.WRITE, topic(name)):
-            raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not write to {name}")
+            raise ApiError(
+                ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to write to {name}"
+            )
         if name in INTERNAL_TOPICS and context.peer is None:
             check_client_may_write(name)
         if terms.transactional_id == IMPORT and not self._authorizer.authorize(context, Operation.ALTER, CLUSTER):
-            raise ApiError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"{context.principal} may not import records")
+            raise ApiError(
+                ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to import records"
+            )
 
     def _find(
         self, context: RequestContext, terms: _AppendTerms, topic_data: TopicProduceData, index: int, began: float
@@ -297,7 +301,7 @@ class ProduceHandlers(ApiHandlers):
         if header.attributes & TRANSACTIONAL and terms.transactional_id is None:
             raise ApiError(
                 ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-                f"{partition}: a transactional batch in a request without a transactional id",
+                f"{partition}: a transactional batch in a request without a transactional ID",
             )
         if partition.replica.accepting is None:
             batch = writable(batch)

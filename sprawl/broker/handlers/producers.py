@@ -130,7 +130,7 @@ def _claimed(request: InitProducerIdRequest) -> ProducerIdentity | None:
     if claimed == (NO_PRODUCER_ID, NO_EPOCH):
         return None
     if claimed.producer_id == NO_PRODUCER_ID or claimed.epoch == NO_EPOCH:
-        raise ApiError(ErrorCode.INVALID_REQUEST, "a producer must send both its id and its epoch, or neither")
+        raise ApiError(ErrorCode.INVALID_REQUEST, "a producer must send both its ID and its epoch, or neither")
     return claimed
 
 

@@ -100,7 +100,7 @@ def _check_filter(components: Sequence[ComponentData]) -> None:
     kinds = [component.entity_type for component in components]
     for component in components:
         if kinds.count(component.entity_type) > 1:
-            raise _invalid(f"Entity type {component.entity_type!r} is named twice; name it once.")
+            raise _invalid(f"Entity type {component.entity_type!r} occurs twice; specify it once.")
         if component.entity_type not in (USER, CLIENT_ID, IP):
             if not component.entity_type:
                 raise _invalid("An entity type is empty; use user, client-id or ip.")
@@ -112,7 +112,7 @@ def _check_filter(components: Sequence[ComponentData]) -> None:
             raise _invalid(f"Match type {component.match_type} is unknown.")
         if (component.match is None) is (component.match_type == MatchType.EXACT):
             raise _invalid(
-                f"The filter for {component.entity_type} needs a name for an exact match, and for nothing else."
+                f"The filter for {component.entity_type} must have a name if, and only if, it is an exact match."
             )
     if IP in kinds and len(kinds) > 1:
         raise _invalid("An ip cannot be combined with a user or a client-id.")

@@ -54,7 +54,7 @@ class ActiveController:
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         def pass_on(context: RequestContext, request: Any) -> Any:
             if context.passed_on:
-                raise ApiError(ErrorCode.NOT_CONTROLLER, "This node is not the controller.")
+                raise ApiError(ErrorCode.NOT_CONTROLLER, "This broker is not the controller.")
             return forwarder.ask_controller(context, request)
 
         async def decide(context: RequestContext, request: Any) -> Any:
@@ -337,7 +337,7 @@ def _to_coordinator(
         try:
             return await forwarder.ask(node, handler, context, request, timeout)
         except ClientError as problem:
-            away = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"The coordinator does not answer: {problem}")
+            away = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"The coordinator does not respond: {problem}")
             return refused(context, request, away)
         except ApiError as refusal:
             return refused(context, request, ApiError(_retriable(refusal.code), refusal.message))
@@ -447,7 +447,7 @@ class NamedBrokers:
                 answer = await forwarder.ask(node, handler, context, share, _TIMEOUT)
                 return list(_as_many(getattr(answer, items.answered), share.resources))
             except (ClientError, ApiError) as problem:
-                code, away = int(ErrorCode.BROKER_NOT_AVAILABLE), f"Broker {node} does not answer: {problem}"
+                code, away = int(ErrorCode.BROKER_NOT_AVAILABLE), f"Broker {node} does not respond: {problem}"
                 kind = type(share).RESPONSE
                 return [items.refusal(kind, resource, context.api_version, code, away) for resource in share.resources]
 
@@ -503,7 +503,7 @@ class EveryNode:
                 if isinstance(outcome, ApiError) and not _retriable(outcome.code).retriable:
                     return refused(context, request, outcome)
                 if isinstance(outcome, ClientError | ApiError):
-                    away = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"A node does not answer: {outcome}")
+                    away = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"A broker does not respond: {outcome}")
                     return refused(context, request, away)
                 if isinstance(outcome, BaseException):
                     raise outcome
@@ -546,7 +546,10 @@ def for_all_nodes(own: Handler, of_all: Handler, forwarder: Forwarder) -> Handle
 
 def _as_many(answers: Sequence[T], questions: Sequence[Any]) -> Sequence[T]:
     if len(answers) != len(questions):
-        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"{len(questions)} asked, {len(answers)} answered")
+        raise ApiError(
+            ErrorCode.UNKNOWN_SERVER_ERROR,
+            f"{len(questions)} requests were sent, but {len(answers)} responses received",
+        )
     return answers
 
 

@@ -175,7 +175,9 @@ class ShareFetchHandlers(ApiHandlers):
                     session.partitions.pop((forgotten.topic_id, index), None)
             return session
         if acknowledged_in(request):
-            raise ApiError(ErrorCode.INVALID_REQUEST, "the first request of a share session has acknowledgements")
+            raise ApiError(
+                ErrorCode.INVALID_REQUEST, "the first request of a share session must not contain acknowledgements"
+            )
         watched = sessions.has_connection(context.connection_id)
         self._shares.expect(member.group_id)
         try:
@@ -394,10 +396,10 @@ class ShareFetchHandlers(ApiHandlers):
         self._shares.check_served()
         group_id, member_id = request.group_id, request.member_id
         if group_id is None:
-            raise ApiError(ErrorCode.INVALID_REQUEST, "the group id is missing")
+            raise ApiError(ErrorCode.INVALID_REQUEST, "the group ID is missing")
         check_access(self._authorizer, context, Operation.READ, group(group_id))
         if not member_id or len(member_id) > _LONGEST_MEMBER_ID:
-            raise ApiError(ErrorCode.INVALID_REQUEST, f"a member id has 1 to {_LONGEST_MEMBER_ID} characters")
+            raise ApiError(ErrorCode.INVALID_REQUEST, f"a member ID must have 1 to {_LONGEST_MEMBER_ID} characters")
         return ShareMember(group_id, member_id)
 
 

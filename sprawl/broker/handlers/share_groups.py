@@ -315,7 +315,7 @@ class ShareGroupHandlers(ApiHandlers):
 
     def _topic_refusal(self, context: RequestContext, operation: Operation, name: str) -> ApiError | None:
         if not self._may(context, operation, name):
-            message = f"{context.principal} may not {operation.name} topic {name!r}"
+            message = f"{context.principal} is not authorized to {operation.name} topic {name!r}"
             return ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, message)
         if name not in self._image().topics:
             return ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name!r} does not exist")
@@ -334,11 +334,14 @@ def _check_heartbeat(request: ShareGroupHeartbeatRequest) -> None:
     """Raises `ApiError` if the heartbeat lacks a field that its type requires."""
     epoch = request.member_epoch
     for wrong, problem in (
-        (not 0 < len(request.member_id) <= _LONGEST_MEMBER_ID, f"a member id has 1 to {_LONGEST_MEMBER_ID} characters"),
-        (not request.group_id, "the group id is missing"),
-        (request.rack_id == "", "the rack id is empty"),
+        (
+            not 0 < len(request.member_id) <= _LONGEST_MEMBER_ID,
+            f"a member ID must have 1 to {_LONGEST_MEMBER_ID} characters",
+        ),
+        (not request.group_id, "the group ID is missing"),
+        (request.rack_id == "", "the rack ID is empty"),
         (epoch == JOINING and not request.subscribed_topic_names, "a joining member needs topic names"),
-        (epoch < LEAVING, f"{epoch} is no member epoch"),
+        (epoch < LEAVING, f"{epoch} is not a member epoch"),
     ):
         if wrong:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"heartbeat of share group {request.group_id!r}: {problem}")

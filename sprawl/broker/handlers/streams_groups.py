@@ -125,10 +125,10 @@ class StreamsGroupHandlers(ApiHandlers):
         names = sorted(topology.all_topics)
         internal = [name for name in names if name in INTERNAL_TOPICS]
         if internal:
-            raise invalid_topology(f"{', '.join(internal)} belong to the cluster")
+            raise invalid_topology(f"{', '.join(internal)} are internal topics")
         wrong = [name for name in names if not is_topic_name(name)]
         if wrong:
-            raise invalid_topology(f"{', '.join(map(repr, wrong))} cannot be names of topics")
+            raise invalid_topology(f"{', '.join(map(repr, wrong))} are not valid topic names")
         check_topics_visible(self._authorizer, context, names)
 
     async def _create_missing(self, context: RequestContext, group_id: str, missing: Sequence[InternalTopic]) -> str:
@@ -169,7 +169,7 @@ class StreamsGroupHandlers(ApiHandlers):
         described = self._coordinator.streams_group(answer.group_id)
         seen = described.state
         if not all(self._may(context, Operation.DESCRIBE, name) for name in sorted(seen.topology.all_topics)):
-            message = f"the group uses topics that {context.principal} may not DESCRIBE"
+            message = f"the group uses topics that {context.principal} is not authorized to DESCRIBE"
             raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, message)
         answer.group_state, answer.assignor_name = seen.status, ASSIGNOR
         answer.group_epoch, answer.assignment_epoch = seen.epoch, seen.target_epoch
@@ -217,21 +217,21 @@ def check_heartbeat(request: StreamsGroupHeartbeatRequest) -> None:
     kinds = (request.active_tasks, request.standby_tasks, request.warmup_tasks)
     subtopologies = [] if request.topology is None else request.topology.subtopologies
     for wrong, problem in (
-        (not request.member_id, "the member id is missing"),
-        (not request.group_id, "the group id is missing"),
-        (request.instance_id == "", "the instance id is empty"),
-        (request.rack_id == "", "the rack id is empty"),
+        (not request.member_id, "the member ID is missing"),
+        (not request.group_id, "the group ID is missing"),
+        (request.instance_id == "", "the instance ID is empty"),
+        (request.rack_id == "", "the rack ID is empty"),
         (joins and request.rebalance_timeout_ms == -1, "a joining member needs a rebalance timeout"),
         (joins and any(kinds), "a joining member must own no tasks"),
         (joins and request.topology is None, "a joining member needs a topology"),
         (not joins and request.topology is not None, "only a joining member sends a topology"),
-        (len({kind is None for kind in kinds}) > 1, "it must name all three kinds of tasks, or none"),
+        (len({kind is None for kind in kinds}) > 1, "it must include all three kinds of tasks, or none"),
         (
             any(subtopology.source_topic_regex for subtopology in subtopologies),
             "regular expressions of topics are not supported",
         ),
-        (epoch == LEAVING_FOR_A_WHILE and request.instance_id is None, "only a static member can return"),
-        (epoch < LEAVING_FOR_A_WHILE, f"{epoch} is no member epoch"),
+        (epoch == LEAVING_FOR_A_WHILE and request.instance_id is None, "only a static member can leave temporarily"),
+        (epoch < LEAVING_FOR_A_WHILE, f"{epoch} is not a member epoch"),
     ):
         if wrong:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"heartbeat of streams group {request.group_id!r}: {problem}")

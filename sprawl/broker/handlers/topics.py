@@ -108,7 +108,7 @@ class TopicHandlers(ApiHandlers):
                 answers[topic_entry.name] = _not_created(
                     topic_entry.name,
                     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-                    f"{context.principal} may not CREATE this topic.",
+                    f"{context.principal} is not authorized to CREATE this topic.",
                 )
             elif (
                 target := target_of({config.name: config.value or "" for config in topic_entry.configs})
@@ -116,7 +116,7 @@ class TopicHandlers(ApiHandlers):
                 answers[topic_entry.name] = _not_created(
                     topic_entry.name,
                     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-                    f"{context.principal} may not WRITE to {target}.",
+                    f"{context.principal} is not authorized to WRITE to {target}.",
                 )
             else:
                 answers[topic_entry.name] = CreatableTopicResult(name=topic_entry.name)
@@ -208,15 +208,15 @@ class TopicHandlers(ApiHandlers):
         for name, topic_id in times:
             try:
                 if times[name, topic_id] > 1:
-                    raise ApiError(ErrorCode.INVALID_REQUEST, "Duplicate topic name or id.")
+                    raise ApiError(ErrorCode.INVALID_REQUEST, "Duplicate topic name or ID.")
                 topic = _asked_for(image, name, topic_id)
                 if not may_delete_any:
                     self._check_may_delete(context, name, topic)
                 if topic is None:
-                    raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic '{name}'.")
+                    raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Topic '{name}' does not exist.")
                 if topic.id in doomed:
                     del doomed[topic.id]
-                    raise ApiError(ErrorCode.INVALID_REQUEST, "The request names the topic twice: by name and by id.")
+                    raise ApiError(ErrorCode.INVALID_REQUEST, "The request lists the topic twice: by name and by ID.")
                 charges.charge(len(topic.partitions))
             except ApiError as refusal:
                 refusals.append(_not_deleted(name, topic_id, refusal))
@@ -230,7 +230,9 @@ class TopicHandlers(ApiHandlers):
         if not self._may(context, Operation.DESCRIBE, known_as) or (
             topic is not None and not self._may(context, Operation.DELETE, known_as)
         ):
-            raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not DELETE this topic.")
+            raise ApiError(
+                ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to DELETE this topic."
+            )
 
     # CreatePartitions
 
@@ -252,7 +254,7 @@ class TopicHandlers(ApiHandlers):
                 answer.error_code, answer.error_message = ErrorCode.INVALID_REQUEST, "Duplicate topic name."
             elif not self._may(context, Operation.ALTER, topic_entry.name):
                 answer.error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-                answer.error_message = f"{context.principal} may not ALTER this topic."
+                answer.error_message = f"{context.principal} is not authorized to ALTER this topic."
             else:
                 try:
                     await self._check_may_grow(topic_entry.name, topic_entry.count)
@@ -312,7 +314,7 @@ def _asked_for(image: MetadataImage, name: str | None, topic_id: UUID) -> TopicI
         return image.topics.get(name)
     topic = image.topics_by_id.get(topic_id)
     if topic is None:
-        raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"There is no topic with the id {topic_id}.")
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"No topic has the ID {topic_id}.")
     return topic
 
 

@@ -365,7 +365,7 @@ class LeadersOfMarkers:
             leader = forwarder.leader_of(topic, NO_ID, index)
             try:
                 if leader == NOBODY:
-                    raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic}-{index} has no leader at present")
+                    raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic}-{index} currently has no leader")
                 answer = await forwarder.ask(
                     leader, handler, context, WriteTxnMarkersRequest(markers=[only]), _FORWARD_SECONDS
                 )
@@ -405,7 +405,9 @@ class TransactionMarkerHandlers(ApiHandlers):
             self._authorizer.authorize(context, Operation.ALTER, CLUSTER, quiet=True)
             or self._authorizer.authorize(context, Operation.CLUSTER_ACTION, CLUSTER)
         ):
-            raise ApiError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"{context.principal} may not end transactions")
+            raise ApiError(
+                ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to end transactions"
+            )
         response = WriteTxnMarkersResponse()
         commits: list[tuple[PartitionErrorCode, Commit]] = []
         for marker in request.markers:

@@ -33,10 +33,10 @@ class GrowthOrders:
         async for name in cooperatively(sorted(set(order.topics) or image.topics)):
             topic = image.topics.get(name)
             if topic is None:
-                raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic '{name}'.")
+                raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Topic '{name}' does not exist.")
             if reason := _why_left_out(image, topic):
                 if order.topics:
-                    raise ApiError(ErrorCode.INVALID_REQUEST, f"Topic '{name}' {reason}: leave it out.")
+                    raise ApiError(ErrorCode.INVALID_REQUEST, f"Topic '{name}' {reason}: omit it.")
             elif (replicas := fewest_replicas(topic)) < order.replicas:
                 growing.append(GrowingTopic(name, len(topic.partitions), replicas, order.replicas))
                 notes.append(WantedReplicas(topic.id, order.replicas, Shortage.MACHINES))
@@ -49,7 +49,7 @@ class GrowthOrders:
 
 def _why_left_out(image: MetadataImage, topic: TopicImage) -> str:
     if topic.is_own:
-        return "is internal, and grows with the cluster anyway"
+        return "is internal, and gets more replicas automatically"
     return "is diskless, and needs only one replica" if topic_settings(image, topic.name).is_diskless else ""
 
 

@@ -63,7 +63,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 Label = Callable[[BrokerImage], str]
 _GROWTH_REASONS: Final = {
     Shortage.RECOVERY: "had {} replicas before the cluster was recovered",
-    Shortage.MACHINES: "wants {} replicas, and a machine has none",
+    Shortage.MACHINES: "should have {} replicas, and a host has none",
 }
 
 
@@ -354,7 +354,9 @@ def _moves_to_gone_nodes(
         before = Move.of(partition).original
         if lost and not set(before).isdisjoint(partition.isr):
             reassignment = Reassignment(image.topics_by_id[topic_id].name, index, before)
-            yield MovePartition(reassignment, partition.replicas, f"node {lost[0]} left before it had a copy")
+            yield MovePartition(
+                reassignment, partition.replicas, f"broker {lost[0]} left before its replica was in sync"
+            )
 
 
 def _grown(

@@ -105,7 +105,7 @@ class HealingService:
         for copy in refused:
             self._full[copy.target] = now
             log.warning(
-                "node %d: too little free disk space for a replica of %s-%d; trying other nodes",
+                "broker %d: too little free disk space for a replica of %s-%d; trying other brokers",
                 copy.target,
                 copy.topic,
                 copy.partition,
@@ -241,7 +241,7 @@ async def _disk_of(node: int, dependencies: TopicDependencies, topics: list[Topi
     try:
         answer = await dependencies.ask(node, request, DescribeLogDirsResponse, _REQUEST_TIMEOUT, "disks")
     except (ApiError, ClientError) as problem:
-        log.info("node %d: disk usage unknown: %s", node, problem)
+        log.info("broker %d: disk usage unknown: %s", node, problem)
         return None
     if answer.error_code or len(answer.results) != 1 or answer.results[0].error_code:
         return None

@@ -51,7 +51,7 @@ class TopicDependencies:
                 answer = await self.serve_here(request)
         except TimeoutError:
             raise ApiError(
-                ErrorCode.REQUEST_TIMED_OUT, f"this node did not answer its own request in {timeout:g} s"
+                ErrorCode.REQUEST_TIMED_OUT, f"the broker's request to itself timed out after {timeout:g} s"
             ) from None
         assert isinstance(answer, expect), "the response does not match the request"
         return answer
@@ -123,7 +123,7 @@ class CommonTopic:
         fewest = min(len(brokers), 2)
         if alive < fewest:
             raise ApiError(
-                ErrorCode.INVALID_REPLICATION_FACTOR, f"{self.name}: only one node is alive, too few replicas"
+                ErrorCode.INVALID_REPLICATION_FACTOR, f"{self.name}: only one broker is alive, too few replicas"
             )
         replicas = min(OWN_REPLICAS, alive)
         while True:

@@ -54,7 +54,7 @@ def fit_replicas(
             staying = tuple(node for node in partition.replicas if node in at_home)
             missing = min(wanted(topic.name), len(homes)) - len(partition.replicas)
             if len(partition.replicas) > len(homes) and 0 < len(staying) < len(partition.replicas):
-                yield ReplicaMove(topic.id, partition.index, partition.replicas, staying, "fewer nodes than replicas")
+                yield ReplicaMove(topic.id, partition.index, partition.replicas, staying, "fewer brokers than replicas")
             elif missing > 0 and len(partition.isr) == len(partition.replicas):
                 present = [node for node in nodes if node.id in partition.replicas]
                 coming = best_homes([home for home in homes if home.id in active], present, missing, held)
@@ -64,7 +64,7 @@ def fit_replicas(
                         partition.index,
                         partition.replicas,
                         partition.replicas + coming,
-                        "more nodes than replicas",
+                        "more brokers than replicas",
                     )
 
 

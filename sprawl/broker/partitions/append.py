@@ -116,8 +116,8 @@ def _check_records(
         if len(content) > max(_DELAYED_BYTES, header.size):
             raise ApiError(
                 ErrorCode.MESSAGE_TOO_LARGE,
-                f"{partition}: the batch decompresses to {len(content)} bytes; a delay topic takes {_DELAYED_BYTES}: "
-                "send smaller batches",
+                f"{partition}: the batch decompresses to {len(content)} bytes, but a delay topic accepts at most "
+                f"{_DELAYED_BYTES}: send smaller batches",
             )
         limit.spend(len(content) * _DELAYED_BYTE_NS + header.record_count * _DELAYED_RECORD_NS)
         check_delays(memoryview(content), header, partition.config)
@@ -131,13 +131,13 @@ def _reject_as_large(header: BatchHeader, partition: Partition) -> NoReturn:
     if header.size > config.max_message_bytes:
         raise ApiError(
             ErrorCode.MESSAGE_TOO_LARGE,
-            f"{partition}: a batch of {header.size} bytes; max.message.bytes is {config.max_message_bytes}: "
-            "send smaller batches or raise it",
+            f"{partition}: the batch has {header.size} bytes, but max.message.bytes is {config.max_message_bytes}: "
+            "send smaller batches, or raise the limit",
         )
     raise ApiError(
         ErrorCode.RECORD_LIST_TOO_LARGE,
-        f"{partition}: a batch of {header.size} bytes; segment.bytes is {config.max_segment_bytes}: send "
-        "smaller batches or raise it",
+        f"{partition}: the batch has {header.size} bytes, but segment.bytes is {config.max_segment_bytes}: send "
+        "smaller batches, or raise the limit",
     )
 
 
@@ -169,7 +169,7 @@ def check_import(records: Buffer | None, partition: Partition) -> Imported | Cal
                 ErrorCode.INVALID_RECORD, f"{place} does not follow the previous batch, which ends at offset {due}"
             )
         if header.producer_id >= 0 or header.attributes & (CONTROL | TRANSACTIONAL):
-            raise ApiError(ErrorCode.INVALID_RECORD, f"{place} has a producer id or belongs to a transaction")
+            raise ApiError(ErrorCode.INVALID_RECORD, f"{place} has a producer ID or belongs to a transaction")
         if not 0 <= header.record_count <= header.last_offset_delta + 1:
             raise ApiError(ErrorCode.INVALID_RECORD, f"{place} has an invalid record count: {header.record_count}")
         if not check_crc(records, position, header):

@@ -63,10 +63,10 @@ def due_time(headers: Sequence[tuple[str, Buffer | None]], timestamp: int, after
         if name == AFTER:
             after_ms = _number(name, value)
             if after_ms > LONGEST_DELAY_MS:
-                raise WrongDelayError(f"{name}={after_ms} is above the longest delay of {LONGEST_DELAY_MS} ms")
+                raise WrongDelayError(f"{name}={after_ms} exceeds the maximum delay of {LONGEST_DELAY_MS} ms")
             break
     if timestamp < 0 and after_ms:
-        raise WrongDelayError("the record has no timestamp from which its delay counts")
+        raise WrongDelayError("the record has no timestamp to measure its delay from")
     return max(timestamp, 0) + after_ms
 
 
@@ -93,8 +93,8 @@ def _require_delay_header(content: bytes, headers_at: int, end: int) -> None:
     if not {AT, AFTER, MOVED}.intersection(names):
         others = f" (it has {', '.join(names)[:200]!r})" if names else ""
         raise WrongDelayError(
-            f"it has no header that says when it is due{others}: add {AT} with milliseconds since 1970, or {AFTER} "
-            f"with milliseconds from now. Only a topic with a {DELIVER_AFTER} above 0 needs no header"
+            f"it has no header with its due time{others}: add {AT} with milliseconds since 1970, or {AFTER} with "
+            f"milliseconds from now. Only a topic with a {DELIVER_AFTER} above 0 needs no header"
         )
 
 
@@ -185,7 +185,7 @@ def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: T
             reason = f"the record has {end - key_at} bytes: raise its max.decompressed.message.bytes"
             refusals[index] = ApiError(ErrorCode.INVALID_RECORD, reason)
         elif not _fits(content[key_at:end], Codec(header.codec_number), target):
-            reason = f"the record has {end - key_at} bytes, and batches there may have {target.max_batch_bytes}"
+            reason = f"the record has {end - key_at} bytes, but that topic limits batches to {target.max_batch_bytes}"
             refusals[index] = ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{reason}: raise its max.message.bytes")
     if refusals:
         first = min(refusals)

@@ -365,17 +365,17 @@ class FetchSessions:
         known = self._sessions.get(session_id)
         if known is None:
             raise ApiError(
-                ErrorCode.FETCH_SESSION_ID_NOT_FOUND, f"fetch session {session_id} does not exist on this node"
+                ErrorCode.FETCH_SESSION_ID_NOT_FOUND, f"fetch session {session_id} does not exist on this broker"
             )
         if known.epoch != epoch:
             raise ApiError(
                 ErrorCode.INVALID_FETCH_SESSION_EPOCH,
-                f"fetch session {session_id} expects epoch {known.epoch}, the request has {epoch}",
+                f"fetch session {session_id} expects epoch {known.epoch}, but the request has {epoch}",
             )
         if known.by_topic_id != by_topic_id:
             raise ApiError(
                 ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
-                f"fetch session {session_id} was created {'with' if known.by_topic_id else 'without'} topic ids",
+                f"fetch session {session_id} was created {'with' if known.by_topic_id else 'without'} topic IDs",
             )
         known.take(request.topics, is_full=False)
         for topic in request.forgotten_topics_data:

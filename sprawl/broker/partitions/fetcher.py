@@ -138,7 +138,7 @@ class ReplicaFetcher:
                     channel=CHANNEL,
                 )
             except ClientError as problem:
-                log.debug("leader %d of %d partitions does not answer, retrying: %s", self._leader, len(self), problem)
+                log.debug("leader %d of %d partitions does not respond, retrying: %s", self._leader, len(self), problem)
                 answer = None
             if answer is None:
                 requests.forget()
@@ -148,7 +148,7 @@ class ReplicaFetcher:
                 requests.forget()
                 if ErrorCode(answer.error_code) not in SESSION_LOST:
                     log.warning(
-                        "leader %d refuses fetches, retrying: %s",
+                        "leader %d rejects fetches, retrying: %s",
                         self._leader,
                         ErrorCode(answer.error_code).name,
                     )
@@ -255,7 +255,7 @@ class ReplicaFetcher:
             first, reason = alike[0]
             others = f" and {len(alike) - 1} others" if len(alike) > 1 else ""
             level = logging.INFO if what in _METADATA_DIFFERS else logging.WARNING
-            log.log(level, "%s%s: not fetched from the leader, retrying: %s", first, others, reason)
+            log.log(level, "%s%s: fetch from the leader failed, retrying: %s", first, others, reason)
 
     def _is_as_asked(self, partition: Partition, place: FetchPartition) -> bool:
         """Returns False if the leader has changed since the request, or a full disk has rolled back records."""
@@ -298,7 +298,7 @@ class ReplicaFetcher:
             case ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE:
                 await self._begin_behind_tier(partition, data)
             case error:
-                raise ApiError(error, f"node {self._leader} answers {error.name}")
+                raise ApiError(error, f"broker {self._leader} returned {error.name}")
 
     async def _cut(self, partition: Partition, epoch: int, end_offset: int) -> None:
         found, end = partition.whole_log.epoch_end(epoch)
@@ -306,7 +306,10 @@ class ReplicaFetcher:
         target = max(min(target, partition.log.log_end_offset), partition.log.log_start_offset)
         lost = partition.log.log_end_offset - target
         log.info(
-            "%s: truncated %d records from offset %d on, because the leader does not have them", partition, lost, target
+            "%s: truncated %d records from offset %d onward, because the leader does not have them",
+            partition,
+            lost,
+            target,
         )
         if target < partition.high_watermark:
             leader_epoch = partition.leader_epoch
@@ -315,8 +318,8 @@ class ReplicaFetcher:
             if partition.leader_epoch != leader_epoch:
                 return  # the next leader may have the records
             log.error(
-                "%s: committed records from offset %d to %d are lost, because an unclean election or an old disk made "
-                "a leader without them. Copy for `sprawl-admin topic import`: %s",
+                "%s: committed records from offset %d to %d are lost, because the new leader lacks them after an "
+                "unclean election or a start with an old disk. A copy for `sprawl-admin topic import` is in: %s",
                 partition,
                 target,
                 partition.high_watermark,
@@ -334,7 +337,8 @@ class ReplicaFetcher:
         if data.log_start_offset <= partition.log.log_end_offset and not may_begin_anew:
             raise ApiError(
                 ErrorCode.OFFSET_OUT_OF_RANGE,
-                f"the leader does not have offset {partition.log.log_end_offset}, and did not name its first one",
+                f"the leader does not have offset {partition.log.log_end_offset}, and did not report its log start "
+                "offset",
             )
         log.info(
             "%s: replaced by an empty log at offset %d, where the leader's log begins", partition, data.log_start_offset
@@ -506,7 +510,7 @@ class ReplicaFetchers:
         running = self._running.get(leader)
         if running is None:
             fetcher = self._new_fetcher(leader)
-            task = restarting(partial(self._follow, leader), f"follow node {leader}")
+            task = restarting(partial(self._follow, leader), f"follow broker {leader}")
             running = self._running[leader] = (fetcher, task)
         return running[0]
 

@@ -189,13 +189,11 @@ class IsrKeeper:
         try:
             answer = await self._ask(request)
         except (ApiError, ClientError) as problem:
-            log.warning("in-sync sets not changed, because the controller cannot be reached; retrying: %s", problem)
+            log.warning("cannot update the ISR, because the controller is unreachable; retrying: %s", problem)
             self._unanswered.update(dict.fromkeys(asked.values()))
             return
         if answer.error_code:
-            log.warning(
-                "in-sync sets not changed, refused by the controller; retrying: %s", ErrorCode(answer.error_code).name
-            )
+            log.warning("the controller rejected an ISR update; retrying: %s", ErrorCode(answer.error_code).name)
             self._unanswered.update(dict.fromkeys(asked.values()))
             return
         self._settle(asked, answer)
@@ -224,7 +222,7 @@ class IsrKeeper:
                     refused.setdefault(error, []).append(replica)
         for error, replicas in refused.items():  # thousands of lines would hold up the node
             others = f" and {len(replicas) - 1} others" if len(replicas) > 1 else ""
-            log.info("%s%s: in-sync sets not changed, refused by the controller: %s", replicas[0], others, error.name)
+            log.info("%s%s: the controller rejected an ISR update: %s", replicas[0], others, error.name)
             if error in _NOT_MADE:  # the image that allows them may have come while the request was under way
                 asyncio.get_running_loop().call_later(JOIN_SECONDS, self._examine, replicas)
         if changed:

@@ -186,7 +186,7 @@ class PartitionManager:
         assert self._worker is not None, "start() comes first"
         await asyncio.wait({self._worker})
         reason = "stopped" if self._worker.cancelled() else repr(self._worker.exception())
-        raise OSError(f"this node cannot apply metadata changes to its partitions: {reason}")
+        raise OSError(f"this broker cannot apply metadata changes to its partitions: {reason}")
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
         self._wanted = new
@@ -278,7 +278,7 @@ class PartitionManager:
     async def stop(self) -> None:
         await cancel_all([self._worker])
         self._wake_all()
-        reason = ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node is shutting down")
+        reason = ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this broker is shutting down")
         for partition in self:
             partition.close(reason)
         self.open_partitions.clear()
@@ -288,7 +288,7 @@ class PartitionManager:
     async def _work(self) -> None:
         while True:
             if not await set_within(self._changed, _RETRY_SECONDS if self._unopenable else None):
-                log_.debug("opening %d logs again", len(self._unopenable))  # the disk may have been full, for example
+                log_.debug("reopening %d logs", len(self._unopenable))  # the disk may have been full, for example
             self._changed.clear()
             image = self._wanted
             assert image is not None
@@ -336,7 +336,7 @@ class PartitionManager:
             elif self._node_id in partition.replicas:
                 mine.append((topic, partition))
             else:
-                why = f"{topic.name}-{partition.index} has moved to other nodes"
+                why = f"{topic.name}-{partition.index} has moved to other brokers"
                 await self._remove(topic, partition.index, ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, why))
         named = {(topic.id, partition.index) for topic, partition in mine} if self._unopenable else ()
         for topic_id, index in self._unopenable:
@@ -381,11 +381,11 @@ class PartitionManager:
         except (ApiError, OSError) as error:
             first_time = key not in self._unopenable
             code = ErrorCode.NOT_LEADER_OR_FOLLOWER if is_out_of_files(error) else ErrorCode.KAFKA_STORAGE_ERROR
-            self._unopenable[key] = ApiError(code, f"{topic.name}-{wanted.index} is offline on this node: {error}")
+            self._unopenable[key] = ApiError(code, f"{topic.name}-{wanted.index} is offline on this broker: {error}")
             self._damaged()
             log_.log(
                 logging.ERROR if first_time else logging.DEBUG,
-                "%s-%d: log does not open, partition unavailable on this node, retrying: %s",
+                "%s-%d: cannot open the log, so the replica is offline; retrying: %s",
                 topic.name,
                 wanted.index,
                 error,
@@ -504,7 +504,7 @@ class PartitionManager:
         try:
             log = await self._logs.open(directory.topic_id, directory.topic, directory.partition, config)
         except (ApiError, OSError) as problem:
-            log_.warning("%s: this replica of a deleted topic does not open: %s", directory.path, problem)
+            log_.warning("%s: cannot open this replica of a deleted topic: %s", directory.path, problem)
             await self._logs.set_aside(directory)
         else:
             await self._logs.keep(log)

@@ -160,7 +160,7 @@ class Partition:
         except ApiError as refusal:
             self.rejected.observe(header, refusal, self._clock.monotonic())
             raise
-        raise AssertionError("the replica takes records")
+        raise AssertionError("the replica accepts records")
 
     def _earlier(self, header: BatchHeader) -> Batch | None:
         """Returns the batch's offsets if it is a duplicate. Raises `ApiError`."""
@@ -182,7 +182,7 @@ class Partition:
                 return earlier
             if is_gap and (reason := self.rejected.reason_for_gap(header, self._clock.monotonic())) is not None:
                 raise ApiError(
-                    reason.code, f"an earlier batch of this producer was refused: {reason.message}"
+                    reason.code, f"an earlier batch of this producer was rejected: {reason.message}"
                 ) from None
             raise
 
@@ -205,7 +205,7 @@ class Partition:
         """Raises `ApiError` if a new producer's first batch was rejected, because the log cannot detect that gap."""
         reason = self.rejected.reason_for_first(header, self._clock.monotonic())
         if reason is not None and reason.code.retriable:  # otherwise it does not come again
-            raise ApiError(reason.code, f"the first batch of this producer was refused: {reason.message}")
+            raise ApiError(reason.code, f"the first batch of this producer was rejected: {reason.message}")
 
     def _check_verified(self, header: BatchHeader) -> None:
         """Raises `ApiError` if the batch would open a transaction that the coordinator has not verified."""
@@ -293,7 +293,7 @@ class Partition:
             )
         raise ApiError(
             ErrorCode.UNKNOWN_LEADER_EPOCH,
-            f"{self} has leader epoch {here} on this node, but the request has the newer epoch "
+            f"{self} has leader epoch {here} on this broker, but the request has the newer epoch "
             f"{current_leader_epoch}: retry",
         )
 
@@ -359,5 +359,6 @@ class Partition:
         self.replica.reject_if_closed()
         if self.replica.lost or self.log.damaged is not None:
             raise ApiError(
-                ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this node does not have all records of {self}: read from the leader"
+                ErrorCode.NOT_LEADER_OR_FOLLOWER,
+                f"this broker does not have all records of {self}: read from the leader",
             )

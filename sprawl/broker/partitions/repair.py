@@ -84,14 +84,14 @@ class Repair:
                     if _may_be_cut(partition):
                         await self._cut(partition)
             except (ApiError, OSError) as problem:
-                log_.error("%s: not repaired yet, retrying: %s", partition, problem)
+                log_.error("%s: repair failed, retrying: %s", partition, problem)
                 well = False
         return well
 
     async def _cut(self, partition: Partition) -> None:
         start = partition.log.damaged_from
         log_.warning(
-            "%s: truncated at offset %d because of damage; fetching later records from node %d",
+            "%s: truncated at offset %d because of damage; fetching later records from broker %d",
             partition,
             start,
             partition.replica.leader,
@@ -112,7 +112,7 @@ def _may_be_cut(partition: Partition) -> bool:
 
 _SAID: Final = {
     LOST: "damaged replicas, excluded until they are repaired: %s",
-    OFFLINE: "replicas that do not open, excluded until they do: %s",
+    OFFLINE: "replicas that cannot be opened, excluded until they recover: %s",
 }
 _OPEN_AGAIN: Final = "replicas that are open again: %s"
 
@@ -162,7 +162,7 @@ class DirectoryReports:
         try:
             answer = await self._ask(request)
         except (ApiError, ClientError) as problem:
-            log_.warning("state of replicas not reported to the controller, retrying: %s", problem)
+            log_.warning("cannot report the replica state to the controller, retrying: %s", problem)
             return False
         return self._accepted(answer)
 
@@ -189,7 +189,7 @@ class DirectoryReports:
             self._offline = LOST  # a controller of an earlier release does not know the state OFFLINE
         if refused:
             names = ", ".join(sorted({ErrorCode(code).name for _, code in refused}))
-            log_.warning("state of replicas not accepted by the controller, retrying: %s", names)
+            log_.warning("the controller rejected the replica state report, retrying: %s", names)
         return not refused
 
 
@@ -242,7 +242,7 @@ class SegmentRepair:
                 ):
                     return False
         except (ApiError, ProtocolError, DamagedError, OSError, ValueError, CutError) as problem:
-            log_.warning("%s: segments not repaired from other replicas: %s", partition, str(problem) or repr(problem))
+            log_.warning("%s: cannot repair segments from other replicas: %s", partition, str(problem) or repr(problem))
             return False
         return log.damaged is None
 

@@ -219,12 +219,14 @@ class Replica(LogOwner):
         if self._closed is not None:
             raise ApiError(self._closed.code, self._closed.message)
         if self.insync is None:
-            raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self} is led by node {self.leader}, not by this one")
+            raise ApiError(
+                ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self} is led by broker {self.leader}, not by this broker"
+            )
 
     def reject_if_mirror(self) -> None:
         """Raises `ApiError` if the partition is a link's mirror, or if its home is about to change."""
         if self.holds_producers:
-            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{self} is about to change its home: retry")
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{self} is about to move to another broker: retry")
         if self.log.config.sprawl_link:
             raise reject_producer(self.log.topic, self.log.config)
 
@@ -236,19 +238,19 @@ class Replica(LogOwner):
         if len(self.insync.isr) < self.min_isr:
             raise ApiError(
                 ErrorCode.NOT_ENOUGH_REPLICAS,
-                f"{self} has {len(self.insync.isr)} in-sync replicas, min.insync.replicas is "
+                f"{self} has {len(self.insync.isr)} in-sync replicas, but min.insync.replicas is "
                 f"{self.log.config.min_insync_replicas}",
             )
         raise ApiError(
             ErrorCode.NOT_ENOUGH_REPLICAS,
             f"{self} has {len(self.insync.isr)} in-sync replicas, fewer than the controller requires: set the same "
-            "min.insync.replicas on all nodes",
+            "min.insync.replicas on all brokers",
         )
 
     def reject_if_damaged(self) -> None:
         """Raises `ApiError` if this log lost records to damage, because a follower would truncate its own copy."""
         if self.log.damaged is not None:
-            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self} is damaged here and cannot be followed")
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self} is damaged on this broker, and cannot be replicated")
 
     # -- as leader ------------------------------------------------------------------------------------------
 
@@ -378,7 +380,7 @@ class Replica(LogOwner):
         if follower not in self.insync.followers:
             raise ApiError(
                 ErrorCode.UNKNOWN_LEADER_EPOCH,
-                f"this node does not know node {follower} as a replica of {self} yet: retry",
+                f"broker {follower} is not a replica of {self} in this broker's metadata yet: retry",
             )
         self.insync.fetched(follower, broker_epoch, offset, self.log.log_end_offset, self._clock.monotonic(), start)
         self._advance()
@@ -596,8 +598,8 @@ class Replica(LogOwner):
 def unproven(replica: Replica) -> ApiError:
     return ApiError(
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
-        f"{replica} may have a new leader, because this node hears neither the controller nor all in-sync replicas: "
-        "ask another node",
+        f"{replica} may have a new leader, because this broker cannot reach the controller or all in-sync replicas: "
+        "use another broker",
     )
 
 

@@ -50,7 +50,7 @@ class ReplicaReader:
             try:
                 found = await self._ask(node_id, partition, offset, max_bytes, committed)
             except (ApiError, ClientError, ProtocolError) as problem:
-                log.info("%s: node %d does not have offset %d either: %s", partition, node_id, offset, problem)
+                log.info("%s: broker %d does not have offset %d either: %s", partition, node_id, offset, problem)
                 continue
             if found.size:
                 return found
@@ -78,7 +78,7 @@ class ReplicaReader:
         data = answer.responses[0].partitions[0] if answer.responses else None
         code = ErrorCode(answer.error_code if data is None else data.error_code or answer.error_code)
         if data is None or code is not ErrorCode.NONE:
-            raise ApiError(code, f"node {node_id} answers {code.name}")
+            raise ApiError(code, f"broker {node_id} returned {code.name}")
         found = _checked(bytes(data.records or b""), offset)
         aborted = [
             (transaction.first_offset, transaction.producer_id) for transaction in data.aborted_transactions or ()

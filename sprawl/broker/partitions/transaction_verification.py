@@ -183,7 +183,7 @@ class TransactionGuard:
                 # Another leader may have ended the transaction meanwhile, so the answer may be out of date.
                 partition.verifications.begin(header, support).refusal = ApiError(
                     ErrorCode.NOT_LEADER_OR_FOLLOWER,
-                    f"{partition}: a new leader epoch began before the transaction coordinator answered: retry",
+                    f"{partition}: a new leader epoch began before the transaction coordinator responded: retry",
                 )
                 continue
             code = refused.get((partition.topic, partition.index, partition.topic_id), ErrorCode.NONE)
@@ -220,4 +220,4 @@ def _refusal(code: ErrorCode, support: TransactionSupport, partition: Partition)
         code is ErrorCode.TRANSACTION_ABORTABLE and support is TransactionSupport.VERIFIED
     ):
         told = ErrorCode.INVALID_TXN_STATE
-    return ApiError(told, f"{partition}: the transaction coordinator refuses this partition: {code.name}")
+    return ApiError(told, f"{partition}: the transaction coordinator rejects this partition: {code.name}")

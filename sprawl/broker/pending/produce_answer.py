@@ -122,7 +122,7 @@ class ProduceAnswer(Later):
             for data in topic.partition_data:
                 if (error := next(batches).error) is not None:
                     raise Hangup(
-                        f"produced to {topic.name or topic.topic_id}-{data.index} with acks=0 and was refused: "
+                        f"a Produce request to {topic.name or topic.topic_id}-{data.index} with acks=0 was rejected: "
                         f"{error.code.name}: {error.message}"
                     )
 

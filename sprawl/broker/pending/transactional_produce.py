@@ -43,7 +43,9 @@ class TransactionalProduce:
             batches = self._transactional_batches(context, request)
         except ApiError as refusal:
             if request.acks == 0:
-                raise Hangup(f"produced with acks=0 and was refused: {refusal.code.name}: {refusal.message}") from None
+                raise Hangup(
+                    f"a Produce request with acks=0 was rejected: {refusal.code.name}: {refusal.message}"
+                ) from None
             raise
         if not batches or self._guard is None:
             return append()
@@ -83,7 +85,7 @@ class TransactionalProduce:
         if len(producers) > 1:
             raise ApiError(
                 ErrorCode.INVALID_PRODUCER_ID_MAPPING,
-                f"the request has batches of {len(producers)} producers, but one transactional id",
+                f"the request has batches of {len(producers)} producers, but one transactional ID",
             )
         return found
 

@@ -310,7 +310,7 @@ class MutationCharges:
             if wait:
                 raise ApiError(
                     ErrorCode.THROTTLING_QUOTA_EXCEEDED,
-                    f"The quota controller_mutation_rate of this client is used up; try again in {wait:.1f} s.",
+                    f"The client has exceeded its controller_mutation_rate quota; retry in {wait:.1f} s.",
                 )
         self._quotas.charge_mutations(self._user, self._client_id, partitions, self._now())
         if not self._strict:

@@ -46,7 +46,7 @@ class ConnectionRules:
     @property
     def total_source(self) -> str:
         if self._maximum <= self._present().max_connections:
-            return "half of the open files that the system allows (ulimit -n, or LimitNOFILE of systemd)"
+            return "half of the open file limit (ulimit -n, or LimitNOFILE in systemd)"
         return "max.connections"
 
     @property
@@ -120,8 +120,8 @@ class HostAddresses:
                 return
             self._missing.add(name)
             log.warning(
-                "max.connections.per.ip.overrides: no address found for host %s (%s); its limit does not apply; "
-                "correct the name, or give its address",
+                "max.connections.per.ip.overrides: cannot resolve host %s (%s), so its limit does not apply; correct "
+                "the name, or use its IP address",
                 name,
                 problem,
             )

@@ -114,7 +114,7 @@ class LongRequestBudget:
             if not deadline.expired():
                 raise
             self.aborted[LongRequestOutcome.TIMED_OUT] += 1
-            message = f"Broker {self._broker_id} cancelled the request after the limit of {seconds:g} s."
+            message = f"Broker {self._broker_id} canceled the request after the limit of {seconds:g} s."
             raise DeadlineExceeded(ErrorCode.REQUEST_TIMED_OUT, f"{message} Request less data.") from None
         finally:
             self._open -= Counter({owner: weight})

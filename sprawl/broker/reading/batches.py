@@ -206,7 +206,7 @@ def _split(batch: memoryview, header: BatchHeader, largest: int) -> Iterator[Bat
     except IndexError:
         raise ProtocolError("a batch that ends within a record") from None
     if unread or stream.read(1):
-        raise ProtocolError("bytes behind the last record of a batch")
+        raise ProtocolError("trailing bytes after the last record of a batch")
 
 
 def _whole_records(content: bytes, maximum: int) -> tuple[int, int, int]:

@@ -44,7 +44,7 @@ class LoadedCodecs:
         codec = self._codecs.get((subject, schema))
         if codec is None and len(self._failures) >= _MAX_FAILURES:
             kind = UnknownSchema if isinstance(self._failures[-1], UnknownSchema) else RegistryError
-            raise kind(f"schema {schema} was not looked up, because {_MAX_FAILURES} others cannot be had")
+            raise kind(f"schema {schema} was not looked up, because {_MAX_FAILURES} other lookups have failed")
         if codec is None:
             raise SchemaNeeded(schema, subject)
         if isinstance(codec, SchemaError):

@@ -25,7 +25,7 @@ _FETCHES: Final = 4
 
 class QuotaUsedUp(ApiError):
     def __init__(self, quota: QuotaKey, seconds: float) -> None:
-        super().__init__(ErrorCode.THROTTLING_QUOTA_EXCEEDED, f"the quota {quota} is used up: wait {seconds:.1f} s")
+        super().__init__(ErrorCode.THROTTLING_QUOTA_EXCEEDED, f"quota {quota} is exceeded: wait {seconds:.1f} s")
         self.seconds = seconds
 
 

@@ -124,7 +124,7 @@ class RecordReader:
             for record in self.visible(records[len(shown) :]):
                 size = size_of(record)
                 if not budget.take(size):
-                    problem = f"this answer has no room for its {size:,} bytes: ask for fewer records"
+                    problem = f"its {size:,} bytes do not fit into this response: request fewer records"
                     record = LeftOut(
                         record.offset, record.offset + 1, record.timestamp, LeftOutCause.TOO_LARGE, problem
                     )
@@ -151,7 +151,7 @@ class RecordReader:
         problems = record.problems if isinstance(record, MaskedRecord) else {}
         for part in RecordPart:
             if part in problems:
-                contents[part] = SchemaError(f"hidden as a whole, because its fields are not known: {problems[part]}")
+                contents[part] = SchemaError(f"hidden entirely, because its fields cannot be decoded: {problems[part]}")
             elif self.codecs is not None and getattr(record, part) is not None:
                 try:
                     contents[part] = self.codecs.decode(record, part)

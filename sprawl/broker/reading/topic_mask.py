@@ -31,7 +31,7 @@ class OriginNeeded(Exception):
     """Records were copied from topics that `TopicMask.judge` has not seen yet."""
 
     def __init__(self, mask: TopicMask, origins: frozenset[str]) -> None:
-        super().__init__("the rights to the original topics are not known")
+        super().__init__("the permissions on the original topics are unknown")
         self.mask = mask
         self.origins = origins
 

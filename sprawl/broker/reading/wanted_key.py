@@ -63,8 +63,8 @@ class WantedKey:
         is_text = self.typed.decode(errors="surrogateescape").isprintable()
         if is_text and (unknown := self._unknown_schemas - known):
             yield (
-                f"some keys are binary, or have schema {min(map(str, unknown))}, which the nodes do not know: "
-                "give the key's bytes in base64, or set sprawl.schema.registry.url"
+                f"some keys are binary, or use schema {min(map(str, unknown))}, which the brokers cannot resolve: "
+                "specify the key in base64, or set sprawl.schema.registry.url"
             )
 
     def may_be_in(self, piece: BatchPiece) -> bool:

@@ -89,9 +89,7 @@ class GivenSchema:
     def of(cls, body: Mapping[str, Any]) -> GivenSchema:
         """Raises `KeyError`, `TypeError`, `ValueError`, `RegistryRefusal`."""
         if not isinstance(body.get("schema"), str | None):
-            raise refusals.RegistryRefusal(
-                400, "the field schema must be text: put the JSON of the schema into a string"
-            )
+            raise refusals.RegistryRefusal(400, "the `schema` field must be a string that contains the schema's JSON")
         number = body.get("id")
         submitted = cls(
             body.get("schemaType") or AVRO,
@@ -199,7 +197,9 @@ class RegistryChanges:
             submitted.rules,
         )
         if len(made.record().encoded_value() or b"") > _LARGEST:
-            raise refusals.RegistryRefusal(42209, f"the schema is too large: its record may have {_LARGEST:,} bytes")
+            raise refusals.RegistryRefusal(
+                42209, f"the schema is too large: the limit for its record is {_LARGEST:,} bytes"
+            )
         return made
 
     def parsed(
@@ -255,7 +255,7 @@ class RegistryChanges:
         try:
             add(subject, references)
         except RecursionError:
-            raise SchemaError("its references form too long a chain") from None
+            raise SchemaError("its chain of references is too long") from None
         return texts
 
     def version(self, subject: str, version: int, *, with_deleted: bool = True) -> RegisteredSchema | None:
@@ -470,7 +470,9 @@ class RegistryChanges:
                 raise refusals.invalid_level()
         policy = changed.get("compatibilityPolicy")
         if policy not in (None, "STRICT", "LENIENT"):
-            raise refusals.RegistryRefusal(42203, f"compatibilityPolicy {policy} is not known: use STRICT or LENIENT")
+            raise refusals.RegistryRefusal(
+                42203, f"compatibilityPolicy {policy} is not supported: use STRICT or LENIENT"
+            )
         for name in ("defaultRuleSet", "overrideRuleSet"):
             check_rules(changed.get(name))
         config = self._state.configs.get(subject, {}) | changed

@@ -379,16 +379,19 @@ def _constant(name: str) -> str:
 
 
 _TOLD: Final = (
-    ("_NOT_COVERED_BY", "is not covered by what the {new} schema says about further ones, but by the {old} schema"),
+    (
+        "_NOT_COVERED_BY",
+        "is not covered by the additional properties or items of the {new} schema, but is allowed by the {old} schema",
+    ),
     ("ADDED_TO_OPEN", "is restricted by the {new} schema, while the {old} schema allows any value"),
     ("ADDED_TO_UNOPEN", "is required by the {new} schema, but missing in the {old} schema"),
-    ("REMOVED_FROM_CLOSED", "is not allowed by the {new} schema, but by the {old} schema"),
+    ("REMOVED_FROM_CLOSED", "is not allowed by the {new} schema, but is allowed by the {old} schema"),
     ("_ADDED", "is restricted by the {new} schema, but not by the {old} schema"),
     ("_REMOVED", "is forbidden by the {new} schema, but not by the {old} schema"),
-    ("_INCREASED", "is more in the {new} schema than in the {old} schema"),
+    ("_INCREASED", "is greater in the {new} schema than in the {old} schema"),
     ("_DECREASED", "is less in the {new} schema than in the {old} schema"),
     ("_NARROWED", "allows fewer values in the {new} schema than in the {old} schema"),
-    ("_EXTENDED", "demands more in the {new} schema than in the {old} schema"),
+    ("_EXTENDED", "is stricter in the {new} schema than in the {old} schema"),
     ("", "differs between the {new} schema and the {old} schema"),
 )
 """Describes a difference at a path, by a part of the difference's name."""
@@ -440,6 +443,6 @@ def _read(text: str) -> Any:
     try:
         return json.loads(text, parse_float=exact_number)
     except ValueError as problem:
-        raise SchemaError(f"it is no JSON: {problem}") from None
+        raise SchemaError(f"it is not valid JSON: {problem}") from None
     except RecursionError:
         raise SchemaError("it is nested too deeply") from None

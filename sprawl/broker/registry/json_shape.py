@@ -76,7 +76,7 @@ class JsonDocument:
         if isinstance(schema, bool):
             return ANY if schema else NONE
         if not isinstance(schema, dict):
-            raise SchemaError(f"a schema is an object, true or false, not {schema!r:.80}")
+            raise SchemaError(f"a schema must be an object, true or false, not {schema!r:.80}")
         if id(schema) not in self._shapes:
             reference = schema.get("$ref")
             resolved = self._shape(schema) if reference is None else self._referred(reference, 0)
@@ -117,7 +117,7 @@ class JsonDocument:
 
     def _referred(self, reference: Any, depth: int) -> JsonShape:
         if not isinstance(reference, str) or depth > 100:
-            raise SchemaError(f"$ref {reference!r:.80} leads to no schema")
+            raise SchemaError(f"$ref {reference!r:.80} does not resolve to a schema")
         if reference.startswith(_META):
             return ANY  # the values are schemas themselves
         document, target = self._target(reference)
@@ -134,18 +134,18 @@ class JsonDocument:
         elif address:
             other = self._others(address)
             if other is None:
-                raise SchemaError(f"$ref {reference}: register the schema, and name it in `references` as {address}")
+                raise SchemaError(f"$ref {reference}: register the schema, and list it in `references` as {address}")
             document, target = other, other.root
         if fragment and not fragment.startswith("/"):
             if f"#{fragment}" not in document._named:
-                raise SchemaError(f"$ref {reference} leads to no schema")
+                raise SchemaError(f"$ref {reference} does not resolve to a schema")
             return document, document._named[f"#{fragment}"]
         for step in fragment.split("/")[1:]:
             name = unquote(step).replace("~1", "/").replace("~0", "~")
             try:
                 target = target[int(name)] if isinstance(target, list) else target[name]
             except (KeyError, IndexError, ValueError, TypeError):
-                raise SchemaError(f"$ref {reference} leads to no schema") from None
+                raise SchemaError(f"$ref {reference} does not resolve to a schema") from None
         return document, target
 
 
@@ -182,7 +182,7 @@ def _schemas_in(root: Any) -> Iterator[dict[str, Any]]:
         if isinstance(current, bool):
             continue
         if not isinstance(current, dict):
-            raise SchemaError(f"a schema is an object, true or false, not {current!r:.80}")
+            raise SchemaError(f"a schema must be an object, true or false, not {current!r:.80}")
         for name, kind in _KINDS.items():
             if name in current and not isinstance(current[name], kind):
                 raise SchemaError(f"{name} cannot be {current[name]!r:.80}")
@@ -210,5 +210,5 @@ def _names_of(schema: Mapping[str, Any]) -> Iterator[str]:
 
 def _distinct(schemas: Any, name: str) -> list[Any]:
     if not isinstance(schemas, list):
-        raise SchemaError(f"{name} is a list of schemas, not {schemas!r:.80}")
+        raise SchemaError(f"{name} must be a list of schemas, not {schemas!r:.80}")
     return [schema for number, schema in enumerate(schemas) if schema not in schemas[:number]]

@@ -113,7 +113,11 @@ class SchemaLog:
             self.state.apply(record.key, value, record.timestamp)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as problem:
             reason = f"{type(problem).__name__}: {problem!s:.200}"  # the exception may hold the whole value
-            log.warning("_schemas has a record that no registry wrote, ignored (%s): key %r", reason, record.key[:200])
+            log.warning(
+                "_schemas has a record that was not written by a schema registry, ignored (%s): key %r",
+                reason,
+                record.key[:200],
+            )
 
 
 class RegistryLeader:
@@ -164,7 +168,8 @@ class RegistryLeader:
                 return answer
             if link := topic_settings(self._quorum.image, self._topic.name).values.get(LINK):
                 why = (
-                    f"The schemas follow another cluster through the link {link!r}: change them there, or promote them."
+                    f"The schemas are mirrored from another cluster through the link {link!r}: change them on the "
+                    "source cluster, or promote them."
                 )
                 return RestResponse(422, RestAnswer(422, {"error_code": 42205, "message": why}).body)
             if not self._topic.exists:
@@ -173,7 +178,9 @@ class RegistryLeader:
                 return answer
             else:
                 await sleep(_PAUSE)
-        raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "others write to _schemas all the time: let one registry write")
+        raise ApiError(
+            ErrorCode.REQUEST_TIMED_OUT, "another registry keeps writing to _schemas: only one registry may write to it"
+        )
 
     def _prepare(self, request: RestRequest, access: SubjectAccess) -> tuple[RestResponse, list[KeyValue]]:
         """Returns the answer and the records to write. All work on large schemas happens here, in a thread."""

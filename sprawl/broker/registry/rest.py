@@ -129,10 +129,10 @@ class RegistryApi:
             return RestAnswer(refusal.status, {"error_code": refusal.code, "message": refusal.message})
         except UnicodeEncodeError as problem:  # `_body` has checked all text, except for escapes inside a schema
             character = f"U+{ord(problem.object[problem.start]):04X}"
-            message = f"schema is not valid Unicode: it escapes half a surrogate pair ({character})"
+            message = f"schema is not valid Unicode: it contains an unpaired surrogate ({character})"
             return RestAnswer(400, {"error_code": 400, "message": f"{message}; remove it, or send the whole character"})
         except (KeyError, TypeError, AttributeError, ValueError, RecursionError) as problem:
-            return RestAnswer(422, {"error_code": 422, "message": f"the request cannot be understood: {problem!r}"})
+            return RestAnswer(422, {"error_code": 422, "message": f"the request is malformed: {problem!r}"})
         records: Sequence[SchemaRecord] = ()
         if isinstance(result, RegistryChange):
             result, records = result.answer, result.records
@@ -515,7 +515,7 @@ class RegistryApi:
         if not exists:
             raise refusals.no_schema(number)
         if not visible:
-            raise RegistryRefusal(40301, f"you may not describe a subject that has schema {number}")
+            raise RegistryRefusal(40301, f"you are not authorized to describe any subject with schema {number}")
 
     def _with_id(self, number: int, subject: str) -> Iterator[RegisteredSchema]:
         name = SubjectName.of(subject)

@@ -27,7 +27,7 @@ def check_rules(rules: JsonObject | None) -> None:
         for rule in (rules or {}).get(group) or ():
             name, mode = rule.get("name"), rule.get("mode") or "WRITEREAD"
             if not name or not _NAME.fullmatch(name):
-                raise _invalid(f"a rule's name has letters, digits, _ and -, and at most 256 of them, not {name!r:.80}")
+                raise _invalid(f"a rule name must have at most 256 letters, digits, _ and -, not {name!r:.80}")
             if name in names:
                 raise _invalid(f"Found rule with duplicate name '{name}'")
             names.add(name)

@@ -82,7 +82,8 @@ class RegistryService:
         while True:
             leader = self._leading_node()
             problem: Exception = ApiError(
-                ErrorCode.LEADER_NOT_AVAILABLE, f"{SCHEMAS_TOPIC} has no leader: start the nodes that have its replicas"
+                ErrorCode.LEADER_NOT_AVAILABLE,
+                f"{SCHEMAS_TOPIC} has no leader: start the brokers that have its replicas",
             )
             try:
                 if leader in (None, self._quorum.node_id):

@@ -28,7 +28,7 @@ R = TypeVar("R", bound=Response)
 _ASKING_SECONDS: Final = 2.0
 """Time for which a connection gets the answers of an isolated node. A tool's single question needs less."""
 _AWAY_SECONDS: Final = 10.0
-_ASK_ANOTHER_NODE: Final = "this node is isolated, so the client must ask another one"
+_ASK_ANOTHER_NODE: Final = "this broker is isolated from the cluster: use another broker"
 _OWN_TOOL: Final = "sprawl-admin"
 """Client id of operators, who ask an isolated node on purpose."""
 

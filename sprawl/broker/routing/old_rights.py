@@ -9,7 +9,9 @@ from sprawl.base.security.access import Principal, Requester
 from sprawl.broker.partitions.partition import Partition
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-OLD_RIGHTS: Final = "this node is cut off from the controller, and its ACLs may be old: ask another node, or retry"
+OLD_RIGHTS: Final = (
+    "this broker is cut off from the controller, and its ACLs may be stale: use another broker, or retry"
+)
 
 
 class OldRights:

@@ -60,7 +60,7 @@ class Router:
             return partition
         known = self._image().topics_by_id.get(topic_id)
         if known is None:
-            raise self._unknown(topic_id, ErrorCode.UNKNOWN_TOPIC_ID, f"topic id {topic_id} does not exist")
+            raise self._unknown(topic_id, ErrorCode.UNKNOWN_TOPIC_ID, f"topic ID {topic_id} does not exist")
         raise self._why_not_here(known, index)
 
     def find(self, topic: str, topic_id: UUID, index: int) -> Partition:
@@ -130,7 +130,7 @@ class Router:
         leader = topic.partitions[index].leader
         if leader == self._node_id:
             return NotYetServed(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{index} is still opening: try again")
-        return ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{index} is led by node {leader}")
+        return ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{index} is led by broker {leader}")
 
 
 class NearestReplica:

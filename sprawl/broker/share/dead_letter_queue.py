@@ -82,7 +82,7 @@ class DeadLetterQueue:
                     try:
                         originals, end = await _read(partition, position, letters.end, self._in_thread)
                     except ApiError as problem:
-                        log.warning("%s: dead letters without key and value: %s", partition, problem.message)
+                        log.warning("%s: writing dead letters without key and value: %s", partition, problem.message)
                 part = letters._replace(first=position, end=end)
                 now_ms = self._dependencies.clock.agreed_ms()
                 for batch in letter_batches(

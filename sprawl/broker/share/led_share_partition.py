@@ -150,7 +150,7 @@ class LedSharePartition:
         if self._refusal is not None:
             raise self._refusal
         if not self.partition.leading or self.partition.leader_epoch != self.leader_epoch:
-            raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self.partition} has another leader now: try again")
+            raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self.partition} has a new leader: retry")
 
     def stop(self, refusal: ApiError) -> None:
         """Answers all waiting requests with `refusal`."""
@@ -396,7 +396,7 @@ class LedSharePartition:
         try:
             await self._states.write(self.key, self._state_epoch, update)
         except ApiError as refusal:
-            log.warning("share partition %s: state not stored: %s", self.key, refusal.message)
+            log.warning("share partition %s: cannot store its state: %s", self.key, refusal.message)
             return refusal
         if isinstance(self._records, QueuedSharePartition):
             self._stored = change_batches(self._stored, update.batches, update.start_offset)
@@ -426,4 +426,4 @@ class LedSharePartition:
 def _reject(entries: Iterable[_Entry], refusal: ApiError | None) -> None:
     for _, stored in entries:
         if stored is not None and not stored.done():
-            stored.set_exception(refusal or ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node is stopping"))
+            stored.set_exception(refusal or ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this broker is stopping"))

@@ -256,7 +256,7 @@ class QueueReader:
     def _watched(self, watching: asyncio.Task[None]) -> None:
         self._watching = None
         if not watching.cancelled() and (problem := watching.exception()) is not None:
-            log.warning("%s: compacted records keep their pauses: %s", self._share.partition, problem)
+            log.warning("%s: cannot clear the retry backoff of compacted records: %s", self._share.partition, problem)
 
     async def _free_compacted(self) -> None:
         """Loses paused records that compaction has removed, so that their keys go on at once. Raises `ApiError`."""
@@ -336,7 +336,7 @@ class QueueReader:
                         share.watchers.changed()
                     await sleep(0)
             except ApiError as refusal:
-                log.info("%s: records behind a busy key not read, the next fetch retries: %s", share.partition, refusal)
+                log.info("%s: cannot read past a blocked key, retrying on the next fetch: %s", share.partition, refusal)
 
     def _readable_until(self, records: QueuedSharePartition) -> int:
         return self._share.partition.readable_until(READ_COMMITTED if records.queue.settings.read_committed else 0)

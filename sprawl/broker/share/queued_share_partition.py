@@ -76,7 +76,7 @@ class OutOfOrderError(ApiError):
     def __init__(self, offsets: Sequence[int], write: StateWrite | None) -> None:
         super().__init__(
             ErrorCode.INVALID_RECORD_STATE,
-            f"the record at offset {min(offsets)} follows one of the same key that is not finished: release both",
+            f"the record at offset {min(offsets)} follows an unfinished record with the same key: release both",
         )
         self.offsets = offsets
         self.write = write
@@ -455,7 +455,7 @@ class QueuedSharePartition:
             kept = [offset for offset in self._held if first <= offset < min(end, self._deleted_before)]
             for offset in chain(kept, range(max(first, self._deleted_before), end)):
                 hold = self._held.get(offset)
-                problem = "is not with a member" if hold is None else lock_problem(hold, member_id, now_ms)
+                problem = "is not acquired by any member" if hold is None else lock_problem(hold, member_id, now_ms)
                 if problem is not None:
                     raise not_acknowledged(offset, problem)
             kept += range(max(first, self._deleted_before), end)

@@ -60,7 +60,7 @@ class ShareSessions:
         if len(self._sessions) >= self._maximum:
             raise ApiError(
                 ErrorCode.SHARE_SESSION_LIMIT_REACHED,
-                f"this node has {self._maximum} share sessions, which is group.share.max.share.sessions",
+                f"the broker has reached its limit of {self._maximum} share sessions (group.share.max.share.sessions)",
             )
         session = self._sessions[member] = ShareSession(connection_id, partitions=dict.fromkeys(partitions))
         self._by_connection.setdefault(connection_id, set()).add(member)

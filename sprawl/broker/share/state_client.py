@@ -181,7 +181,7 @@ class ShareStateClient:
         topic_kind = _TOPICS[kind]
         listed = [topic_kind(topic_id=topic_id, partitions=found) for topic_id, found in topics.items()]
         missing = ApiError(
-            ErrorCode.COORDINATOR_NOT_AVAILABLE, f"group {group_id!r}: its share coordinator does not answer"
+            ErrorCode.COORDINATOR_NOT_AVAILABLE, f"group {group_id!r}: its share coordinator does not respond"
         )
         if leader == NOBODY:
             return dict.fromkeys(asked, missing)
@@ -191,7 +191,7 @@ class ShareStateClient:
             response: Any = await self._ask(leader, request, "share state")
         except (ClientError, ApiError) as problem:
             code = problem.code if isinstance(problem, ApiError) else ErrorCode.COORDINATOR_NOT_AVAILABLE
-            return dict.fromkeys(asked, ApiError(code, f"share coordinator on node {leader}: {problem}"))
+            return dict.fromkeys(asked, ApiError(code, f"share coordinator on broker {leader}: {problem}"))
         found = {
             (topic.topic_id, partition.partition): _result(partition)
             for topic in response.results
@@ -207,7 +207,7 @@ async def all_of(work: Sequence[Coroutine[Any, Any, T]]) -> Sequence[T]:
 
 def _result(found: Any) -> Any:
     if found.error_code:
-        return ApiError(ErrorCode(found.error_code), found.error_message or "refused by the share coordinator")
+        return ApiError(ErrorCode(found.error_code), found.error_message or "rejected by the share coordinator")
     return found
 
 

@@ -78,7 +78,7 @@ class ShareStateCoordinator:
             try:
                 await shard.forget_topics(topic_ids)
             except ApiError as refusal:
-                log.warning("%s: states of deleted topics not removed: %s", led.name, refusal.message)
+                log.warning("%s: cannot remove the state of deleted topics: %s", led.name, refusal.message)
 
     def _shard(self, key: SharePartitionKey) -> ShareStateShard:
         return self._led.shard_of(str(key))
@@ -90,7 +90,8 @@ class ShareStateCoordinator:
         except TimeoutError:
             raise ApiError(
                 ErrorCode.COORDINATOR_NOT_AVAILABLE,
-                f"not stored within share.coordinator.write.timeout.ms ({self._write_timeout_ms}), but may still be",
+                f"the write did not complete within share.coordinator.write.timeout.ms ({self._write_timeout_ms}), "
+                "but may still succeed",
             ) from None
 
 

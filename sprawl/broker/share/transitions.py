@@ -117,9 +117,9 @@ class RecordLock(Protocol):
 def lock_problem(lock: RecordLock, member_id: str, now_ms: float) -> str | None:
     """Returns the reason why a member may not acknowledge an acquired record; None if it may."""
     if lock.last is None or lock.last.member_id != member_id:
-        return "belongs to another member"
+        return "is acquired by another member"
     if lock.write is not None:
-        return "is being acknowledged already"
+        return "is already being acknowledged"
     if lock.locked_until_ms <= now_ms:
         return "was acknowledged after its lock expired"
     return None
@@ -131,7 +131,7 @@ def check_acknowledgements(
     """Raises `ApiError` for offsets that were never delivered, and for renewals that the group does not allow."""
     for first, end, kind in acknowledgements:
         if end > end_offset:
-            message = f"offsets {first} to {end - 1} were not delivered: {end_offset} is the next to be"
+            message = f"offsets {first} to {end - 1} were not delivered: the next offset to deliver is {end_offset}"
             raise ApiError(ErrorCode.INVALID_REQUEST, message)
         if kind is AcknowledgeType.RENEW and not settings.may_renew:
             raise ApiError(ErrorCode.INVALID_RECORD_STATE, "share.renew.acknowledge.enable is false for this group")

@@ -92,8 +92,8 @@ class BucketAdmin:
         await write_marker(store, replace(fence.expected().own, bucket_id=bucket_id), etag)
         await fence.bind(BindBucket(order.region, bucket_id, replaces, is_reset=True))
         if (binding := fence.binding) is None or binding.id != bucket_id:
-            raise _rejected("another reset was first. Check the result with `sprawl-admin tier status`")
-        log.warning("the %s region has started over with %s, as bucket %s", order.region, store.url, bucket_id)
+            raise _rejected("another reset completed first. Check the result with `sprawl-admin tier status`")
+        log.warning("the %s region was reset to %s, with bucket ID %s", order.region, store.url, bucket_id)
         return BucketChange(store.url, True, plan.partitions, plan.warnings)
 
     async def reclaim(self, order: BucketOrder) -> BucketChange:
@@ -103,7 +103,7 @@ class BucketAdmin:
         own = replace(expected.own, bucket_id="" if expected.binding is None else expected.binding.id)
         restored = await reclaim_bucket(fence.store, own, execute=order.execute)
         fence.retry_now()
-        warning = f"the data directory of the restored cluster {restored} loses the bucket: delete that directory"
+        warning = f"the restored cluster {restored} loses access to the bucket: delete its data directory"
         return BucketChange(fence.store.url, order.execute, warnings=[warning])
 
     def _fence(self, region: Region) -> BucketFence:
@@ -127,7 +127,7 @@ class BucketAdmin:
     async def _check_bucket_is_lost(self, fence: BucketFence) -> None:
         answers = await self._calls.ask(BUCKET_STATUS, NoQuery())
         if answers.silent:
-            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"broker {answers.silent[0]} does not answer: retry")
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"broker {answers.silent[0]} does not respond: retry")
         if intact := [row for row in answers.rows() if row.region is fence.region and row.usable]:
             raise _rejected(
                 f"broker {intact[0].broker} still has the cluster's bucket at {intact[0].url}. Give all brokers access "
@@ -150,7 +150,7 @@ class BucketAdmin:
                 rows.setdefault((name, partition.index), ResetPartition(name, partition.index))
         if Region.SECOND in self._fences and any(row.lost_offsets != 0 for row in rows.values()):
             raise _rejected(
-                "the second region may have the records that a reset would lose, and would delete them. Restore the "
+                "the second region may still have the lost records, and a reset would delete them there. Restore the "
                 f"cluster from it, or restart the brokers without {Region.SECOND.setting}"
             )
         warnings = []

@@ -91,7 +91,7 @@ async def open_tier(config: BrokerConfig, runtime: Runtime, opened: OpenStore | 
     if config.sprawl_tier_url:
         return await _opened("sprawl.tier.url", config.sprawl_tier_url, runtime, opened)
     if config.seeds:
-        raise ConfigError("sprawl.tier.url", "", "use a URL that all nodes of the cluster can reach.")
+        raise ConfigError("sprawl.tier.url", "", "use a URL that all brokers of the cluster can reach.")
     return ObjectStore(Directory(f"{config.data_dir}/tier", runtime), runtime)
 
 
@@ -320,7 +320,9 @@ class TierService:
                 TierRecord.now(self._runtime, node_id, RecordKind.START, key, epoch, offset=offset)
             )
         except (ApiError, ClientError) as problem:
-            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"{partition}: trim not noted in the tier: {problem}") from None
+            raise ApiError(
+                ErrorCode.REQUEST_TIMED_OUT, f"{partition}: cannot record the trim in the tier: {problem}"
+            ) from None
         if refusal is not None:
             raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition}: {refusal}")
 
@@ -414,7 +416,7 @@ class TierService:
                 self.fence.stamp_soon()
                 await backups.last_round()
         except TimeoutError as problem:
-            log.warning("stopping without a last backup of metadata and offsets: %r", problem)
+            log.warning("stopping without a final backup of metadata and offsets: %r", problem)
 
     async def stop(self) -> None:
         if self._fetching is not None:

@@ -63,7 +63,7 @@ class TransactionCoordinator:
             raise ApiError(
                 ErrorCode.INVALID_TRANSACTION_TIMEOUT,
                 f"transaction.timeout.ms is {timeout_ms}, but must be between 1 and the broker's "
-                f"transaction.max.timeout.ms ({longest}): lower the one or raise the other",
+                f"transaction.max.timeout.ms ({longest}): lower the timeout, or raise the limit",
             )
         shard = self._led.shard_of(transactional_id)
         return await shard.init_producer_id(transactional_id, timeout_ms, claimed)
@@ -109,7 +109,7 @@ class TransactionCoordinator:
         description = self._led.shard_of(transactional_id).describe(transactional_id)
         if description is None:
             raise ApiError(
-                ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, f"transactional id {transactional_id!r} is unknown or has expired"
+                ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, f"transactional ID {transactional_id!r} is unknown or has expired"
             )
         return description
 
@@ -129,7 +129,7 @@ class TransactionCoordinator:
         ]
 
     def unfinished(self) -> list[tuple[str, TransactionMetadata]]:
-        """Returns the transactions that are open or wait for their markers."""
+        """Returns the transactions that are open or waiting for their markers."""
         return [entry for _, shard in self._led.loaded() for entry in shard.unfinished().items()]
 
     def record_client(self, transactional_id: str, client: str) -> None:
@@ -139,7 +139,7 @@ class TransactionCoordinator:
             del self.clients[next(iter(self.clients))]
 
     def count_unfinished(self) -> int:
-        """Returns the number of transactions that are open or wait for their markers."""
+        """Returns the number of transactions that are open or waiting for their markers."""
         return sum(len(shard.unfinished()) for _, shard in self._led.loaded())
 
     def longest_open_ms(self) -> int:
@@ -168,12 +168,12 @@ def _passes(wanted: TransactionFilter, transactional_id: str, metadata: Transact
 
 def _check_id(transactional_id: str) -> None:
     if not transactional_id:
-        raise ApiError(ErrorCode.INVALID_REQUEST, "the transactional id must not be empty")
+        raise ApiError(ErrorCode.INVALID_REQUEST, "the transactional ID must not be empty")
     if len(transactional_id.encode()) > MAX_TEXT_BYTES:
         raise ApiError(
             ErrorCode.INVALID_REQUEST,
-            f"a transactional id of {len(transactional_id)} characters is too long: "
-            f"the limit is {MAX_TEXT_BYTES} bytes",
+            f"a transactional ID of {len(transactional_id)} characters is too long: the limit is {MAX_TEXT_BYTES} "
+            "bytes",
         )
 
 

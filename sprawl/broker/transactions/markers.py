@@ -131,7 +131,7 @@ class MarkerFence:
     def check(self, node_id: int, sender_epoch: int) -> None:
         """Raises `ApiError` for such a request. Nodes of earlier releases send the epoch -1, and always pass."""
         if 0 <= sender_epoch < self._newest.get(node_id, -1):
-            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"node {node_id} has sent newer markers: send these again")
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"broker {node_id} has sent newer markers: send these again")
         self._newest[node_id] = max(sender_epoch, self._newest.get(node_id, -1))
 
 
@@ -246,7 +246,8 @@ class MarkerSender:
         markers.attempts += 1
         if markers.attempts % _WARN_EVERY == 0:
             log.warning(
-                "%s: no marker in %s after %d attempts, retrying; read_committed consumers wait there: %s",
+                "%s: cannot write the transaction marker to %s after %d attempts, which blocks read_committed "
+                "consumers; retrying: %s",
                 markers.transactional_id,
                 ", ".join(map(str, partitions)),
                 markers.attempts,
@@ -269,7 +270,7 @@ class MarkerSender:
         except (ClientError, ApiError) as problem:
             self._sender_epochs[node_id] += 1
             for markers, partitions in batch:
-                self._route_later(markers, partitions, f"node {node_id}: {problem}")
+                self._route_later(markers, partitions, f"broker {node_id}: {problem}")
             return
         for markers, answers in answers_of(batch, response, wire_name):
             refused = {partition: answer for partition, answer in answers.items() if not needs_no_marker(answer)}

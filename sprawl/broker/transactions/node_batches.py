@@ -39,7 +39,7 @@ class NodeBatches(Generic[ItemT]):
         self._queues[node_id] = [item]
         channel = next((candidate for candidate in range(_CHANNELS) if (node_id, candidate) not in self._workers), None)
         if channel is not None:  # otherwise the first free channel continues with the queue
-            name = f"{self._name} for node {node_id} ({channel})"
+            name = f"{self._name} for broker {node_id} ({channel})"
             self._workers[node_id, channel] = asyncio.create_task(self._serve(node_id, channel), name=name)
 
     async def stop(self) -> None:

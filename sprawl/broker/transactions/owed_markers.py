@@ -77,7 +77,8 @@ class OwedMarkers:
             if self.covers(transactional_id, partition):
                 raise ApiError(
                     ErrorCode.CONCURRENT_TRANSACTIONS,
-                    f"topic {partition.topic} was undeleted, and gets the markers of an earlier transaction: try again",
+                    f"topic {partition.topic} was undeleted, and the markers of an earlier transaction are still "
+                    "being written: retry",
                 )
 
     def owe(self, markers: PendingMarkers, decision: TransactionMetadata, topic_id: UUID) -> None:

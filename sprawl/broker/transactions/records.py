@@ -130,7 +130,7 @@ def _metadata_of(value: TransactionLogValue) -> TransactionMetadata:
     try:
         status = TransactionStatus(value.transaction_status)
     except ValueError as problem:
-        raise ProtocolError(f"{value.transaction_status} is no state of a transaction") from problem
+        raise ProtocolError(f"{value.transaction_status} is not a valid transaction state") from problem
     protocol = (
         TransactionProtocol.V2 if value.client_transaction_version >= TransactionProtocol.V2 else TransactionProtocol.V1
     )

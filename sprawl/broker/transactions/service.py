@@ -68,7 +68,7 @@ def sweeps_of(settings: TransactionSettings) -> list[Sweep[TransactionShard]]:
             forgets=False,
         ),
         Sweep(
-            "expiry of transactional ids",
+            "expiry of transactional IDs",
             settings.expiration_check_interval_ms,
             lambda shard: shard.expire(settings.id_expiration_ms),
         ),

@@ -141,7 +141,7 @@ class TransactionShard:
         metadata = machine.init_producer_id(timeout_ms, claimed, fresh_id, self._now_ms())
         await self._write(transactional_id, machine, metadata)
         if metadata.is_decided:
-            log.info("%s: aborting its open transaction, because a new producer uses this id", transactional_id)
+            log.info("%s: aborting its open transaction, because a new producer uses this ID", transactional_id)
             raise ApiError(
                 ErrorCode.CONCURRENT_TRANSACTIONS, "the transaction of the previous producer is being aborted: retry"
             )
@@ -240,7 +240,7 @@ class TransactionShard:
             if number % _SCANNED_AT_ONCE == 0:
                 await sleep(0)
             if machine.expire(self._now_ms() - expiration_ms):
-                log.info("%s: transactional id expired, not used for %d ms", transactional_id, expiration_ms)
+                log.info("%s: transactional ID expired, not used for %d ms", transactional_id, expiration_ms)
                 writes.append(self._write(transactional_id, machine, None))
                 if len(writes) % _WRITTEN_AT_ONCE == 0:
                     await sleep(0)
@@ -313,7 +313,7 @@ class TransactionShard:
     def _check_completed(self, transactional_id: str, problem: BaseException | None) -> None:
         if problem is None or self._ended:
             return
-        log.warning("%s: completion of its transaction not written, retrying: %s", transactional_id, problem)
+        log.warning("%s: cannot record the completion of its transaction, retrying: %s", transactional_id, problem)
         loop = asyncio.get_running_loop()
         self._retries[transactional_id] = loop.call_later(self._retry_seconds, self._complete, transactional_id)
 
@@ -324,12 +324,13 @@ class TransactionShard:
         if machine is None:
             raise ApiError(
                 ErrorCode.INVALID_PRODUCER_ID_MAPPING,
-                f"transactional id {transactional_id!r} is unknown or has expired: initialize the producer first",
+                f"transactional ID {transactional_id!r} is unknown or has expired: initialize the producer first",
             )
         if machine.is_former:
             raise ApiError(
                 ErrorCode.INVALID_PRODUCER_ID_MAPPING,
-                f"the producer id of {transactional_id!r} has ended with a recovery: initialize the producer",
+                f"the producer ID of {transactional_id!r} was invalidated by a quorum recovery: initialize the "
+                "producer again",
             )
         return machine
 

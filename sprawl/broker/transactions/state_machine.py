@@ -90,7 +90,7 @@ class TransactionStateMachine:
         """
         current = self._written
         if self._writes:
-            raise _busy("another request of this transactional id is being written")
+            raise _busy("another request for this transactional ID is in progress")
         if current is None or (self.is_former and current.is_finished):
             assert fresh_id is not None, "a new transactional id needs a producer id"
             new = TransactionMetadata(fresh_id, 0, timeout_ms, TransactionStatus.EMPTY, now_ms)
@@ -136,7 +136,7 @@ class TransactionStateMachine:
         """Several additions may be written at once, because leaders of several partitions may ask at the same time."""
         latest = self._proposed
         if self._writes and (latest is None or latest.status is not TransactionStatus.ONGOING):
-            raise _busy("another request of this transactional id is being written")
+            raise _busy("another request for this transactional ID is in progress")
         if latest is None:
             raise _unknown(identity)
         if latest.is_decided:  # checked before the identity, because the producer may already have the next one
@@ -322,7 +322,7 @@ def _check_identity(identity: ProducerIdentity, current: TransactionMetadata) ->
     if identity.producer_id != current.producer_id:
         raise ApiError(
             ErrorCode.INVALID_PRODUCER_ID_MAPPING,
-            f"the transactional id belongs to producer {current.producer_id}, not {identity.producer_id}",
+            f"the transactional ID belongs to producer {current.producer_id}, not {identity.producer_id}",
         )
     if identity.epoch != current.epoch or current.is_fence or identity.epoch > LAST_EPOCH:
         raise _fenced(identity, current)
@@ -331,15 +331,15 @@ def _check_identity(identity: ProducerIdentity, current: TransactionMetadata) ->
 def _fenced(identity: ProducerIdentity, current: TransactionMetadata) -> ApiError:
     return ApiError(
         ErrorCode.PRODUCER_FENCED,
-        f"{identity} is fenced: a newer producer uses the transactional id, or its transaction has timed out "
-        f"(the present epoch is {current.epoch})",
+        f"{identity} is fenced: a newer producer uses the transactional ID, or its transaction has timed out (the "
+        f"current epoch is {current.epoch})",
     )
 
 
 def _unknown(identity: ProducerIdentity) -> ApiError:
     return ApiError(
         ErrorCode.INVALID_PRODUCER_ID_MAPPING,
-        f"the transactional id of producer {identity.producer_id} is unknown or has expired: initialize the producer",
+        f"the transactional ID of producer {identity.producer_id} is unknown or has expired: initialize the producer",
     )
 
 
@@ -350,5 +350,5 @@ def _busy(reason: str) -> ApiError:
 def _not_open(current: TransactionMetadata, *, commit: bool) -> ApiError:
     return ApiError(
         ErrorCode.INVALID_TXN_STATE,
-        f"no transaction can be {_VERB[commit]}: the state of the transactional id is {current.status.label}",
+        f"no transaction can be {_VERB[commit]}: the state of the transactional ID is {current.status.label}",
     )

@@ -66,7 +66,8 @@ class CoordinatorClient:
         node_id = self._coordinator_of(transactional_id)
         if node_id is None or node_id == NOBODY:
             raise ApiError(
-                ErrorCode.COORDINATOR_NOT_AVAILABLE, f"transactional id {transactional_id!r} has no coordinator now"
+                ErrorCode.COORDINATOR_NOT_AVAILABLE,
+                f"transactional ID {transactional_id!r} currently has no coordinator",
             )
         wire_name = wire_names(self._image())
         on_wire = {partition: (wire_name(TransactionPartition(*partition)), partition[1]) for partition in partitions}
@@ -89,14 +90,16 @@ class CoordinatorClient:
             request = AddPartitionsToTxnRequest(transactions=[transaction for transaction, _ in waiting])
             response = await self._ask(node_id, request, channel)
             if response.error_code:
-                raise ApiError(ErrorCode(response.error_code), f"node {node_id} refuses to verify transactions")
+                raise ApiError(
+                    ErrorCode(response.error_code), f"broker {node_id} rejected the transaction verification request"
+                )
             if len(response.results_by_transaction) != len(waiting):
-                raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"node {node_id} has not answered all questions")
+                raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"broker {node_id} returned an incomplete response")
         except (ClientError, ApiError) as problem:
             code = problem.code if isinstance(problem, ApiError) else ErrorCode.NETWORK_EXCEPTION
             for _, answer in waiting:
                 if not answer.done():
-                    answer.set_exception(ApiError(code, f"the transaction coordinator does not answer: {problem}"))
+                    answer.set_exception(ApiError(code, f"the transaction coordinator does not respond: {problem}"))
             return
         for (_, answer), result in zip(waiting, response.results_by_transaction, strict=True):
             if not answer.done():

@@ -23,12 +23,12 @@ CALL_API_KEY: Final = 0x5350
 """Far beyond Kafka's own keys."""
 _HEADER: Final = struct.Struct(">hhih")
 _PRINCIPAL_VERSION: Final = bytes(2)
-_UNSUPPORTED: Final = "The other node does not support this request: upgrade it."
+_UNSUPPORTED: Final = "The other broker does not support this request: upgrade it."
 _ENVELOPE_REFUSALS: Final = {
     ErrorCode.INVALID_REQUEST: _UNSUPPORTED,
     ErrorCode.UNSUPPORTED_VERSION: _UNSUPPORTED,
-    ErrorCode.NOT_CONTROLLER: "The other node is not the controller: try again.",
-    ErrorCode.BROKER_NOT_AVAILABLE: "The other node is starting or stopping, or has no controller: try again.",
+    ErrorCode.NOT_CONTROLLER: "The other broker is not the controller: try again.",
+    ErrorCode.BROKER_NOT_AVAILABLE: "The other broker is starting or stopping, or has no controller: try again.",
 }
 
 
@@ -83,11 +83,11 @@ def opened_answer(call: NodeCall[Q, A], envelope: EnvelopeResponse) -> A:
     """Returns the answer in an envelope. Raises `ApiError` for a refusal, or an answer of another type."""
     if envelope.error_code:
         code = ErrorCode(envelope.error_code)
-        raise ApiError(code, _ENVELOPE_REFUSALS.get(code, "The other node has refused this request."))
+        raise ApiError(code, _ENVELOPE_REFUSALS.get(code, "The other broker has rejected this request."))
     content = json.loads(bytes(envelope.response_data or b"{}"))
     if "error" in content:
         raise ApiError(ErrorCode(content["error"]), content["message"])
     try:
         return call.parse_answer(content["answer"])
     except msgspec.ValidationError as problem:
-        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"The answer to {call.name!r} is invalid: {problem}") from None
+        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, f"The response to {call.name!r} is invalid: {problem}") from None

@@ -76,12 +76,12 @@ class NodeCalls:
         try:
             query = call.parse_query(fields)
         except msgspec.ValidationError as problem:
-            message = f"Node {self._quorum.node_id} cannot read the call {name!r}, and may need an upgrade: {problem}"
+            message = f"Broker {self._quorum.node_id} cannot read the call {name!r}, and may need an upgrade: {problem}"
             return refusal_envelope(ErrorCode.INVALID_REQUEST, message)
         try:
             return answer_envelope(await self._methods[call.full_name](user, query))
         except ClientError as problem:
-            return refusal_envelope(ErrorCode.REQUEST_TIMED_OUT, f"another node does not answer: {problem}")
+            return refusal_envelope(ErrorCode.REQUEST_TIMED_OUT, f"another broker does not respond: {problem}")
         except ApiError as refusal:
             return refusal_envelope(refusal.code, refusal.message)
 

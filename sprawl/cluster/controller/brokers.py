@@ -66,7 +66,8 @@ def register(image: MetadataImage, request: BrokerRegistration, rules_of: RulesO
         if not minimum <= level <= greatest:
             raise ApiError(
                 ErrorCode.UNSUPPORTED_VERSION,
-                f"Broker {request.id} supports {name} from {minimum} to {greatest}, the cluster has it at {level}.",
+                f"Broker {request.id} supports {name} levels {minimum} to {greatest}, but the cluster uses level "
+                f"{level}.",
             )
     present = image.brokers.get(request.id)
     if (
@@ -78,8 +79,8 @@ def register(image: MetadataImage, request: BrokerRegistration, rules_of: RulesO
     if present is not None and present.active and not _same_disk(present, request):
         raise ApiError(
             ErrorCode.DUPLICATE_BROKER_REGISTRATION,
-            f"Another active broker with the id {request.id} and another data directory is registered. Give this "
-            "one another id, or stop the other one.",
+            f"Broker ID {request.id} is already registered by an active broker with a different data directory. Use "
+            "another ID, or stop the other broker.",
         )
     broker = BrokerImage(
         id=request.id,

@@ -81,8 +81,8 @@ class ClusterControl:
         if self._settings.static.sprawl_diskless_node and registration.id != self._quorum.node_id:
             raise ApiError(
                 ErrorCode.INVALID_REGISTRATION,
-                f"Broker {registration.id} cannot join: node {self._quorum.node_id} has sprawl.diskless.node=true, "
-                "which is for a cluster of one node.",
+                f"Broker {registration.id} cannot join: broker {self._quorum.node_id} has sprawl.diskless.node=true, "
+                "which requires a single-broker cluster.",
             )
         records = brokers.register(self._quorum.proposed, registration, self._rules())
         if len(records) > brokers.PARTITIONS_AT_ONCE:
@@ -179,7 +179,7 @@ class ClusterControl:
                 await self._quorum.propose(records)
                 await self.change_rest(broker_id)
             except ApiError as problem:
-                log.warning("broker %d: not fenced, retrying: %s", broker_id, problem)
+                log.warning("broker %d: fencing failed, retrying: %s", broker_id, problem)
                 return
 
     def _leadership_changed(self, in_charge: bool) -> None:
@@ -323,5 +323,5 @@ class Heartbeats:
             if contact.at + self.times.session + self._slept - contact.slept <= now:
                 found.append((broker, f"session expired after {self.times.session:g} s"))
             elif broker in self._dead and contact.at + self.times.death <= now:
-                found.append((broker, "its process is gone"))
+                found.append((broker, "its process has exited"))
         return found

@@ -119,7 +119,7 @@ def without_effect(target: ConfigTarget, names: Iterable[str]) -> dict[str, str]
         if definition is not None and definition.inert:
             found[name] = definition.inert
         elif target.kind is ConfigKind.TOPIC and not obeys(target.name, name):
-            found[name] = "the cluster's nodes decide what this topic keeps"
+            found[name] = "this topic's retention is managed by the brokers"
     return found
 
 
@@ -152,7 +152,8 @@ def _check_exists(image: MetadataImage, target: ConfigTarget) -> None:
         case ConfigKind.BROKER if target.name != CLUSTER_WIDE and target.name not in map(str, image.brokers):
             raise ApiError(
                 ErrorCode.INVALID_REQUEST,
-                f"There is no broker '{target.name}'. Name a registered broker by its id, or none for all brokers.",
+                f"Broker '{target.name}' does not exist. Specify the ID of a registered broker, or an empty name for "
+                "all brokers.",
             )
         case ConfigKind.GROUP | ConfigKind.CLIENT_METRICS if not target.name:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"A {target.kind.name} resource needs a name.")
@@ -190,7 +191,7 @@ def _check_broker(image: MetadataImage, inherited: BrokerConfig, name: str, want
     known = {key: definition for key, definition in found.items() if definition is not None}
     fixed = sorted(key for key, definition in known.items() if not definition.dynamic)
     if fixed:
-        remedy = "Change them where the broker is started"
+        remedy = "Change them in the broker's startup configuration"
         if fixed[0] in TLS_STORES:
             remedy += f", or for one listener of one broker: listener.name.NAME.{fixed[0]}"
         raise ApiError(
@@ -206,8 +207,8 @@ def _check_broker(image: MetadataImage, inherited: BrokerConfig, name: str, want
     if name != CLUSTER_WIDE and wanted.get(_MIN_IN_SYNC) not in (None, present.get(_MIN_IN_SYNC)):
         raise ApiError(
             ErrorCode.INVALID_CONFIG,
-            f"{_MIN_IN_SYNC} must be the same on all brokers, because it decides who may lead. Set it for all brokers, "
-            "or on topics.",
+            f"{_MIN_IN_SYNC} must be the same on all brokers, because it affects leader election. Set it for all "
+            "brokers, or on topics.",
         )
     try:
         for key, definition in known.items():
@@ -230,7 +231,7 @@ def _check_lets_clients_in(after: BrokerConfig, wanted: Mapping[str, str]) -> No
     if after.max_connections_per_ip == 0 and not after.max_connections_per_ip_overrides and _PER_ADDRESS in wanted:
         raise ApiError(
             ErrorCode.INVALID_CONFIG,
-            f"{_PER_ADDRESS} can be 0 only if {_PER_ADDRESS}.overrides lets some clients in.",
+            f"{_PER_ADDRESS} can be 0 only if {_PER_ADDRESS}.overrides allows some addresses.",
         )
 
 
@@ -242,7 +243,8 @@ def _check_wins(after: BrokerConfig, changed: Set[str]) -> None:
         if overruled and given[0] not in changed:
             raise ApiError(
                 ErrorCode.INVALID_CONFIG,
-                f"{min(overruled)} would have no effect, because {given[0]} is set, too. Change that one.",
+                f"{min(overruled)} would have no effect, because {given[0]} is also set and takes precedence. Change "
+                "that setting instead.",
             )
 
 

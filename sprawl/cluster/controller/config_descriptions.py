@@ -165,7 +165,7 @@ def describe_growth_minimum(settings: ClusterSettings, image: MetadataImage, top
     """Returns an entry while writes need fewer copies than `min.insync.replicas`. Requests must name it."""
     configured = settings.topic(image, topic).min_insync_replicas
     copies = copies_needed(image, topic, configured)
-    text = "Number of in-sync replicas that `acks=all` needs until the topic has grown."
+    text = "Number of in-sync replicas that `acks=all` requires until the topic's replicas are restored."
     entry = ConfigEntry(GROWTH_MINIMUM, str(copies), ConfigSource.DEFAULT, ConfigType.INT, text, True, False, ())
     return [entry] if copies < configured else []
 

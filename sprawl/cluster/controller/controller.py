@@ -238,7 +238,7 @@ class Controller:
                     await self._quorum.propose(records)
                     log.info("removed %d expired delegation tokens", len(records))
             except ApiError as problem:
-                log.warning("expired delegation tokens not removed yet, retrying in %.0f s: %s", interval, problem)
+                log.warning("cannot remove expired delegation tokens, retrying in %.0f s: %s", interval, problem)
 
     def _expired_tokens(self) -> list[MetadataRecord]:
         return security_changes.expired_tokens(self._quorum.proposed, self._runtime.clock.expiry_ms())
@@ -298,7 +298,7 @@ class Controller:
         image = self._quorum.proposed
         first = image.next_producer_id
         if first > 2**63 - 1 - PRODUCER_ID_BLOCK:
-            raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "All producer ids have been given out.")
+            raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "Producer IDs are exhausted.")
         asking = self._quorum.node_id if broker_id is None else broker_id
         broker = image.brokers.get(asking)
         record = ProducerIdsRecord(
@@ -443,7 +443,7 @@ class PeriodicTasks:
             self._gave_way = False
         elif not self._gave_way:
             self._gave_way = True
-            await self._quorum.give_way("its clock is wrong, and delegation tokens expire by it")
+            await self._quorum.give_way("its clock is wrong, so it cannot expire delegation tokens correctly")
             return
         if not wrong:
             return
@@ -464,7 +464,7 @@ class PeriodicTasks:
             if count := await self._handovers.commit(self._returning):
                 log.info("preferred leaders elected for %d partitions", count)
         except ApiError as problem:
-            log.warning("preferred leaders not elected yet, retrying: %s", problem)
+            log.warning("preferred leader election failed, retrying: %s", problem)
 
     def _returning(self, image: MetadataImage) -> list[MetadataRecord]:
         unfit = self._brokers.wrong_clocks | self._brokers.cut_off

@@ -78,7 +78,7 @@ class ControllerClient:
                 answer = await self._once(message, expect, left, channel)
                 if answer is not None and getattr(answer, "error_code", 0) not in _NOT_YET:
                     return answer
-                why = f"node {self._quorum.leader_id} is not the controller yet" if answer is not None else why
+                why = f"broker {self._quorum.leader_id} is not the controller yet" if answer is not None else why
             except ApiError as refusal:
                 if refusal.code not in _NOT_YET:
                     raise
@@ -130,7 +130,7 @@ class AnyController:
         try:
             answer = await self._client.ask(request, expect=CreateTopicsResponse, timeout=_CHANGE_TIMEOUT)
         except (ApiError, ClientError) as problem:
-            failed = ApiError(ErrorCode.REQUEST_TIMED_OUT, f"The controller does not answer: {problem}")
+            failed = ApiError(ErrorCode.REQUEST_TIMED_OUT, f"The controller does not respond: {problem}")
             return [failed for _ in topics]
         outcomes: dict[str, ApiError] = {
             topic.name: ApiError(ErrorCode(topic.error_code), topic.error_message or "")
@@ -162,17 +162,17 @@ class AnyController:
             answer = await self._client.ask(request, expect=AllocateProducerIdsResponse, timeout=_CHANGE_TIMEOUT)
         except ClientError as problem:
             raise ApiError(
-                ErrorCode.COORDINATOR_NOT_AVAILABLE, f"No producer ids available, retry: {problem}"
+                ErrorCode.COORDINATOR_NOT_AVAILABLE, f"No producer IDs available, retry: {problem}"
             ) from problem
         if answer.error_code:
-            raise ApiError(ErrorCode(answer.error_code), "The controller has no producer ids available: retry.")
+            raise ApiError(ErrorCode(answer.error_code), "The controller has no producer IDs available: retry.")
         return answer.producer_id_start, answer.producer_id_len
 
 
 def _unseen(topic: str) -> ApiError:
     return ApiError(
         ErrorCode.REQUEST_TIMED_OUT,
-        f"Topic {topic} was created, but was deleted again, or this node is behind the controller: retry.",
+        f"Topic {topic} was created, but was deleted again, or this broker's metadata is lagging: retry.",
     )
 
 

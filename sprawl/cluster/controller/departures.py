@@ -36,11 +36,14 @@ def begin(image: MetadataImage, broker: int, census: ReplicaCensus, voters: int)
     staying = hosts.keys() - host - departing(image).keys()
     machines = len({hosts[other] for other in staying})
     if machines < (minimum := _FEWEST_VOTERS if voters >= _FEWEST_VOTERS else 1):
-        reason = f"the voters need {minimum} machines, and {machines} would stay: add machines again"
+        reason = f"the quorum needs {minimum} hosts, but only {machines} would remain: add hosts"
         raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
     homes = sum(weight_of(image, other) > 0 for other in staying)
     if homes < (widest := max(census.widest[member] for member in host)):
-        reason = f"a topic has {widest} replicas, and {homes} brokers would stay: add brokers, or lower its replicas"
+        reason = (
+            f"a topic has {widest} replicas, but only {homes} brokers would remain: add brokers, or lower its "
+            "replication factor"
+        )
         raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
     records: list[MetadataRecord] = []
     for member in sorted(host):

@@ -53,8 +53,8 @@ def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[Me
     if preferred and partition.leader != NO_LEADER and partition.replicas[0] in stepped_aside(image):
         raise ApiError(
             ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE,
-            f"Broker {partition.replicas[0]}, the preferred leader of {name}, has stepped aside because its disk is "
-            "slow. Wait until it returns, or set sprawl.slow.disk.ms=0.",
+            f"Broker {partition.replicas[0]}, the preferred leader of {name}, was demoted because its disk is slow. "
+            "Wait until it recovers, or set sprawl.slow.disk.ms=0.",
         )
     active = is_active(image)
     if preferred and partition.leader != NO_LEADER and not _may_return(image, partition):
@@ -66,9 +66,9 @@ def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[Me
     if preferred:
         raise ApiError(
             ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE,
-            f"Broker {partition.replicas[0]}, the preferred leader of {name}, is not alive and in sync.",
+            f"Broker {partition.replicas[0]}, the preferred leader of {name}, is offline or not in the ISR.",
         )
-    raise ApiError(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, f"No replica of {name} is alive.")
+    raise ApiError(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, f"All replicas of {name} are offline.")
 
 
 def elections(image: MetadataImage, kind: ElectionType) -> list[Election]:
@@ -123,9 +123,9 @@ def find(image: MetadataImage, name: str, index: int) -> tuple[TopicImage, Parti
     """Raises `ApiError`."""
     topic = image.topics.get(name)
     if topic is None:
-        raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic '{name}'.")
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Topic '{name}' does not exist.")
     if not 0 <= index < len(topic.partitions):
-        raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no partition {name}-{index}.")
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Partition {name}-{index} does not exist.")
     return topic, topic.partitions[index]
 
 
@@ -137,7 +137,9 @@ def reassign(image: MetadataImage, request: Reassignment, rules_of: RulesOf) -> 
     before = Move.of(partition)
     if request.target is None:
         if not before.under_way:
-            raise ApiError(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, f"{_name(request)} is not being moved.")
+            raise ApiError(
+                ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, f"No reassignment is in progress for {_name(request)}."
+            )
         move = before.cancelled()
     else:
         _check_target(image, request, request.target, before)
@@ -145,8 +147,8 @@ def reassign(image: MetadataImage, request: Reassignment, rules_of: RulesOf) -> 
     if partition.isr and not set(partition.isr) & set(move.replicas):
         raise ApiError(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            f"{_name(request)} cannot move to {list(move.replicas)}: only {list(partition.isr)} have all records. "
-            "Wait until the present move ends, or start the brokers with the old replicas.",
+            f"{_name(request)} cannot be reassigned to {list(move.replicas)}, because only {list(partition.isr)} are "
+            "in sync. Wait until the current reassignment completes, or start the brokers with the old replicas.",
         )
     record = changed(topic, partition, rules_of(topic), is_active(image), move=move)
     if record is None:
@@ -167,9 +169,9 @@ def _check_target(image: MetadataImage, request: Reassignment, target: Sequence[
     if not target:
         problem = f"{_name(request)} needs at least one replica."
     elif len(set(target)) != len(target):
-        problem = f"{list(target)} names a broker twice."
+        problem = f"{list(target)} lists a broker twice."
     elif unknown:
-        problem = f"{list(target)} names broker {unknown[0]}, but no such broker is registered."
+        problem = f"{list(target)} lists broker {unknown[0]}, but no such broker is registered."
     if problem:
         raise ApiError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
     present = len(before.target)

@@ -76,7 +76,12 @@ class Handovers:
                 await self._step_down(broker, partitions)
         except (ApiError, ClientError, TimeoutError) as problem:
             reason = str(problem) or repr(problem)
-            log.info("broker %d did not hand over %d partitions first: %s", broker, len(partitions), reason)
+            log.info(
+                "broker %d could not transfer the leadership of %d partitions first: %s",
+                broker,
+                len(partitions),
+                reason,
+            )
         else:
             if times.death <= HANDED_OVER_SECONDS:
                 return

@@ -40,9 +40,11 @@ def alter_partition(
     """
     topic = image.topics_by_id.get(request.topic_id)
     if topic is None:
-        raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"There is no topic with the id {request.topic_id}.")
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"No topic has the ID {request.topic_id}.")
     if not 0 <= request.partition < len(topic.partitions):
-        raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no partition {topic.name}-{request.partition}.")
+        raise ApiError(
+            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Partition {topic.name}-{request.partition} does not exist."
+        )
     partition = topic.partitions[request.partition]
     _check_standing(topic, partition, broker_id, request)
     isr = tuple(broker for broker, _ in request.isr)
@@ -80,14 +82,15 @@ def _check_members(
     if not members or len(set(members)) != len(members) or not set(members) <= set(allowed):
         raise ApiError(
             ErrorCode.INVALID_REQUEST,
-            f"{members} cannot be in sync for {name}: its leader is {leader}, its replicas are {partition.replicas}.",
+            f"{members} is not a valid ISR for {name}: its leader is {leader}, and its replicas are "
+            f"{partition.replicas}.",
         )
     for each, epoch in request.isr:
         broker = image.brokers.get(each)
         if broker is None or not broker.active or epoch not in (ANY_EPOCH, broker.epoch):
             raise ApiError(
                 ErrorCode.INELIGIBLE_REPLICA,
-                f"Broker {each} cannot be in sync for {name}: it is fenced, leaving, or has been started again.",
+                f"Broker {each} cannot join the ISR of {name}: it is fenced, shutting down, or has restarted.",
             )
 
 
@@ -109,7 +112,7 @@ def assign_directory(
     """
     topic = image.topics_by_id.get(topic_id)
     if topic is None:
-        raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"There is no topic with the id {topic_id}.")
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"No topic has the ID {topic_id}.")
     partition = image.partition(topic_id, index)
     if partition is None or broker_id not in partition.replicas:
         raise ApiError(

@@ -196,18 +196,20 @@ class BrokerLifecycle:
                 request, expect=BrokerHeartbeatResponse, timeout=timeout, channel=CHANNEL
             )
         except (ApiError, ClientError) as problem:
-            log.debug("the controller did not answer a heartbeat, retrying: %s", problem)
+            log.debug("the controller did not respond to a heartbeat, retrying: %s", problem)
             return True
         error = ErrorCode(answer.error_code)
         if error is ErrorCode.NONE:
             self._answered = self._clock.monotonic()
         if error in _UNKNOWN_HERE and not self._leaving:
             log.warning(
-                "the controller does not know this broker in epoch %d (%s); registering again", self.epoch, error.name
+                "the broker is not registered with the controller in epoch %d (%s); registering again",
+                self.epoch,
+                error.name,
             )
             await self.register()
         elif error is not ErrorCode.NONE:
-            log.info("heartbeat refused by the controller, retrying: %s", error.name)
+            log.info("heartbeat rejected by the controller, retrying: %s", error.name)
         elif answer.is_caught_up and not answer.is_fenced and request.want_shut_down == self._leaving:
             self._confirm(sent)
         if answer.should_shut_down:
@@ -236,12 +238,11 @@ class BrokerLifecycle:
 
 _REASONS: Final = {
     ErrorCode.DUPLICATE_BROKER_REGISTRATION: (
-        "Another active node in this cluster has the id {id}. Give this node another id (node.id), or stop the "
-        "other one."
+        "Another active broker in this cluster has the ID {id}. Set a different node.id, or stop the other broker."
     ),
     ErrorCode.INVALID_REGISTRATION: (
-        "Node {id} cannot join: the node of this cluster has sprawl.diskless.node=true, which is for a single node. "
-        "Several nodes need their data directories."
+        "Broker {id} cannot join: the existing broker has sprawl.diskless.node=true, which requires a single-broker "
+        "cluster. In a larger cluster, each broker needs a persistent data directory."
     ),
 }
 

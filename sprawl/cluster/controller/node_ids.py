@@ -30,5 +30,5 @@ def reserve(image: MetadataImage, count: int) -> tuple[int, MetadataRecord]:
     first = first_of_block(highest) + _BLOCK
     last = first - 1 + math.ceil(max(1, count) / _BLOCK) * _BLOCK
     if last >= INT32_MAX:
-        raise ApiError(ErrorCode.INVALID_REQUEST, f"No {count} node ids are left above {highest}: set --node-id.")
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"Cannot allocate {count} node IDs above {highest}: set --node-id.")
     return first, _NODE_IDS.put(_LAST, last)

@@ -113,7 +113,7 @@ def _check_still_valid(token: DelegationToken, now_ms: int) -> None:
 def _check_may_renew(token: DelegationToken, principal: str) -> None:
     if principal != token.owner and principal not in token.renewers:
         raise ApiError(
-            ErrorCode.DELEGATION_TOKEN_OWNER_MISMATCH, f"{principal} neither owns the token nor may renew it."
+            ErrorCode.DELEGATION_TOKEN_OWNER_MISMATCH, f"{principal} is neither the owner nor a renewer of the token."
         )
 
 
@@ -141,11 +141,11 @@ def alter_scram(image: MetadataImage, change: ScramChange) -> list[MetadataRecor
     """Clients send a salted password. Only the two keys derived from it are kept. Raises `ApiError`."""
     require(image, Capability.SECURITY_RECORDS)
     if not change.user:
-        raise ApiError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "A user needs a name.")
+        raise ApiError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "The user name must not be empty.")
     if change.mechanism not in set(ScramMechanism):
         known = ", ".join(f"{each.value} for {each.sasl_name}" for each in ScramMechanism)
         raise ApiError(
-            ErrorCode.UNSUPPORTED_SASL_MECHANISM, f"There is no SCRAM mechanism {change.mechanism}; use {known}."
+            ErrorCode.UNSUPPORTED_SASL_MECHANISM, f"Unknown SCRAM mechanism {change.mechanism}; use {known}."
         )
     mechanism, password = ScramMechanism(change.mechanism), change.password
     if password is None:
@@ -223,7 +223,7 @@ def alter_quotas(image: MetadataImage, change: QuotaChange) -> list[MetadataReco
     seen: set[str] = set()
     for key, value in change.values:
         if key in seen:
-            raise _invalid(f"Quota {key} occurs twice in the request: name it once.")
+            raise _invalid(f"Quota {key} occurs twice in the request: specify it once.")
         seen.add(key)
         if value is None:
             if key in present:
@@ -243,9 +243,9 @@ def _checked_entity(entity: Sequence[tuple[str, str | None]]) -> Sequence[tuple[
         if kind not in (USER, CLIENT_ID, IP):
             raise _invalid(f"Entity type {kind!r} is unknown; use user, client-id or ip.")
         if kinds.count(kind) > 1:
-            raise _invalid(f"Entity type {kind} occurs twice in the request: name it once.")
+            raise _invalid(f"Entity type {kind} occurs twice in the request: specify it once.")
         if name == "":
-            raise _invalid(f"The name of the {kind} is empty; leave it out to mean the default {kind}.")
+            raise _invalid(f"The {kind} name is empty; omit it to select the default {kind}.")
         if kind == IP and name is not None:
             _check_address(name)
     if IP in kinds and len(kinds) > 1:
@@ -257,7 +257,7 @@ def _check_address(name: str) -> None:
     try:
         ip_address(name)
     except ValueError:
-        raise _invalid(f"{name!r} is no IP address.") from None
+        raise _invalid(f"{name!r} is not an IP address.") from None
 
 
 def _check_value(keys: Collection[str], key: str, value: float) -> None:
@@ -331,17 +331,17 @@ def check_new_entry(entry: AclEntry) -> None:
 
 def _problem_of(entry: AclEntry) -> str:
     if entry.type is ResourceType.ANY:
-        return "An ACL needs a type of resource, not ANY."
+        return "An ACL needs a specific resource type, not ANY."
     if entry.pattern not in (Pattern.LITERAL, Pattern.PREFIXED):
-        return f"An ACL has a pattern LITERAL or PREFIXED, not {entry.pattern.name}."
+        return f"An ACL's pattern type must be LITERAL or PREFIXED, not {entry.pattern.name}."
     if entry.operation is Operation.ANY:
         return "An ACL needs an operation, not ANY; ALL stands for all operations."
     if entry.permission is Permission.ANY:
-        return "An ACL has a permission ALLOW or DENY, not ANY."
+        return "An ACL's permission type must be ALLOW or DENY, not ANY."
     if not entry.name:
         return "The name of the resource is empty."
     if entry.type is ResourceType.CLUSTER and entry.name != CLUSTER.name:
-        return f"The only name of a CLUSTER resource is {CLUSTER.name}."
+        return f"A CLUSTER resource must be named {CLUSTER.name}."
     if ":" not in entry.principal:
         return f"The principal {entry.principal!r} has no type; write User:{entry.principal}."
     return _problem_of_host(entry.host)
@@ -355,5 +355,5 @@ def _problem_of_host(host: str) -> str:
     try:
         ipaddress.ip_network(host, strict=False)
     except ValueError as problem:
-        return f"The host {host!r} is no range of addresses such as 10.0.0.0/8: {problem}."
+        return f"The host {host!r} is not a valid CIDR range, such as 10.0.0.0/8: {problem}."
     return ""

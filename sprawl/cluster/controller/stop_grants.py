@@ -34,7 +34,7 @@ def grant_holders(image: MetadataImage) -> frozenset[int]:
 
 def grant_obstacle(image: MetadataImage, host: frozenset[int]) -> str:
     others = grant_holders(image) - host
-    return f"the machine of broker {min(others)} stops first" if others else ""
+    return f"the host of broker {min(others)} must stop first" if others else ""
 
 
 class StopGrants:
@@ -55,7 +55,7 @@ class StopGrants:
             if obstacle := grant_obstacle(image, host):
                 return obstacle, []
             if (first := next(iter(self._line))) != host:
-                return f"the machine of broker {min(first)} has asked first", []
+                return f"the host of broker {min(first)} requested a stop first", []
             del self._line[host]
             self._granted_at = now
         # A repeated grant is written too, because only a commit proves that this controller has no successor.

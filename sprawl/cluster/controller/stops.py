@@ -172,19 +172,19 @@ class StopJudge:
         """Leaves out harm that waiting cannot prevent. `lasting_harm` names that."""
         host = self._census.hosts[broker]
         if count := self._census.only_copies[host]:
-            return f"this machine has the only copy of {_partitions(count)}, until other machines have theirs"
+            return f"this host has the only copy of {_partitions(count)}, until they are replicated to other hosts"
         if count := self._census.depending[host]:
-            return f"{_partitions(count)} would stop, because other replicas are down or behind"
+            return f"{_partitions(count)} would become unavailable, because other replicas are offline or lagging"
         if self._majority_depends_on(host):
-            return "the voters would lose their majority, because other voters are down or still joining"
+            return "the quorum would lose its majority, because other voters are offline or still joining"
         return ""
 
     def lasting_harm(self, broker: int) -> str:
         host, effects = self._census.hosts[broker], []
         if count := self._census.unprotected[host]:
-            effects.append(f"{_partitions(count)} will stop, for lack of replicas elsewhere")
+            effects.append(f"{_partitions(count)} will become unavailable, because other hosts have too few replicas")
         if not keeps_majority(self._voters, host):
-            effects.append("the voters have no majority elsewhere")
+            effects.append("the voters on other hosts are not a majority")
         return "; ".join(effects)
 
     def availability_obstacle(self, broker: int) -> str:
@@ -203,7 +203,7 @@ class StopJudge:
             return f"draining, replicas left: {count}"
         earlier = [other for other in departing if other in self._voters and other > max(host)]
         if earlier:
-            return f"voter {max(earlier)} leaves first"
+            return f"voter {max(earlier)} must leave first"
         if self._voters_will_change and host & self._voters and self._voters - self._image.brokers.keys():
             return "a voter that has left is being replaced"
         return self.stop_obstacle(broker)
@@ -216,13 +216,16 @@ class StopJudge:
     def _backlog(self, host: frozenset[int]) -> str:
         """Returns the work that the host must finish before other hosts may stop."""
         if count := self._census.awaiting[host]:
-            return f"catching up in {_partitions(count)}; other machines must keep running"
+            return f"catching up in {_partitions(count)}; other hosts must keep running"
         count = self._census.only_copies.total() - self._census.only_copies[host]
         if count and sum(min(other) > min(host) for other in self._running) < _BUDGET_HOLDERS:
-            return f"another machine has the only copy of {_partitions(count)}, and must keep running while they grow"
+            return (
+                f"another host has the only copy of {_partitions(count)}, and must keep running while replicas are "
+                "added"
+            )
         lacks_vote = host & (self._voters - self._voting) or (self._voters_will_change and not host & self._voting)
         if lacks_vote and any(map(self._majority_depends_on, set(self._census.hosts.values()) - {host})):
-            return "joining the voters; other machines must keep running"
+            return "joining the metadata quorum; other hosts must keep running"
         return ""
 
 

@@ -124,7 +124,7 @@ def _more_partitions(context: DecisionContext, request: NewPartitions, by: Actor
     """Raises `ApiError`."""
     topic = context.image.topics.get(request.topic)
     if topic is None:
-        raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic '{request.topic}'.")
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Topic '{request.topic}' does not exist.")
     present = len(topic.partitions)
     if request.count == present:
         raise ApiError(ErrorCode.INVALID_PARTITIONS, f"Topic '{topic.name}' already has {present} partition(s).")
@@ -137,7 +137,8 @@ def _more_partitions(context: DecisionContext, request: NewPartitions, by: Actor
     if topic.internal:
         raise ApiError(
             ErrorCode.INVALID_REQUEST,
-            f"'{topic.name}' cannot get more partitions, because their number determines where its records are.",
+            f"Cannot add partitions to '{topic.name}', because the partition count determines where its records are "
+            "stored.",
         )
     additional = request.count - present
     _check_limits(context, additional)
@@ -167,7 +168,7 @@ def delete_topic(context: DecisionContext, topic_id: UUID) -> list[MetadataRecor
     image = context.image
     topic = image.topics_by_id.get(topic_id)
     if topic is None:
-        raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"There is no topic with the id {topic_id}.")
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"No topic has the ID {topic_id}.")
     admit(context.topic(topic.name), None, Actor.CLIENT)
     records: list[MetadataRecord] = [RemoveTopicRecord(topic_id=topic_id)]
     if topic.name == SCHEMAS_TOPIC:
@@ -210,7 +211,7 @@ def _placed(context: DecisionContext, request: WantedTopic, topic_id: UUID) -> l
     if replication_factor < 1:
         raise ApiError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
-            f"default.replication.factor is {replication_factor} on the controller: name a replication factor.",
+            f"default.replication.factor is {replication_factor} on the controller: specify a replication factor.",
         )
     _check_limits(context, count)
     return context.placement.propose(topic_id, range(count), replication_factor, list(context.image.brokers.values()))
@@ -243,9 +244,9 @@ def _check_assignment(image: MetadataImage, brokers: Sequence[int], replication_
     if not brokers:
         problem = "The manual assignment has an empty list of replicas."
     elif len(set(brokers)) != len(brokers):
-        problem = f"The manual assignment {list(brokers)} names a broker twice."
+        problem = f"The manual assignment {list(brokers)} lists a broker twice."
     elif unknown:
-        problem = f"The manual assignment names broker {unknown[0]}, but no such broker is registered."
+        problem = f"The manual assignment lists broker {unknown[0]}, but no such broker is registered."
     elif replication_factor is not None and len(brokers) != replication_factor:
         problem = (
             f"The manual assignment has a partition with {len(brokers)} replica(s), while the others have "
@@ -267,7 +268,7 @@ def _check_limits(context: DecisionContext, added: int) -> None:
     if added > left:
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
-            f"{added} more partitions would exceed the cluster's limit of {_MAX_PARTITIONS}; {left} are left.",
+            f"{added} more partitions would exceed the cluster's limit of {_MAX_PARTITIONS}; only {left} can be added.",
         )
 
 

@@ -58,8 +58,8 @@ def topic_to_replace(context: DecisionContext, deleted: DeletedTopic, wanted: Un
     if not wanted.replace:
         raise ApiError(
             ErrorCode.TOPIC_ALREADY_EXISTS,
-            f"Topic '{wanted.name}' exists; a producer may have created it again: swap both topics (--replace), or "
-            "choose another name (--as).",
+            f"Topic '{wanted.name}' already exists; a producer may have re-created it. Swap the two topics "
+            "(--replace), or choose another name (--as).",
         )
     if not broker.delete_topic_enable:
         raise ApiError(ErrorCode.POLICY_VIOLATION, "Topic deletion is disabled: choose another name (--as).")
@@ -67,7 +67,7 @@ def topic_to_replace(context: DecisionContext, deleted: DeletedTopic, wanted: Un
     if obstacle:
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
-            f"The present topic '{wanted.name}' would be lost in a swap ({obstacle}): delete it first, or choose "
+            f"The existing topic '{wanted.name}' would be lost in a swap ({obstacle}): delete it first, or choose "
             "another name (--as).",
         )
     return newcomer
@@ -81,7 +81,8 @@ def check_may_return(image: MetadataImage, deleted: DeletedTopic, name: str) -> 
     if (copy := image.topics_by_id.get(deleted.id)) is not None:
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
-            f"Topic '{deleted.name}' cannot be undeleted: a link has copied it again as '{copy.name}', over its files.",
+            f"Topic '{deleted.name}' cannot be undeleted: a link has mirrored it again as '{copy.name}', which "
+            "overwrote its files.",
         )
     if name in STATE_TOPICS and name != deleted.name:
         raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"'{name}' is the name of an internal topic.")
@@ -119,7 +120,7 @@ def copies(deleted: DeletedTopic, holdings: Holdings) -> list[list[int]]:
 
 def _why_missing(partition: DeletedPartition, holdings: Holdings) -> str:
     reasons = [
-        f"node {node} no longer has its records" if node in holdings else f"node {node} does not answer"
+        f"broker {node} no longer has its records" if node in holdings else f"broker {node} does not respond"
         for node in partition.complete
     ]
     return ", ".join(reasons) or "no replica had all records"

@@ -57,7 +57,7 @@ class VoterChanges:
         deadline = self._clock.monotonic() + timeout
         while not self._quorum.has_caught_up(key, _CAUGHT_UP_WITHIN):
             if self._clock.monotonic() >= deadline:
-                told = f"{key} has not caught up with the metadata in {timeout:g} s."
+                told = f"{key} did not catch up with the metadata log within {timeout:g} s."
                 raise ApiError(ErrorCode.REQUEST_TIMED_OUT, told)
             await sleep(_RECHECK_SECONDS)
             self._check_leading()
@@ -79,7 +79,7 @@ class VoterChanges:
         """Returns once committed. Raises `ApiError`."""
         self._check_leading()
         if key not in self._quorum.voters:
-            raise ApiError(ErrorCode.VOTER_NOT_FOUND, f"{key} is no voter.")
+            raise ApiError(ErrorCode.VOTER_NOT_FOUND, f"{key} is not a voter.")
         if len(self._quorum.voters) == 1:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"{key} is the only voter: add another one first.")
         self._unwanted.add(key)
@@ -93,7 +93,7 @@ class VoterChanges:
             code = ErrorCode.FENCED_LEADER_EPOCH if epoch < self._quorum.epoch else ErrorCode.UNKNOWN_LEADER_EPOCH
             raise ApiError(code, f"The quorum is in epoch {self._quorum.epoch}, but the request has epoch {epoch}.")
         if key not in self._quorum.voters:
-            raise ApiError(ErrorCode.VOTER_NOT_FOUND, f"{key} is no voter.")
+            raise ApiError(ErrorCode.VOTER_NOT_FOUND, f"{key} is not a voter.")
         if address is None:
             raise ApiError(ErrorCode.INVALID_REQUEST, "A voter needs an address.")
         if address != self._quorum.voters.address_of(key.node_id):
@@ -118,7 +118,7 @@ class VoterChanges:
         try:
             await self._change(wanted, _CHANGE_TIMEOUT)
         except ApiError as problem:
-            log.warning("voters not changed, retrying: %s", problem)
+            log.warning("cannot change the voters, retrying: %s", problem)
 
     def _next(self, caught_up: Callable[[ReplicaKey], bool]) -> Voters | None:
         quorum, now = self._quorum, self._clock.monotonic()
@@ -157,7 +157,7 @@ class VoterChanges:
     # -- how ----------------------------------------------------------------------------------------------------
 
     async def _change(self, voters: Voters, timeout: float) -> None:
-        log.info("voters of the metadata quorum change from %s to %s", self._quorum.voters, voters)
+        log.info("changing the voters of the metadata quorum from %s to %s", self._quorum.voters, voters)
         try:
             async with asyncio.timeout(timeout):
                 await self._quorum.change_voters(voters)
@@ -169,12 +169,12 @@ class VoterChanges:
 
     def _check_leading(self) -> None:
         if not self._quorum.leading:
-            raise ApiError(ErrorCode.NOT_CONTROLLER, "This node is not the controller.")
+            raise ApiError(ErrorCode.NOT_CONTROLLER, "This broker is not the controller.")
 
 
 def _report(task: asyncio.Task[None]) -> None:
     if not task.cancelled() and task.exception() is not None:
-        log.warning("voters not changed: %s", task.exception())
+        log.warning("cannot change the voters: %s", task.exception())
 
 
 def wanted_size(brokers: int, limit: int) -> int:

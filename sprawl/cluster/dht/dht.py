@@ -78,7 +78,9 @@ def propose(
     """
     ring = ring_of(tuple(candidates))
     if replication_factor > len(ring.candidates):
-        raise TooFewNodes(f"{replication_factor} replicas need as many nodes, and there are {len(ring.candidates)}")
+        raise TooFewNodes(
+            f"{replication_factor} replicas need as many brokers, but there are only {len(ring.candidates)}"
+        )
     placements = Placements(ring)
     placements.counts[:] = [load.replicas.get(node, 0) for node in placements.ids]
     placements.leads[:] = [load.leaders.get(node, 0) for node in placements.ids]

@@ -54,15 +54,15 @@ class Reason(Enum):
 
     NO_GOSSIP = "not a gossip packet"
     TOO_LARGE = "larger than any gossip packet"
-    OTHER_CLUSTER = "the sender belongs to another cluster: check sprawl.seeds on both nodes"
+    OTHER_CLUSTER = "the sender belongs to another cluster: check sprawl.seeds on both brokers"
     WRONG_SECRET = "damaged, forged, or encrypted with another secret: compare the cluster.secret files"  # noqa: S105
-    OTHER_NODE = "meant for another node: two nodes may share an address"
-    OTHER_LIFE = "meant for an earlier run of this node: the sender has not learned of the restart yet"
-    EARLIER_LIFE = "from an earlier run of its sender"
+    OTHER_NODE = "addressed to another broker: two brokers may share an address"
+    OTHER_LIFE = "addressed to this broker before its restart, which the sender has not detected yet"
+    EARLIER_LIFE = "sent before the sender restarted"
     REPLAYED = "received before"
     TOO_OLD = "too old to check for a replay"
-    TOO_MANY_SENDERS = "more senders than a cluster can have nodes"
-    NO_MESSAGE = "unreadable message from a node of this cluster: it may run another version"
+    TOO_MANY_SENDERS = "more senders than the maximum number of brokers"
+    NO_MESSAGE = "unreadable message from a broker of this cluster, which may run a different version"
 
 
 class PacketRefused(Exception):

@@ -159,7 +159,7 @@ class Gossip:
                 group.create_task(self._tick(exchanges), name="gossip timers")
                 group.create_task(self._seek(exchanges), name="gossip seeds")
         except Exception:
-            log.exception("gossip: task failed; this node has no membership information until gossip begins again")
+            log.exception("gossip: task failed; the broker has no membership information until gossip restarts")
             raise
         finally:
             self._close()
@@ -227,9 +227,9 @@ class Gossip:
         times = self._log_limiter.due(reason, self._now())
         if times:
             level = logging.DEBUG if reason in _USUAL else logging.WARNING
-            who = f" (node {sender})" if sender is not None else ""
+            who = f" (broker {sender})" if sender is not None else ""
             log.log(
-                level, "gossip: refused %d packets, last from %s%s: %s", times, address(host, port), who, reason.value
+                level, "gossip: rejected %d packets, last from %s%s: %s", times, address(host, port), who, reason.value
             )
 
     async def _flush(self, exchanges: Exchanges) -> None:
@@ -262,7 +262,7 @@ class Gossip:
         if event.what is MemberChange.CONFLICT:
             if self._log_limiter.due((MemberChange.CONFLICT, member.directory_id), self._now()):
                 log.error(
-                    "gossip: node id %d is also used by the node at %s; give one of them another node.id",
+                    "gossip: node.id %d is also used by the broker at %s; change it on one of them",
                     member.node_id,
                     address(member.host, member.gossip_port),
                 )

@@ -65,7 +65,7 @@ class GossipMember:
         return Peer(self.node_id, self.life, self.host, self.gossip_port)
 
     def __str__(self) -> str:
-        return f"node {self.node_id}"
+        return f"broker {self.node_id}"
 
 
 @dataclass(frozen=True, slots=True)

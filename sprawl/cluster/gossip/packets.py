@@ -223,7 +223,9 @@ def _joined(records: list[_Record], opinions: list[_Opinion]) -> tuple[Rumour, .
 
 def _rumour(entry: _Record | _Opinion, member: GossipMember | None) -> Rumour:
     if entry.node_id < 0 or entry.life < 0 or entry.incarnation < 0:
-        raise ProtocolError(f"invalid rumour: node {entry.node_id}, life {entry.life}, incarnation {entry.incarnation}")
+        raise ProtocolError(
+            f"invalid rumor: broker {entry.node_id}, life {entry.life}, incarnation {entry.incarnation}"
+        )
     try:
         state = State(entry.state)
     except ValueError:
@@ -258,6 +260,6 @@ def _notes(digests: list[_DigestEntry]) -> tuple[MemberDigest, ...]:
     for digest in digests:
         if digest.node_id < 0 or digest.life < 0 or digest.version < 0 or len(digest.content) > MAX_DIGEST_BYTES:
             raise ProtocolError(
-                f"invalid digest: node {digest.node_id}, version {digest.version}, {len(digest.content)} bytes"
+                f"invalid digest: broker {digest.node_id}, version {digest.version}, {len(digest.content)} bytes"
             )
     return tuple(MemberDigest(one.node_id, one.life, one.version, bytes(one.content)) for one in digests)

@@ -125,11 +125,11 @@ class Exchanges:
         except PeerRefused as problem:
             self._warn(f"seed {address(host, port)}: cannot join the cluster", problem)
         except _FAILURES as problem:
-            log.debug("gossip: seed %s: no node to join yet: %s", address(host, port), problem)
+            log.debug("gossip: cannot join through seed %s yet: %s", address(host, port), problem)
         return True
 
     def accept(self, client_host: str) -> IncomingPushPull:
-        refused = partial(self._warn, f"push-pull from {client_host} refused")
+        refused = partial(self._warn, f"push-pull from {client_host} rejected")
         return IncomingPushPull(self._mine, self._welcome, self._merged, refused)
 
     def _start(self, host: str, port: int, work: Coroutine[Any, Any, None]) -> None:
@@ -144,9 +144,9 @@ class Exchanges:
         try:
             await (self._check_tcp(host, port) if only_check else self._exchange(host, port))
         except _FAILURES as problem:
-            log.debug("gossip: node %d (%s): push-pull failed: %s", node_id, address(host, port), problem)
+            log.debug("gossip: broker %d (%s): push-pull failed: %s", node_id, address(host, port), problem)
         except PeerRefused as problem:
-            self._warn(f"node {node_id} ({address(host, port)}): push-pull refused", problem)
+            self._warn(f"broker {node_id} ({address(host, port)}): push-pull rejected", problem)
 
     async def _exchange(self, host: str, port: int) -> None:
         server, theirs = await self._talk(
@@ -164,8 +164,8 @@ class Exchanges:
         now = self._runtime.clock.monotonic()
         if self._swim.reached(server.node_id, now) and self._log_limiter.due(("udp", server.node_id), now):
             log.warning(
-                "gossip: node %d answers over TCP but not over UDP: open UDP port %d on both nodes. "
-                "If one has an IPv4 address and the other IPv6, let both listen on [::]",
+                "gossip: broker %d responds over TCP but not over UDP: open UDP port %d on both brokers. If one has "
+                "an IPv4 address and the other IPv6, let both listen on [::]",
                 server.node_id,
                 port,
             )
@@ -193,7 +193,7 @@ class Exchanges:
                 SaslHandshakeRequest(mechanism=GOSSIP_MECHANISM), _HANDSHAKE_VERSION, expect=SaslHandshakeResponse
             )
             if offered.error_code:
-                raise NoGossipPeer("the remote end does not gossip, or not yet")
+                raise NoGossipPeer("the peer has not started gossip")
             results.append(await talk(send))
 
         async with asyncio.timeout(_REQUEST_TIMEOUT):
@@ -217,8 +217,8 @@ class Exchanges:
         known = self._swim.known(client.node_id)
         if known is not None and known[1] is State.ALIVE and known[0].directory_id != client.directory_id:
             raise PeerRefused(
-                f"two nodes have id {client.node_id}; the other one is at "
-                f"{address(known[0].host, known[0].gossip_port)}: give one of them another node.id"
+                f"two brokers have node.id {client.node_id}; the other one is at "
+                f"{address(known[0].host, known[0].gossip_port)}: change it on one of them"
             )
 
     def _merged(self, theirs: GossipSnapshot) -> GossipSnapshot:
@@ -366,7 +366,7 @@ def _accepted(frame: bytes) -> bytes:
     if frame[:1] == _NO:
         raise PeerRefused("".join(filter(str.isprintable, frame[1:].decode("utf-8", "replace"))))
     if frame[:1] != _YES:
-        raise InvalidFrame("the remote end does not speak gossip")
+        raise InvalidFrame("the peer does not support the gossip protocol")
     return frame[1:]
 
 

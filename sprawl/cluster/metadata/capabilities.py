@@ -18,30 +18,35 @@ class Capability(Enum):
     """Each row has the first release, the feature with its level, and the behaviour of an older broker."""
 
     SECURITY_RECORDS = "0.1.0 (second release)", "metadata.version", 33, "cannot read this change"
-    OWN_TOPIC_SETTINGS = "0.1.0 (second release)", "metadata.version", 33, "would stop at this setting"
+    OWN_TOPIC_SETTINGS = "0.1.0 (second release)", "metadata.version", 33, "would fail on this setting"
     DISKLESS = "0.1.0 (third release)", "sprawl.diskless", 1, "cannot lead diskless topics"
     """A broker registers with this feature only if `diskless.storage.system.enable` is set."""
-    LINKS = "0.1.0 (fourth release)", "sprawl.links", 2, "has no links"
+    LINKS = "0.1.0 (fourth release)", "sprawl.links", 2, "does not support links"
     DELAY_TOPICS = "0.1.0 (fourth release)", "sprawl.links", 2, "would not deliver the records"
     KEY_ORDER = "0.1.0 (fourth release)", "sprawl.links", 2, "would ignore share.key.order.mode"
     RELEASE_BACKOFF = "0.1.0 (fourth release)", "sprawl.links", 2, "would ignore share.release.backoff.mode"
-    SCHEMA_VALIDATION = "0.2.0", "sprawl.schema.validation", 1, "would take any record"
+    SCHEMA_VALIDATION = "0.2.0", "sprawl.schema.validation", 1, "would not validate records"
     DELETE_PROTECTION = "0.2.0", "sprawl.undelete", 1, "would delete a protected topic"
-    UNDELETE = "0.2.0", "sprawl.undelete", 1, "keeps no deleted topics"
-    TRANSACTION_TOPIC_IDS = "0.2.0", "sprawl.undelete", 1, "knows the topics of transactions by name only"
-    AWS_MSK_IAM = "0.2.0", "sprawl.undelete", 1, "cannot log in with AWS_MSK_IAM"
-    SLOW_DISKS = "0.3.0", "sprawl.slow.disks", 1, "cannot step aside for a slow disk"
+    UNDELETE = "0.2.0", "sprawl.undelete", 1, "does not retain deleted topics"
+    TRANSACTION_TOPIC_IDS = "0.2.0", "sprawl.undelete", 1, "identifies the topics of transactions by name only"
+    AWS_MSK_IAM = "0.2.0", "sprawl.undelete", 1, "does not support AWS_MSK_IAM"
+    SLOW_DISKS = "0.3.0", "sprawl.slow.disks", 1, "cannot hand over its partitions when its disk is slow"
     TABLE_ERASURE = "0.4.0", "sprawl.table.erasure", 1, "would ignore sprawl.table.erase.lag.ms"
     MAX_DELAY = "0.4.0", "sprawl.delay.limits", 1, "would ignore sprawl.max.delay.ms"
     TRAFFIC_DROPS = "0.4.0", "sprawl.delay.limits", 1, "would ignore sprawl.traffic.drop.level"
-    STOP_GRANTS = "0.5.0", "sprawl.stop.grants", 1, "would stop without a grant"
-    GROUP_PAUSES = "0.6.0", "sprawl.group.pauses", 1, "would give partitions to the members of a paused group"
+    STOP_GRANTS = "0.5.0", "sprawl.stop.grants", 1, "would stop without the controller's permission"
+    GROUP_PAUSES = "0.6.0", "sprawl.group.pauses", 1, "would assign partitions to the members of a paused group"
     SESSION_ENDS = "0.6.0", "sprawl.session.ends", 1, "keeps the connections of a revoked user"
-    LOADING_REPORTS = "0.6.0", "sprawl.tier.pages", 1, "does not tell whether it still loads"
-    CATALOG_PAGES = "0.6.0", "sprawl.tier.pages", 1, "would delete the segments that only a page lists"
-    START_OFFSETS = "0.7.0", "sprawl.start.offsets", 1, "would let a paused group skip records where it has no commit"
+    LOADING_REPORTS = "0.6.0", "sprawl.tier.pages", 1, "does not report whether it has finished loading"
+    CATALOG_PAGES = "0.6.0", "sprawl.tier.pages", 1, "would delete segments that are listed only in a catalog page"
+    START_OFFSETS = (
+        "0.7.0",
+        "sprawl.start.offsets",
+        1,
+        "would let a paused group skip records in partitions without a committed offset",
+    )
     ENCODED_PROPOSALS = "0.7.0", "sprawl.encoded.proposals", 1, "may leave orphaned records in the metadata log"
-    BUCKET_IDS = "0.7.0", "sprawl.bucket.ids", 1, "would take any store for the cluster's bucket"
+    BUCKET_IDS = "0.7.0", "sprawl.bucket.ids", 1, "would accept any store as the cluster's bucket"
 
     def __init__(self, release: str, feature: str, level: int, older_behaviour: str) -> None:
         self.release = release

@@ -67,21 +67,21 @@ CLUSTER_STATE: Final = (
         records=(ConfigRecord,),
         settings=(ConfigKind.BROKER, ConfigKind.CLIENT_METRICS, ConfigKind.GROUP),
     ),
-    StateItem("producer-ids", "the next producer id", _RESTORED, records=(records.ProducerIdsRecord,)),
-    StateItem("tier", "the places of all records in the cloud tier", _RESTORED, topic=TIER_TOPIC),
+    StateItem("producer-ids", "the next producer ID", _RESTORED, records=(records.ProducerIdsRecord,)),
+    StateItem("tier", "the locations of all records in the cloud tier", _RESTORED, topic=TIER_TOPIC),
     StateItem("offsets", "the committed offsets of all groups", _RESTORED, topic="__consumer_offsets"),
     StateItem(
         "schemas",
         "the schemas of records",
         _RESTORED,
-        "records with the lost ones cannot be decoded until you register these in mode IMPORT, with their former ids",
+        "records that use lost schemas cannot be decoded until you register these in IMPORT mode with their former IDs",
         topic=SCHEMAS_TOPIC,
     ),
     StateItem(
         "features",
         "feature levels",
         _RESTORED,
-        "the cluster has the newest levels",
+        "the cluster uses the latest feature levels",
         records=(records.FeatureLevelRecord,),
         verbatim=True,
     ),
@@ -109,7 +109,7 @@ CLUSTER_STATE: Final = (
     StateItem("quotas", "quotas", _RESTORED, "set them again", records=(records.ClientQuotaRecord,), verbatim=True),
     StateItem(
         "nodes",
-        "the cluster's id and secret, its nodes, leaders and replicas",
+        "the cluster's ID and secret, its brokers, leaders and replicas",
         _NEW,
         records=(
             records.RegisterBrokerRecord,
@@ -125,7 +125,8 @@ CLUSTER_STATE: Final = (
         "share-groups",
         "the progress of all share groups",
         _LOST,
-        "they begin at share.auto.offset.reset, by default behind the waiting records: `group seek` them first",
+        "they start at share.auto.offset.reset, which by default skips existing records: reset them with `group "
+        "seek` first",
         topic="__share_group_state",
     ),
     StateItem(
@@ -145,14 +146,14 @@ CLUSTER_STATE: Final = (
     ),
     StateItem(
         "deleted-topics",
-        "deleted topics that were kept",
+        "deleted topics that could be undeleted",
         _LOST,
         "they cannot be undeleted",
         settings=(ConfigKind.BROKER_LOGGER,),
         names=lambda image: (deleted.name for deleted in deleted_topics(image) if not deleted.obstacle),
     ),
-    StateItem("events", "the history of events and the audit trail", _LOST, "it begins anew", topic=EVENTS_TOPIC),
-    StateItem("loads", "the history of loads", _LOST, "forecasts learn anew", topic=LOAD_TOPIC),
+    StateItem("events", "the history of events and the audit trail", _LOST, "it starts empty", topic=EVENTS_TOPIC),
+    StateItem("loads", "the load history", _LOST, "forecasts are trained from scratch", topic=LOAD_TOPIC),
 )
 STATE_TOPICS: Final[Mapping[str, StateItem]] = {item.topic: item for item in CLUSTER_STATE if item.topic}
 """The topics that nodes create and write for themselves, by name."""

@@ -136,15 +136,15 @@ def mark_deletion(image: MetadataImage, topic: TopicImage, now_ms: int) -> list[
 def why_not_kept(image: MetadataImage, settings: OwnTopicSettings) -> str:
     """Returns the reason why the deletion of a topic with these settings is final; empty if it can be undone."""
     if older := brokers_without(image, Capability.UNDELETE):
-        return f"broker {', '.join(map(str, older))} ran an older version, which keeps no deleted topics"
+        return f"broker {', '.join(map(str, older))} ran an older version, which does not retain deleted topics"
     return why_kind_is_not_kept(settings)
 
 
 def why_kind_is_not_kept(settings: OwnTopicSettings) -> str:
     if settings.linked.is_mirror:
-        return "mirrors are not kept: the link copies the topic again"
+        return "deleted mirrors are not retained, because the link copies the topic again"
     if settings.delivers_to:
-        return "delay topics are not kept"
+        return "deleted delay topics are not retained"
     return ""
 
 
@@ -177,7 +177,7 @@ def remove_marker(deleted: DeletedTopic) -> list[MetadataRecord]:
 
 def give_up_all(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
     """Marks all kept topics as lost, because a broker of an older version deletes what it finds of them."""
-    obstacle = f"broker {broker_id} has run an older version since, which keeps no deleted topics"
+    obstacle = f"broker {broker_id} has since run an older version, which does not retain deleted topics"
     return [
         _marker_of(deleted.id).put(_OBSTACLE, obstacle) for deleted in deleted_topics(image) if not deleted.obstacle
     ]

@@ -136,7 +136,7 @@ class _Delta:
 
     def topic(self, record: TopicRecord) -> None:
         if record.name in self._topics.now or record.topic_id in self._topics_by_id.now:
-            raise DeltaError(f"topic {record.name!r} ({record.topic_id}) is there already")
+            raise DeltaError(f"topic {record.name!r} ({record.topic_id}) already exists")
         self._put_topic(TopicImage(record.name, record.topic_id, (), record.name in INTERNAL_TOPICS))
         if "_" in (alike := metric_name(record.name)):
             self._lookalikes.put(alike, self._lookalikes.now.get(alike, frozenset()) | {record.name})
@@ -148,7 +148,7 @@ class _Delta:
     def remove_topic(self, record: RemoveTopicRecord) -> None:
         topic = self._topics_by_id.own().pop(record.topic_id, None)
         if topic is None:
-            raise DeltaError(f"there is no topic with id {record.topic_id} to remove")
+            raise DeltaError(f"cannot remove the topic with ID {record.topic_id}, which does not exist")
         del self._topics.own()[topic.name]
         self._changed[topic.name] = None
         touched = self._partitions.pop(topic.id, None)
@@ -223,7 +223,7 @@ class _Delta:
 
     def producer_ids(self, record: ProducerIdsRecord) -> None:
         if record.next_producer_id <= self._next_producer_id:
-            raise DeltaError(f"producer ids would go back from {self._next_producer_id} to {record.next_producer_id}")
+            raise DeltaError(f"producer IDs would decrease from {self._next_producer_id} to {record.next_producer_id}")
         self._next_producer_id = record.next_producer_id
 
     def no_op(self, record: NoOpRecord) -> None:
@@ -235,7 +235,7 @@ class _Delta:
         try:
             self._security.apply(record)
         except KeyError as missing:
-            raise DeltaError(f"{type(record).__name__} removes {missing}, which is not there") from None
+            raise DeltaError(f"{type(record).__name__} removes {missing}, which does not exist") from None
         except ValueError as problem:
             raise DeltaError(f"{type(record).__name__}: {problem}") from None
 
@@ -292,7 +292,7 @@ class _Delta:
         if found is None:
             topic = self._topics_by_id.now.get(topic_id)
             if topic is None:
-                raise DeltaError(f"there is no topic with id {topic_id}")
+                raise DeltaError(f"no topic has the ID {topic_id}")
             found = self._partitions[topic_id] = list(topic.partitions)
         return found
 

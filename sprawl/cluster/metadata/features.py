@@ -97,7 +97,9 @@ def initial_levels(release: str, given: Mapping[str, int]) -> dict[str, int]:
     if not levels:
         raise ConfigError("release version", release, f"must be one of {', '.join(_RELEASES)}.")
     if release and METADATA_VERSION in given:
-        raise ConfigError(METADATA_VERSION, str(given[METADATA_VERSION]), f"the release {release} decides this level.")
+        raise ConfigError(
+            METADATA_VERSION, str(given[METADATA_VERSION]), f"this level is determined by release {release}."
+        )
     found = {**_levels_of(given.get(METADATA_VERSION, levels[-1])), **given}
     return {name: found[name] for name in INITIAL}
 
@@ -111,7 +113,7 @@ def check_features(finalized: Mapping[str, int]) -> None:
     for name, level in finalized.items():
         minimum, greatest = REGISTERED.get(name, (0, 0))
         if not minimum <= level <= greatest:
-            known = f"knows levels {minimum} to {greatest}" if name in REGISTERED else "does not know it"
+            known = f"supports levels {minimum} to {greatest}" if name in REGISTERED else "does not support it"
             raise FeatureError(
                 ErrorCode.UNSUPPORTED_VERSION,
                 f"the cluster has {name} at level {level}, and this version of Sprawl {known}: start a newer version",
@@ -125,7 +127,7 @@ def has_share_groups(finalized: Mapping[str, int]) -> bool:
 def _check_on(subject: str, feature: str, finalized: Mapping[str, int]) -> None:
     """Raises `ApiError` while the cluster does not serve a kind of groups."""
     if finalized.get(feature, 0) < 1:
-        off = f"{subject} are off because the feature {feature} is at level 0"
+        off = f"{subject} are disabled because the feature {feature} is at level 0"
         raise ApiError(ErrorCode.UNSUPPORTED_VERSION, f"{off}: raise it with `sprawl-admin feature alter`")
 
 
@@ -147,7 +149,7 @@ def update_features(image: MetadataImage, changes: Sequence[FeatureChange]) -> l
     """Changes all levels or none. A level rises only after all nodes are upgraded, because older ones do not know newer
     features. Raises `ApiError`."""
     if len({change.name for change in changes}) < len(changes):
-        raise ApiError(ErrorCode.INVALID_REQUEST, "the request names a feature twice")
+        raise ApiError(ErrorCode.INVALID_REQUEST, "the request lists a feature twice")
     return [record for change in changes for record in _update(image, change)]
 
 
@@ -161,7 +163,7 @@ def _update(image: MetadataImage, change: FeatureChange) -> Iterator[MetadataRec
         raise _refused(f"{change.name} is always at level {present}, and cannot be changed to {change.level}")
     minimum = max((record for record in _NEW_RECORDS if record <= present), default=0)
     if change.name == METADATA_VERSION and change.level < minimum:
-        raise _refused(f"{METADATA_VERSION} cannot be lowered below {minimum}, whose records older nodes cannot read")
+        raise _refused(f"{METADATA_VERSION} cannot be lowered below {minimum}, whose records older brokers cannot read")
     if change.level > present and change.downgrade:
         raise _refused(f"{change.name} is at level {present}: use an upgrade to raise it to {change.level}")
     if change.level < present and not change.downgrade:

@@ -155,7 +155,7 @@ class InheritedDefaults:
     def of(cls, former: Mapping[str, str] | None, survivors: Iterable[Mapping[str, Any]] = ()) -> Self:
         """`former`: see `cluster_defaults`. The next start may have no settings, or those of the `survivors`."""
         held = (
-            f"Retention and compaction wait until you have checked the brokers' settings, and run `{CONFIRM_COMMAND}`"
+            f"Retention and compaction are suspended until you check the brokers' settings and run `{CONFIRM_COMMAND}`"
         )
         if former is None:
             return cls(
@@ -168,10 +168,13 @@ class InheritedDefaults:
             if name not in _MAX_KEEPS or all(text_of(start[name]) == text for start in starts):
                 continue
             if name in _ONLY_AT_START:
-                report.append(f"The cluster had {name}={text}: start each node with this setting")
+                report.append(f"The cluster had {name}={text}: start each broker with this setting")
             else:
                 changes[name] = text
-                report.append(f"The cluster had {name}={text}. It is set for all brokers, and wins over start settings")
+                report.append(
+                    f"The cluster had {name}={text}. It is now a cluster-wide dynamic setting, which overrides the "
+                    "startup configuration"
+                )
         if former.get("log.cleaner.enable") == "false":
             return cls(changes | {UNCONFIRMED: "true"}, [*report, held])
         return cls(changes, report)

@@ -131,14 +131,14 @@ class LinkSettings(_DerivesPatterns):
             definition = LINK_DEFINITIONS.get(name)
             if definition is None:
                 known = ", ".join(LINK_DEFINITIONS)
-                raise _invalid(f"a link has no setting {name}; it has {known}")
+                raise _invalid(f"unknown link setting {name}; available: {known}")
             try:
                 values[attribute(name)] = definition.parse(text)
             except InvalidValueError as problem:
                 raise _invalid(f"{name}: {problem}") from None
         settings = cls(**values)
         if not settings.addresses:
-            raise _invalid("bootstrap.servers is missing: name brokers of the source as HOST:PORT")
+            raise _invalid("bootstrap.servers is missing: specify the source cluster's brokers as HOST:PORT")
         _ = settings._topics, settings._groups, settings._principals, settings.start_ms
         return settings
 
@@ -239,7 +239,7 @@ def stored_link(image: MetadataImage, name: str) -> StoredSettings:
     settings = image.config(ConfigKind.LINK, name)
     if not settings:
         known = ", ".join(sorted(image.configured(ConfigKind.LINK))) or "none"
-        raise ApiError(ErrorCode.RESOURCE_NOT_FOUND, f"There is no link {name!r}; there are: {known}.")
+        raise ApiError(ErrorCode.RESOURCE_NOT_FOUND, f"Link {name!r} does not exist; available: {known}.")
     return settings
 
 
@@ -281,14 +281,14 @@ def with_start_time(settings: Mapping[str, Any], now_ms: int) -> dict[str, Any]:
 def check_link_name(name: str) -> None:
     """Raises `ApiError`."""
     if not _NAME.fullmatch(name):
-        raise _invalid(f"{name!r} is no name for a link: use up to 100 letters, digits, '.', '_' and '-'")
+        raise _invalid(f"{name!r} is not a valid link name: use up to 100 letters, digits, '.', '_' and '-'")
 
 
 def _address(text: str) -> tuple[str, int]:
     host, _, digits = text.rpartition("://")[2].rstrip("/").rpartition(":")
     port = whole_number(digits)
     if not host or port is None or port > _LAST_PORT:
-        raise _invalid(f"bootstrap.servers: {text!r} is no address: use HOST:PORT, such as kafka-1:9092")
+        raise _invalid(f"bootstrap.servers: {text!r} is not an address: use HOST:PORT, such as kafka-1:9092")
     return host.strip("[]"), port
 
 
@@ -296,7 +296,7 @@ def _any_of(name: str, patterns: tuple[str, ...]) -> re.Pattern[str]:
     try:
         return re.compile("|".join(f"(?:{re.compile(pattern).pattern})" for pattern in patterns))
     except (re.error, OverflowError, RecursionError) as problem:
-        raise _invalid(f"{name}: {','.join(patterns)} is no regular expression: {problem}") from None
+        raise _invalid(f"{name}: {','.join(patterns)} is not a regular expression: {problem}") from None
 
 
 def _invalid(message: str) -> ApiError:

@@ -80,14 +80,14 @@ TRANSITIONS: Final[Mapping[MirrorState, set[MirrorState]]] = {
 """The states that may follow each state. `link refresh` is no transition, because it deletes the topic."""
 STOP_REASONS: Final[Mapping[MirrorState, str]] = {
     _S.EXCLUDED: "the link's settings exclude it",
-    _S.SOURCE_GONE: "the topic was deleted at the source, or the link may not see it any more",
+    _S.SOURCE_GONE: "the topic was deleted at the source, or the link is no longer authorized to describe it",
     _S.RECREATED: "the topic was deleted and created again at the source",
-    _S.DIVERGED: "the source's records do not continue this copy",
+    _S.DIVERGED: "the source's log has diverged from this mirror",
 }
 _STOP_CODES: Final = {state.value: state for state in STOP_REASONS}
 STOPS_OF_OLDER_NODES: Final = {
     "the link's settings exclude it": _S.EXCLUDED,
-    "the topic was deleted at the source, or the link may not see it any more": _S.SOURCE_GONE,
+    "the topic was deleted at the source, or the link is no longer authorized to describe it": _S.SOURCE_GONE,
     "the topic was deleted and created again at the source": _S.RECREATED,
 }
 """Version 0.1 stored these sentences without a code, and 0.3.0 still sends none. Other sentences mean `DIVERGED`."""
@@ -159,7 +159,9 @@ def _read_stop(stored: str) -> tuple[MirrorState, str]:
 
 
 def reject_producer(topic: str, config: TopicConfig) -> ApiError:
-    why = f"it follows another cluster through the link {config.sprawl_link!r}, and is not promoted"
+    why = f"it mirrors another cluster through the link {config.sprawl_link!r}, and is not promoted"
     if config.sprawl_link_stopped:
-        why = f"it is a copy from another cluster, and {_read_stop(config.sprawl_link_stopped)[1]}"
-    return ApiError(ErrorCode.POLICY_VIOLATION, f"{topic} is read-only here, because {why}: produce there")
+        why = f"it is a mirror from another cluster, and {_read_stop(config.sprawl_link_stopped)[1]}"
+    return ApiError(
+        ErrorCode.POLICY_VIOLATION, f"{topic} is read-only here, because {why}: produce to the source cluster"
+    )

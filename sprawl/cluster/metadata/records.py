@@ -310,13 +310,13 @@ def decode(value: Buffer) -> MetadataRecord:
         raise UnreadableRecordError("it does not begin with a frame of three small varints")
     frame, key, version = value[0], value[1], value[2]
     if frame != FRAME_VERSION:
-        raise NewerRecordError(f"its frame has version {frame}, this node reads version {FRAME_VERSION}")
+        raise NewerRecordError(f"its frame has version {frame}, but this broker supports version {FRAME_VERSION}")
     kind = RECORDS.get(key)
     if kind is None:
-        raise NewerRecordError(f"record kind {key} is unknown to this node")
+        raise NewerRecordError(f"record kind {key} is unknown to this broker")
     if not kind.MIN_VERSION <= version <= kind.MAX_VERSION:
         raise NewerRecordError(
-            f"{kind.__name__} has version {version}, this node reads {kind.MIN_VERSION} to {kind.MAX_VERSION}"
+            f"{kind.__name__} has version {version}, but this broker supports {kind.MIN_VERSION} to {kind.MAX_VERSION}"
         )
     try:
         return kind.parse(value, version, 3)
@@ -387,7 +387,7 @@ def read_batches(buffer: Buffer) -> Iterator[MetadataBatch]:
         except NewerRecordError as problem:
             raise NewerRecordError(
                 f"the record at {where} cannot be read: {problem}. A newer version of Sprawl wrote it: start that "
-                "version. The node cannot skip the record, because later records depend on it"
+                "version. The broker cannot skip the record, because later records depend on it"
             ) from problem
         except (UnreadableRecordError, ProtocolError) as problem:
             raise UnreadableRecordError(f"the record at {where} cannot be read: {problem}") from problem
@@ -407,10 +407,10 @@ def _control_of(record: Record) -> Control:
     _, number = _KEY.unpack_from(record.key)
     kind = _CONTROL_TYPES.get(number)
     if kind is None:
-        raise NewerRecordError(f"control record type {number} is unknown to this node")
+        raise NewerRecordError(f"control record type {number} is unknown to this broker")
     (version,) = _VERSION.unpack_from(record.value)
     if not kind.MIN_VERSION <= version <= kind.MAX_VERSION:
         raise NewerRecordError(
-            f"{kind.__name__} has version {version}, this node reads {kind.MIN_VERSION} to {kind.MAX_VERSION}"
+            f"{kind.__name__} has version {version}, but this broker supports {kind.MIN_VERSION} to {kind.MAX_VERSION}"
         )
     return kind.parse(record.value, version)

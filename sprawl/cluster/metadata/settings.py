@@ -89,9 +89,7 @@ class ClusterSettings:
                 broker = self.static.with_dynamic({**kept, key: value})
                 kept[key] = value
             except ConfigError as problem:
-                log.error(
-                    "%s was changed while brokers ran, but does not fit this node, and is ignored: %s", key, problem
-                )
+                log.error("dynamic setting %s is invalid for this broker, and is ignored: %s", key, problem)
         return broker
 
     def log_config(self, image: MetadataImage, topic: str) -> TopicConfig:
@@ -175,5 +173,5 @@ def check_client_may_write(topic: str) -> None:
     if topic in INTERNAL_TOPICS:
         raise ApiError(
             ErrorCode.INVALID_TOPIC_EXCEPTION,
-            f"{topic} is an internal topic: clients can read it, and only nodes write to it",
+            f"{topic} is an internal topic: clients can read it, but only brokers can write to it",
         )

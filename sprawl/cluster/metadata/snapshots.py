@@ -89,11 +89,11 @@ def read_snapshot(data: bytes, of: MetadataSnapshotId, cluster_id: str) -> Snaps
             begun |= isinstance(control, SnapshotHeaderRecord)
             ended |= isinstance(control, SnapshotFooterRecord)
     if not (begun and ended) or voters is None:
-        raise UnreadableRecordError("the snapshot has no header, no voters or no footer: it was not written whole")
+        raise UnreadableRecordError("the snapshot is incomplete: its header, voters or footer are missing")
     try:
         image = apply(MetadataImage(cluster_id), records, offset=of.end_offset - 1, epoch=of.epoch)
     except DeltaError as problem:
-        raise UnreadableRecordError(f"the snapshot contradicts itself: {problem}") from problem
+        raise UnreadableRecordError(f"the snapshot is inconsistent: {problem}") from problem
     return Snapshot(image, voters)
 
 

@@ -35,7 +35,7 @@ class ReplicaKey:
     directory_id: UUID
 
     def __str__(self) -> str:
-        return f"node {self.node_id} (directory {self.directory_id})"
+        return f"broker {self.node_id} (directory {self.directory_id})"
 
 
 class Address(NamedTuple):

@@ -115,7 +115,7 @@ class Bootstrap:
     def _tell(self, seed: Address, problem: str) -> None:
         if self._told.get(seed) != problem:
             self._told[seed] = problem
-            log.warning("seed %s does not answer, retrying: %s", address(*seed), problem)
+            log.warning("seed %s does not respond, retrying: %s", address(*seed), problem)
 
     # -- answers --------------------------------------------------------------------------------------------------
 
@@ -146,4 +146,4 @@ def _key_of(identity: PeerIdentity) -> ReplicaKey:
 
 
 def _not_yet() -> ApiError:
-    return ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "This node belongs to no cluster yet.")
+    return ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "This broker has not joined a cluster yet.")

@@ -120,7 +120,7 @@ class Follower:
                 if answer is not None:
                     self._observe_leader(answer)
             except (ClientError, ApiError) as problem:
-                log.debug("%s does not name the leader of the metadata quorum, retrying: %s", guess, problem)
+                log.debug("%s did not report the leader of the metadata quorum, retrying: %s", guess, problem)
         await self._pause()
 
     def _observe_leader(self, answer: FetchResponse) -> PartitionData:
@@ -154,14 +154,14 @@ class Follower:
                 return
             data = self._observe_leader(answer)
         except (ClientError, ApiError) as problem:
-            log.debug("metadata quorum: leader %d does not answer, retrying: %s", leader_id, problem)
+            log.debug("metadata quorum: leader %d does not respond, retrying: %s", leader_id, problem)
             await self._pause()
             return
         raft = self._replica.raft
         if (raft.role, raft.leader_id, raft.epoch) != (Role.FOLLOWER, leader_id, epoch):
             return
         if data.error_code:
-            log.debug("metadata log: node %d refuses a fetch, retrying: error %d", leader_id, data.error_code)
+            log.debug("metadata log: broker %d rejected a fetch, retrying: error %d", leader_id, data.error_code)
             await self._pause()
             return
         if data.snapshot_id.epoch >= 0:
@@ -190,7 +190,7 @@ class Follower:
         except (ApiError, OSError) as problem:
             if self._replica.log.failure is not None or (isinstance(problem, OSError) and not is_full(problem)):
                 raise
-            log.warning("metadata log: not fetched from the leader, retrying: %s", problem)
+            log.warning("metadata log: fetch from the leader failed, retrying: %s", problem)
             await self._pause(_NO_ROOM_PAUSE)
 
     def _request(self, max_wait_ms: int) -> FetchRequest:
@@ -221,7 +221,7 @@ class Follower:
         batches = list(read_batches(data.records))
         expected = replica.log.end_offset
         if not batches or batches[0].base_offset != expected:
-            log.error("metadata log: the leader sent other records than those at offset %d, retrying", expected)
+            log.error("metadata log: the leader's records do not start at offset %d, retrying", expected)
             await self._pause()
             return
         try:
@@ -233,7 +233,7 @@ class Follower:
             if replica.log.failure is not None:
                 raise
             replica.history.truncate(replica.log.end_offset)
-            log.warning("metadata log: records not written, retrying: %s", problem)
+            log.warning("metadata log: write failed, retrying: %s", problem)
             await self._pause()
 
     async def _sync(self) -> None:
@@ -275,11 +275,11 @@ class Follower:
                 )
                 part = requests.snapshot_part(answer.topics[0].partitions if answer.topics else [])
             except (ClientError, ApiError) as problem:
-                log.warning("metadata snapshot: not fetched from node %d, retrying: %s", leader_id, problem)
+                log.warning("metadata snapshot: fetch from broker %d failed, retrying: %s", leader_id, problem)
                 await self._pause()
                 return
             if not len(part.unaligned_records) or part.size > _MAX_SNAPSHOT_BYTES:
-                raise UnreadableRecordError(f"a snapshot of {part.size} bytes, of which {len(data)} came")
+                raise UnreadableRecordError(f"a snapshot of {part.size} bytes, of which only {len(data)} were received")
             data += part.unaligned_records
             replica.decide(lambda raft, now: raft.leader_heard(leader_id, epoch, 0, now))
             if len(data) >= part.size:

@@ -38,7 +38,7 @@ async def save_contacts(quorum: MetadataQuorum, runtime: Runtime, directory: str
             await runtime.in_thread(partial(_append, runtime.files, f"{directory}/{_FILE}", time_ms))
             recorded = current_at
         except OSError as problem:
-            log.debug("%s not written, retrying: %s", _FILE, problem)
+            log.debug("cannot write %s, retrying: %s", _FILE, problem)
 
 
 def last_contact_ms(files: FileSystem, directory: str) -> int:

@@ -192,7 +192,7 @@ class MetadataLog:
         acknowledged = self._acknowledged.last()
         if self.end_offset < acknowledged:
             raise DamagedMetadataError(
-                f"the metadata log in {self._directory} ends at offset {self.end_offset}, but this node "
+                f"the metadata log in {self._directory} ends at offset {self.end_offset}, but this broker "
                 f"acknowledged all records before offset {acknowledged}: the end of the log is lost. Restore the "
                 f"directory from a copy. To continue without these records, remove {self._acknowledged.path}"
             )
@@ -367,7 +367,7 @@ class Acknowledged:
             self._recorded = offset
         except OSError as problem:
             log.warning(
-                "%s: not written, so the next start may not notice a truncated metadata log: %s", self.path, problem
+                "%s: write failed, so the next start may not detect a truncated metadata log: %s", self.path, problem
             )
 
     def lower(self, offset: int) -> None:

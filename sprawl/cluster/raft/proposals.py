@@ -291,7 +291,7 @@ class LeaderTerm:
 
     def begin(self, lead: Lead) -> asyncio.Future[MetadataImage]:
         """Starts appending the epoch's first records, and completes once they are committed."""
-        log.info("this node leads the metadata quorum in epoch %d", lead.epoch)
+        log.info("the broker is now the leader of the metadata quorum in epoch %d", lead.epoch)
         is_new, voters = self._replica.log.end_offset == 0, self._replica.history.voters
         controls: list[Control] = [
             # Kafka reads version 0 of this message and no other; the voters' directory ids stand in the voters record.
@@ -355,7 +355,7 @@ class VoteRequests:
             )
             answer = requests.vote_answer(response)
         except (ApiError, ClientError, ValueError) as problem:
-            log.debug("metadata quorum: voter %s did not answer a vote request: %s", asked.voter, problem)
+            log.debug("metadata quorum: voter %s did not respond to a vote request: %s", asked.voter, problem)
             return
         await replica.mended.wait()
         if answer is not None:
@@ -369,7 +369,7 @@ class VoteRequests:
                 to.voter.node_id, request, expect=BeginQuorumEpochResponse, timeout=WAIT_LIMIT_SECONDS, channel=_CHANNEL
             )
         except ClientError as problem:
-            log.debug("metadata quorum: new leader not announced to %s: %s", to.voter, problem)
+            log.debug("metadata quorum: cannot announce the new leader to %s: %s", to.voter, problem)
             return
         if response.topics and response.topics[0].partitions:
             known = response.topics[0].partitions[0]

@@ -146,14 +146,14 @@ class MetadataQuorum:
     def check_in_charge(self) -> None:
         """Raises `ApiError`."""
         if not self.in_charge:
-            raise ApiError(ErrorCode.NOT_CONTROLLER, "This node is not the controller.")
+            raise ApiError(ErrorCode.NOT_CONTROLLER, "This broker is not the controller.")
 
     def check_controller_lease(self) -> None:
         """Like `check_in_charge`, but also raises if another broker may have taken over, as after a process pause."""
         is_sure = not self._replica.started or self._replica.decide(Raft.has_leader_lease)
         self.check_in_charge()
         if not is_sure:
-            raise ApiError(ErrorCode.NOT_CONTROLLER, "Another node may be the controller now: retry.")
+            raise ApiError(ErrorCode.NOT_CONTROLLER, "Another broker may be the controller now: retry.")
 
     @property
     def image_current_at(self) -> float:
@@ -243,7 +243,7 @@ class MetadataQuorum:
         self._stopping = True
         if self._replica.leading:
             await self._hand_over()
-        self._proposals.close(_refused("this node is shutting down"))
+        self._proposals.close(_refused("this broker is shutting down"))
         self._replica.stop()
         self.service.news()
         await cancel_all(self._tasks)
@@ -254,13 +254,13 @@ class MetadataQuorum:
 
     async def _hand_over(self) -> None:
         last = self._proposals.all_committed()
-        self._proposals.refusal = _refused("this node is shutting down")
+        self._proposals.refusal = _refused("this broker is shutting down")
         try:
             async with asyncio.timeout(WAIT_LIMIT_SECONDS):
                 await asyncio.gather(last, return_exceptions=True)
         except TimeoutError:
-            log.warning("stopping without a majority of voters: the last changes of metadata may be lost")
-        await self.give_way("this node is shutting down")
+            log.warning("stopping without a majority of voters: the latest metadata changes may be lost")
+        await self.give_way("this broker is shutting down")
 
     async def give_way(self, reason: str) -> None:
         """Resigns if there is another voter. This broker may be elected again."""
@@ -346,17 +346,17 @@ class MetadataQuorum:
             self._caught_up.set()
 
     def _stop_leading(self, stop: StopLeading) -> None:
-        log.info("this node no longer leads the metadata quorum: %s", stop.reason)
+        log.info("the broker is no longer the leader of the metadata quorum: %s", stop.reason)
         self._leads.clear()
-        self._proposals.close(_refused(f"node {self.node_id} no longer leads the metadata quorum: {stop.reason}"))
+        self._proposals.close(_refused(f"broker {self.node_id} no longer leads the metadata quorum: {stop.reason}"))
         self._term.tell(False)
         self.service.news()
 
     def _follow_changed(self, follow: Follow) -> None:
-        why = "the metadata quorum has no leader at present: retry"
+        why = "the metadata quorum currently has no leader: retry"
         if follow.leader_id != NOBODY:
-            why = f"node {follow.leader_id} is the controller"
-            log.info("node %d leads the metadata quorum in epoch %d", follow.leader_id, follow.epoch)
+            why = f"broker {follow.leader_id} is the controller"
+            log.info("broker %d leads the metadata quorum in epoch %d", follow.leader_id, follow.epoch)
         if not self._replica.leading:
             self._proposals.refusal = _refused(why)
         self._follower.leader_changed()
@@ -366,10 +366,10 @@ class MetadataQuorum:
         try:
             await self._follower.run()
         except (UnreadableRecordError, ApiError, OSError) as problem:
-            self._fail(f"this node cannot follow the metadata: {problem}")
+            self._fail(f"the broker cannot replicate the metadata log: {problem}")
         except Exception as problem:
-            log.exception("following the metadata broke; this is a bug")
-            self._fail(f"this node cannot follow the metadata: {problem!r}")
+            log.exception("metadata replication failed; this is a bug")
+            self._fail(f"the broker cannot replicate the metadata log: {problem!r}")
 
     def other_nodes(self) -> list[int]:
         """Returns the brokers that may know the leader."""
@@ -423,7 +423,7 @@ class MetadataQuorum:
         self.service.news()
         self._snapshots.write_if_due()
         if self._replica.leading and self.voters_settled and self.me not in self.voters and len(self.voters):
-            self._spawn(self._resign("this node is no longer a voter"), "hand over the quorum's lead")
+            self._spawn(self._resign("this broker is no longer a voter"), "hand over the quorum's lead")
 
     def _tell_witnesses(self, step: Step) -> None:
         """Notifies the witnesses. Errors are only logged, because one bug would stop every broker at the same batch."""
@@ -442,7 +442,7 @@ class MetadataQuorum:
                 subscriber(before, after)
             except Exception as problem:
                 log.exception("metadata: a subscriber failed; this is a bug")
-                broken = f"part of this node cannot follow the metadata: {problem}"
+                broken = f"a component of the broker cannot apply the metadata: {problem}"
         self._proposals.committed(after.offset + 1)
         for holds, reached in self._awaited:
             if not reached.done() and holds(after):

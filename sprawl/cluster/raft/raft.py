@@ -377,7 +377,7 @@ class Raft:
         if self.role is not Role.LEADER or seconds <= self._timeouts.fetch or len(self._voters()) == 1:
             return
         if seconds > self._timeouts.fetch * self._slow_followers.factor(now):
-            self.resign(f"this process did not run for {seconds:.1f} s", now)
+            self.resign(f"the process was paused for {seconds:.1f} s", now)
         self._slow_followers.silence_ended(seconds, now)
 
     def resign(self, reason: str, now: float) -> None:
@@ -394,7 +394,7 @@ class Raft:
     # -- transitions ------------------------------------------------------------------------------------------------
 
     def _become_unattached(self, epoch: int, now: float) -> None:
-        self._leave_lead(f"epoch {epoch} has begun elsewhere")
+        self._leave_lead(f"another voter has started epoch {epoch}")
         if epoch > self.epoch or self.leader_id != NOBODY:
             voted = self.state if epoch == self.epoch else replace(self.state, voted_id=NOBODY, voted_directory_id="")
             self._keep(replace(voted, epoch=epoch, leader_id=NOBODY))
@@ -403,7 +403,7 @@ class Raft:
         self._effects.append(Follow(NOBODY, epoch))
 
     def _become_follower(self, epoch: int, leader_id: int, now: float) -> None:
-        self._leave_lead(f"node {leader_id} leads epoch {epoch}")
+        self._leave_lead(f"broker {leader_id} leads epoch {epoch}")
         voted = self.state if epoch == self.epoch else replace(self.state, voted_id=NOBODY, voted_directory_id="")
         self._keep(replace(voted, epoch=epoch, leader_id=leader_id))
         self.role = Role.FOLLOWER

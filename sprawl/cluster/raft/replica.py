@@ -155,7 +155,7 @@ class QuorumReplica:
         try:
             self.decide(lambda raft, now: raft.tick(now))
         except Exception as problem:  # noqa: BLE001 - whatever it is, this replica can't go on
-            self._fail(f"the metadata quorum broke: {problem!r}")
+            self._fail(f"the metadata quorum failed: {problem!r}")
 
 
 async def restore(
@@ -191,14 +191,14 @@ async def _load(metadata_log: MetadataLog, kept: SmallState) -> tuple[LoadedMeta
         loaded = await metadata_log.load()
         if metadata_log.end_offset == 0 and state.begun and not state.log_lost:
             raise DamagedMetadataError(
-                f"the metadata log is empty, but this node has been in epoch {state.epoch}: its files are lost. "
-                "Restore them from a copy, or start with a new data directory. The node does not continue, "
-                "because it would lose all topics"
+                f"the metadata log is empty, but this broker has been in epoch {state.epoch}: its files are lost. "
+                "Restore them from a copy, or start with a new data directory. The broker does not start, because it "
+                "would lose all topics"
             )
     except DamagedMetadataError as problem:
         if not state.others_vote:
             raise
-        log.error("%s. Fetching it again from the other voters; until then this node does not vote", problem)
+        log.error("%s. Fetching it again from the other voters; until then this broker does not vote", problem)
         state = replace(state, log_lost=True)
         keep(kept, state)
         await kept.until_stored()  # before anything is given up
@@ -212,8 +212,8 @@ def _check_that_it_is_mine(voters: Voters, me: ReplicaKey) -> None:
     if [key.node_id for key in voters.keys] == [me.node_id] and me not in voters:
         (owner,) = voters.keys
         raise MetadataLogError(
-            f"the metadata log belongs to node {me.node_id} with directory {owner.directory_id}, and this is node "
-            f"{me.node_id} with directory {me.directory_id}. The identity of the directory was lost: restore "
+            f"the metadata log belongs to broker {me.node_id} with directory {owner.directory_id}, and this is "
+            f"broker {me.node_id} with directory {me.directory_id}. The identity of the directory was lost: restore "
             "node.sqlite, or use a new data directory"
         )
 
@@ -282,7 +282,7 @@ class Snapshotting:
         try:
             written = await self._log.write_snapshot(Snapshot(image, self._history.committed_voters.to_record()))
         except (OSError, ApiError) as problem:
-            log.warning("metadata snapshot at offset %d: not written: %s", image.offset + 1, problem)
+            log.warning("cannot write the metadata snapshot at offset %d: %s", image.offset + 1, problem)
             return
         self._bytes -= size
         self._since_ms = self._clock.wall_ms()

@@ -50,7 +50,9 @@ from sprawl_protocol.messages import (
 
 def check_cluster(mine: str, given: str | None) -> None:
     if given is not None and given != mine:
-        raise ApiError(ErrorCode.INCONSISTENT_CLUSTER_ID, f"This is cluster {mine}, the request is for {given}.")
+        raise ApiError(
+            ErrorCode.INCONSISTENT_CLUSTER_ID, f"This is cluster {mine}, but the request is for cluster {given}."
+        )
 
 
 # -- votes --------------------------------------------------------------------------------------------------------
@@ -218,9 +220,9 @@ def fetch_response(data: PartitionData, leader_id: int, epoch: int, address: Add
 def fetched(response: FetchResponse) -> PartitionData:
     """Decodes a fetch response. Raises `ApiError` if the whole request was rejected."""
     if response.error_code:
-        raise ApiError(ErrorCode(response.error_code), "the fetch was refused")
+        raise ApiError(ErrorCode(response.error_code), "the fetch was rejected")
     if not response.responses or not response.responses[0].partitions:
-        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "a fetch without an answer for its partition")
+        raise ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "the Fetch response lacks the metadata partition")
     return response.responses[0].partitions[0]
 
 
@@ -243,9 +245,9 @@ def snapshot_part(answer: Sequence[PartitionSnapshot]) -> PartitionSnapshot:
     if not answer:
         raise _not_metadata()
     if answer[0].error_code:
-        raise ApiError(ErrorCode(answer[0].error_code), "the snapshot was refused")
+        raise ApiError(ErrorCode(answer[0].error_code), "the snapshot was rejected")
     return answer[0]
 
 
 def _not_metadata() -> ApiError:
-    return ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Only partition 0 of {METADATA_TOPIC} is known here.")
+    return ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Only partition 0 of {METADATA_TOPIC} exists.")

@@ -119,7 +119,7 @@ class QuorumService:
     async def _ready(self, cluster_id: str | None) -> QuorumReplica:
         requests.check_cluster(self._replica.cluster_id, cluster_id)
         if not self._replica.started:
-            raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "This node is still starting.")
+            raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "This broker is still starting.")
         await self._replica.mended.wait()
         return self._replica
 
@@ -202,7 +202,7 @@ class QuorumService:
     async def fetch_snapshot(self, request: FetchSnapshotRequest) -> FetchSnapshotResponse:
         replica = await self._ready(request.cluster_id)
         if not request.topics or len(request.topics[0].partitions) != 1:
-            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "Only the metadata has snapshots.")
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "Only the metadata log has snapshots.")
         wanted = request.topics[0].partitions[0]
         snapshot = MetadataSnapshotId(wanted.snapshot_id.end_offset, wanted.snapshot_id.epoch)
         part = PartitionSnapshot(index=0, position=wanted.position)

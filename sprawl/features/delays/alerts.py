@@ -26,4 +26,4 @@ def delivery_late(feature: DelaysFeature) -> Conditions:
     delays = feature.service
     for topic, cause in () if delays is None else delays.late().items():
         command = f"sprawl-admin topic due {topic}"
-        yield ActiveCondition(Subject.topic(topic), 1, cause, "check the waiting records", command)
+        yield ActiveCondition(Subject.topic(topic), 1, cause, "check the pending records", command)

@@ -29,7 +29,7 @@ app = CommandSet()
 def topic_due(
     where: NodeTarget,
     name: Topic,
-    now: Annotated[bool, Option("--now", help="Deliver all waiting records at once.")] = False,
+    now: Annotated[bool, Option("--now", help="Deliver all pending records immediately.")] = False,
     limit: Annotated[int, Option("--limit", "-n", help="Number of hours.", min=1, max=1000)] = 100,
     yes: Yes = False,
     output: OutputOption = None,
@@ -52,5 +52,7 @@ def topic_due(
     if now and not yes:
         click.echo("nothing was delivered; add --yes to proceed", err=True)
     if problems := [f"partition {row.partition}: {row.problem}" for row in due.problems]:
-        rest = ["the other partitions deliver their records: repeat the command for these"] if now and yes else []
+        rest = (
+            ["the other partitions are delivering their records: repeat the command for these"] if now and yes else []
+        )
         fail("\n".join(problems + rest), PARTIAL)

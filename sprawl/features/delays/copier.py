@@ -114,7 +114,7 @@ class DelayCopier:
         if not count:
             return ""
         reason = self._refusal or "the next attempt will show why"
-        return f"the target refuses {count} of its records, which are kept and tried again: {reason}"
+        return f"the target rejects {count} of its records, which are kept and retried: {reason}"
 
     def hours(self) -> Counter[int]:
         return Counter() if self._plan is None else self._plan.hours()
@@ -163,7 +163,7 @@ class DelayCopier:
                     self._plan = None  # the store may lack records
                 elif is_news or failures == len(_PAUSES):
                     level = logging.INFO if failures < len(_PAUSES) else logging.WARNING  # a leader may just have moved
-                    log.log(level, "%s: delayed records not delivered, retrying: %s", name, problem)
+                    log.log(level, "%s: cannot deliver delayed records, retrying: %s", name, problem)
                 await sleep(pause)
 
     async def _begin(self, partition: Partition) -> None:
@@ -181,7 +181,9 @@ class DelayCopier:
     async def _new_plan(self, partition: Partition, progress: CopyProgress) -> CopyPlan:
         end = partition.whole_log.epoch_end(progress.epoch)[1]
         if 0 <= end < progress.read:
-            log.warning("%s: records from offset %d on were lost; later ones are new", partition, end)
+            log.warning(
+                "%s: records from offset %d onward were lost, and new records reuse their offsets", partition, end
+            )
             progress = progress.up_to(end)
         self._log_start = partition.log.log_start_offset
         self._is_read = False
@@ -201,7 +203,7 @@ class DelayCopier:
             now_ms = present_ms(clock)  # first, so that no earlier cancellation is missed
             await self._read(partition, plan)
             if now_ms is None:
-                raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "no majority of the nodes confirms the time")
+                raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "no majority of the brokers agrees on the time")
             self._free_space(partition, plan)
             is_busy = await self._deliver(partition, plan, now_ms)
             if plan.start() < plan.early_until:
@@ -288,7 +290,7 @@ class DelayCopier:
                 break
             except RecordsRefused as refusal:
                 blamed = set(refusal.wrong or range(len(records)))
-                self._refusal = f"{target.name} refuses offset {records[min(blamed)].offset}: {refusal.message}"
+                self._refusal = f"{target.name} rejects offset {records[min(blamed)].offset}: {refusal.message}"
             refused = [records[index] for index in sorted(blamed)]
             records = [record for index, record in enumerate(records) if index not in blamed]
             postponed += await self._postpone(partition, plan, refused, now_ms, postponed)
@@ -313,9 +315,9 @@ class DelayCopier:
         )
         if is_compacted:
             if not committed <= offset <= partition.high_watermark:
-                raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} has another leader now")
+                raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} has a new leader")
             if await self._with_keys_of(records, partition, committed, offset):
-                message = f"{self._refusal}; a newer record of a refused key is being written"
+                message = f"{self._refusal}; a newer record of a rejected key is being written"
                 raise ApiError(ErrorCode.CONCURRENT_TRANSACTIONS, message)
         return len(records)
 

@@ -192,7 +192,7 @@ class CopyProducer:
         leaders = {self._partition: Leader(present.partitions[self._partition].leader)}
         client = TopicClient(self._cluster, topic.name, topic.id, leaders)
         answer = await client.produce(self._partition, batch, seconds=_SECONDS, transactional_id=self._name)
-        reason = answer.error_message or f"{topic.name}-{self._partition} refused the records"
+        reason = answer.error_message or f"{topic.name}-{self._partition} rejected the records"
         if answer.error_code in _ABOUT_RECORDS:
             blamed = tuple(error.batch_index for error in answer.record_errors)
             raise RecordsRefused(ErrorCode(answer.error_code), reason, blamed)
@@ -225,7 +225,7 @@ class CopyProducer:
             await coordinators.ensure_topic()
             node = coordinators.leader_of(key)
         if node is None or node < 0:
-            raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"{key} has no coordinator now")
+            raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"{key} currently has no coordinator")
         return await self._cluster.ask(request, expect, node)
 
 

@@ -68,7 +68,7 @@ class DelaysFeature(OptionalFeature):
             if runtime.files.exists(self._store_path):
                 await runtime.in_disk_thread(lambda: runtime.files.remove_tree(self._store_path))
         except OSError as problem:
-            log.warning("%s: not removed, and may still have deleted records: %s", self._store_path, problem)
+            log.warning("%s: cannot be removed, and may still contain deleted records: %s", self._store_path, problem)
 
     async def _run(self) -> None:
         node = self._node

@@ -23,7 +23,11 @@ def measure_delays(registry: Registry, delays: DelaysFeature) -> None:
         return [((led.topic, str(led.partition)), value) for led, value in found.items() if value is not None]
 
     for name, text, read in (
-        ("sprawl_delayed_records", "Waiting records of a delay topic.", attrgetter("records")),
-        ("sprawl_delayed_late_seconds", "Time for which a delayed record has been due.", attrgetter("late_seconds")),
+        ("sprawl_delayed_records", "Pending records of a delay topic.", attrgetter("records")),
+        (
+            "sprawl_delayed_late_seconds",
+            "Time by which the oldest undelivered record is overdue.",
+            attrgetter("late_seconds"),
+        ),
     ):
         registry.table(name, text, ("topic", "partition"), partial(rows, read))

@@ -24,14 +24,19 @@ _HOURS: Final = 100
 class DelayRoutes(HttpRoutes):
     @route("GET", "/v1/topics/{topic}/due", problems=(404, 409), long=LongRunning(WorkKind.REPORT))
     async def describe_due(
-        self, call: ApiCall, topic: str, limit: Annotated[int, "Number of hours with records.", Spec(1, 1000)] = _HOURS
+        self,
+        call: ApiCall,
+        topic: str,
+        limit: Annotated[
+            int, "Number of hours to list, counting only hours in which records are due.", Spec(1, 1000)
+        ] = _HOURS,
     ) -> DueRecords:
         """Waiting records of a delay topic, by the hour in which they are due."""
         return await self._due(call, topic, limit, now=False)
 
     @route("POST", "/v1/topics/{topic}/due", problems=(404, 409))
     async def deliver_now(self, call: ApiCall, topic: str) -> DueRecords:
-        """Deliver all waiting records of a delay topic at once. Returns what was waiting."""
+        """Deliver all waiting records of a delay topic immediately. Returns what was pending."""
         return await self._due(call, topic, _HOURS, now=True)
 
     async def _due(self, call: ApiCall, topic: str, maximum: int, *, now: bool) -> DueRecords:
@@ -39,7 +44,7 @@ class DelayRoutes(HttpRoutes):
         count = len(cluster.visible.one(call.caller, topic).topic.partitions)
         target = topic_settings(cluster.services.image(), topic).delivers_to
         if not target:
-            raise Problem(409, f"{topic} is no delay topic: it has no setting {DELIVER_TO}")
+            raise Problem(409, f"{topic} is not a delay topic: it has no setting {DELIVER_TO}")
         until = cluster.runtime.clock.monotonic() + _SECONDS
         while True:  # a new topic or a new leader needs a moment
             answers = await cluster.calls.ask(DUE, DueQuery(topic, maximum, now=False), call.caller)
@@ -61,7 +66,7 @@ def summed(target: str, partitions: Mapping[int, DuePartition], count: int, maxi
     for index in range(count):
         partition = partitions.get(index)
         if partition is None:
-            problems.append(DueProblem(index, "not counted: its leader does not answer"))
+            problems.append(DueProblem(index, "not counted: its leader does not respond"))
         elif partition.records is None:
             problems.append(DueProblem(index, f"not counted: {partition.problem or 'still being read'}"))
         else:

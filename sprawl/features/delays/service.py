@@ -104,7 +104,9 @@ class DelayService:
         causes: dict[str, str] = {}
         for led, copier in self.copiers.items():
             if copier.problem:
-                causes[led.topic] = f"partition {led.partition} delivers no records, and keeps them: {copier.problem}"
+                causes[led.topic] = (
+                    f"partition {led.partition} cannot deliver its records, and keeps them: {copier.problem}"
+                )
             elif copier.refused:
                 causes.setdefault(led.topic, f"partition {led.partition}: {copier.refused}")
             elif (seconds := copier.late_seconds or 0.0) >= _LATE_SECONDS:
@@ -135,7 +137,9 @@ class DelayService:
             try:
                 self.copiers.pop(led).forget()
             except OSError as problem:
-                log.warning("%s: index of delayed records not deleted until the next start: %s", led.topic, problem)
+                log.warning(
+                    "%s: cannot delete the index of delayed records until the next start: %s", led.topic, problem
+                )
         for led in sorted(wanted - self._tasks.keys()):
             copier, name = self._copier(led), f"{led.topic}-{led.partition}"
             self.copiers[led] = copier
@@ -145,7 +149,7 @@ class DelayService:
         def find() -> Partition:
             partition = self._partitions.find_by_id(led.topic_id, led.partition)
             if partition is None or partition.leader_epoch != led.leader_epoch:
-                raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node does not lead the partition yet")
+                raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this broker does not lead the partition yet")
             partition.replica.reject_unless_leading()
             return partition
 

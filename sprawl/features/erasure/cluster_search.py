@@ -75,7 +75,7 @@ class ClusterKeySearch:
                     if partitions and node not in self._silent:
                         tasks.create_task(self._ask(node, KeySearchOrder(query, topic.id, step, partitions)))
         if self._layout(topic) != before and not self._query.only_table:
-            result.unsearched.append("nodes or leaders have changed during the search: repeat it")
+            result.unsearched.append("brokers or leaders changed during the search: repeat it")
         result.values.sort(key=lambda values: (values.place, values.partition, values.node or 0, values.key))
         return KeyInFiles(result.values, list(dict.fromkeys(result.unsearched)), result.removed_versions)
 
@@ -86,14 +86,14 @@ class ClusterKeySearch:
 
     async def _ask(self, node: int, order: KeySearchOrder) -> None:
         if node < 0:
-            self._result.unsearched.append("the copies of a partition without a leader were not searched")
+            self._result.unsearched.append("the replicas of an offline partition were not searched")
             return
         try:
             answer = await self._answer(node, order)
         except (ApiError, ClientError) as problem:
             self._silent.add(node)
             reason = (problem.message if isinstance(problem, ApiError) else str(problem)).rstrip(".")
-            self._result.unsearched.append(f"node {node} has not searched its copies: {reason}")
+            self._result.unsearched.append(f"broker {node} has not searched its copies: {reason}")
         else:
             self._result.values += answer.values
             self._result.unsearched += answer.unsearched
@@ -107,7 +107,7 @@ class ClusterKeySearch:
             while not (await asyncio.wait([asking], timeout=_ANSWER_SECONDS))[0]:
                 broker = self._image().brokers.get(node)
                 if broker is None or broker.fenced or self._clock.monotonic() >= deadline:
-                    raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the node does not answer")
+                    raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the broker does not respond")
             return asking.result()
         finally:
             await cancel_all([asking])

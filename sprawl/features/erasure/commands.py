@@ -35,9 +35,13 @@ _CHECKED: Final = {
 @app.command("erase")
 def topic_erase(
     topic: Topic,
-    key: Annotated[str, Option("--key", "-k", help="If keys have a schema, it may be JSON.", show_default=False)],
-    is_base64: Annotated[bool, Option("--base64", help="The key is given as its bytes in base64.")] = False,
-    check: Annotated[bool, Option("--check", help="Search all copies; end with 7 while one has a value.")] = False,
+    key: Annotated[
+        str, Option("--key", "-k", help="If keys have a schema, the key may be given as JSON.", show_default=False)
+    ],
+    is_base64: Annotated[bool, Option("--base64", help="The key is base64-encoded.")] = False,
+    check: Annotated[
+        bool, Option("--check", help="Search all copies, and exit with code 7 if any still has a value.")
+    ] = False,
     yes: Yes = False,
     registry: RegistryOption = None,
     bootstrap: Bootstrap = LOCAL,
@@ -79,7 +83,7 @@ def topic_erase(
         fail("the key may have further records: repeat the command later.", PARTIAL)
     if not erasure.copies:
         fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else encoding_hint(key)}", NOT_FOUND)
-    done = "the tombstones are written; --check tells when compaction has removed the values"
+    done = "the tombstones were written; use --check to see when compaction has removed the values"
     click.echo(done if yes else "nothing was changed; add --yes to proceed", err=True)
 
 

@@ -23,7 +23,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 if TYPE_CHECKING:
     from sprawl.features.erasure.findings import KeyFindings
 
-_TIMED_OUT: Final = "the time has run out"
+_TIMED_OUT: Final = "the search timed out"
 _WAIT_SECONDS: Final = 30.0
 """Longest wait for the table's writer, and for the write-ahead log."""
 
@@ -47,13 +47,15 @@ class ErasureFeature(OptionalFeature):
         check_access(self._metadata.authorizer, user, Operation.READ, access.topic(name))
         topic = self._node.image().topics.get(name)
         if topic is None:
-            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"the node knows no topic {name}")
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"the broker's metadata has no topic {name}")
         return topic
 
     async def _take_step(self, user: Requester, order: KeySearchOrder) -> KeyInFiles:
         node, topic = self._node, self._readable(user, order.query.topic)
         if topic.id != order.topic_id:
-            raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"the node knows another topic {topic.name}")
+            raise ApiError(
+                ErrorCode.UNKNOWN_TOPIC_ID, f"the broker's metadata has a different topic named {topic.name}"
+            )
         await import_in_thread(node.runtime.in_thread, "sprawl.features.erasure.places")
         await import_in_thread(node.runtime.in_thread, "sprawl.features.erasure.old_versions")
         from sprawl.broker.reading.reader import RecordReader
@@ -96,7 +98,7 @@ class ErasureFeature(OptionalFeature):
                         await search_bucket(findings, tier.second_region.store, "second region", key, set)
                 await self._tiers.verify_buckets()
             case KeySearchStep.BUCKETS if config.remote_storage_enable:
-                findings.record_gap("the tier was not searched, because this node lacks its settings")
+                findings.record_gap("the tier was not searched, because this broker lacks its settings")
             case KeySearchStep.TABLE:
                 await self._search_table(findings, topic, is_written=config.sprawl_table_mode != "off")
             case KeySearchStep.BUFFERS:
@@ -125,7 +127,7 @@ class ErasureFeature(OptionalFeature):
         node = self._node
         if not can_write_tables():
             if is_written:
-                findings.record_gap("the table was not searched, because this node lacks the libraries for tables")
+                findings.record_gap("the table was not searched, because this broker lacks the libraries for tables")
             return
         writers = await self._tables.begun()
         if is_written and writers is not None:

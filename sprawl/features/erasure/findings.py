@@ -66,7 +66,7 @@ class KeyFindings:
 
     def record_gap(self, reason: str) -> None:
         if len(self._gaps) < _MAX_GAPS:
-            self._gaps.append(f"node {self._node_id}: {reason}")
+            self._gaps.append(f"broker {self._node_id}: {reason}")
 
     async def search_each(
         self, listing: Callable[[], Awaitable[Iterable[str]]], search: Callable[[str], Awaitable[None]]

@@ -68,7 +68,7 @@ async def erase_key(
     stored, search = await survey.stored()
     gaps = list(search.gaps(topic))
     if search.held_back:
-        gaps.append(f"partitions {', '.join(map(str, search.held_back))} have records behind an open transaction")
+        gaps.append(f"partitions {', '.join(map(str, search.held_back))} have records after an open transaction")
     notes = list(_notes(topic, config))
     is_check = step is ErasureStep.CHECK
     in_files = KeyInFiles([], [])
@@ -82,7 +82,7 @@ async def erase_key(
     if is_check and config.sprawl_deliver_to:
         gaps.append("the index of a delay topic cannot be searched")
     if not stored and not in_files.values and survey.key.fits_no_key:
-        reason = f"the key fits no schema of the keys in {topic}: type it as `topic consume -f json` shows keys"
+        reason = f"the key matches no key schema of {topic}: enter it as `topic consume -f json` shows keys"
         raise ClusterRefusedError(reason, NOT_FOUND)
     only_in_table = _only_in_table(stored, in_files)
     tombstones = [*(tombstone_for(form) for form in stored if form.is_live), *map(_tombstone_for_rows, only_in_table)]
@@ -112,7 +112,7 @@ async def _search_files(search: FileSearch, query: StoredKeyQuery) -> KeyInFiles
 
 
 async def _search_batch(search: FileSearch, query: StoredKeyQuery) -> KeyInFiles:
-    reason = "that takes Sprawl 0.6 or later, and a node with --http"
+    reason = "this requires Sprawl 0.6 or later, and a broker with --http"
     try:
         if (in_files := await search(query)) is not None:
             return in_files

@@ -29,7 +29,7 @@ class ErasureRoutes(HttpRoutes):
 
     @route("DELETE", "/v1/topics/{topic}/keys/{key}", problems=(404, 409, 429), long=LongRunning(WorkKind.SEARCH))
     async def delete_key(self, call: ApiCall, topic: str, key: str, encoding: KeyEncoding = "text") -> KeyErasure:
-        """Write a tombstone to each partition of a compacted topic that has the key. Check `gaps` in the answer."""
+        """Write a tombstone to each partition of a compacted topic that has the key. Check `gaps` in the response."""
         reader, key_bytes = reader_and_key(self._cluster, call.caller, topic, key, encoding)
         return await self._erase(call, reader, key_bytes, ErasureStep.WRITE)
 
@@ -43,11 +43,13 @@ class ErasureRoutes(HttpRoutes):
         self,
         call: ApiCall,
         topic: str,
-        keys: Annotated[str, "The key in base64. Other bytes of the same key may follow, after commas."] = "",
-        seconds: Annotated[int, "Longest time of the search.", Spec(1, LONGEST_SEARCH_SECONDS)] = 20,
+        keys: Annotated[
+            str, "The key in base64. Alternative encodings of the same key may follow, separated by commas."
+        ] = "",
+        seconds: Annotated[int, "Maximum duration of the search.", Spec(1, LONGEST_SEARCH_SECONDS)] = 20,
         only_table: Annotated[bool, "true: search only the topic's table."] = False,
     ) -> KeyInFiles:
-        """Search all disks, buckets and table files for the values of a key. Check `unsearched` in the answer."""
+        """Search all disks, buckets and table files for the values of a key. Check `unsearched` in the response."""
         typed_key, *other_keys = keys.split(",")
         if len(other_keys) >= MAX_SEARCHED_KEYS:
             limit = f"the limit is {MAX_SEARCHED_KEYS:,}. Split them into several requests"

@@ -78,7 +78,7 @@ def read_acls(follows: Callable[[str], bool], answer: DescribeAclsResponse) -> S
     """Returns the entries of followed principals. Raises `ApiError` rather than leave out one, which might forbid."""
     if answer.error_code:
         error = error_code(answer.error_code)
-        raise ApiError(error, f"the source does not tell its ACLs: {answer.error_message or error.name}")
+        raise ApiError(error, f"the source did not return its ACLs: {answer.error_message or error.name}")
     try:
         entries = {
             AclEntry(

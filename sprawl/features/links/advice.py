@@ -19,7 +19,7 @@ from sprawl.base.contract.link_findings import LinkAspect, LinkFinding, LinkOutc
 from sprawl.base.contract.links import LinkAction, LinkAdvice, MirrorProgress
 
 _CURRENT_SECONDS: Final = 5
-_TO_FORWARD: Final = "To move producers, let the link pass their records on."
+_TO_FORWARD: Final = "To move producers, enable write forwarding on the link."
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,10 +68,10 @@ def _advice(link: LinkSituation) -> LinkAdvice:
     if link.is_paused:
         return LinkAdvice("Resume the link.", LinkAction.RESUME)
     if link.has_problem and (link.following or not link.has_promoted):
-        lost = " If the source is lost for good, use `link failover`." if link.following else ""
-        return LinkAdvice(f"Remove the cause of the problem; the link continues by itself.{lost}")
+        lost = " If the source is lost permanently, use `link failover`." if link.following else ""
+        return LinkAdvice(f"Remove the cause of the problem; the link continues automatically.{lost}")
     if stale := [mirror.topic for mirror in link.following if mirror.stale]:
-        return LinkAdvice("Copy stale topics anew.", LinkAction.REFRESH, stale)
+        return LinkAdvice("Refresh the stale topics.", LinkAction.REFRESH, stale)
     if link.findings is None:
         return LinkAdvice("Wait until the link is verified, or verify it now.", LinkAction.VERIFY)
     if not link.following:
@@ -86,7 +86,7 @@ def _before_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Li
     if set(astuple(outcomes_of(findings, compared))) == {LinkOutcome.EQUAL}:
         text = "Move consumers at any time."
     elif mattering := [finding for finding in findings if finding.weight.matters]:
-        text = f"Before you move consumers, see the findings: {first_of(mattering)}."
+        text = f"Before you move consumers, review the findings: {first_of(mattering)}."
     else:
         text = "Before you move consumers, use `link verify`: the content of the records is not compared yet."
     return LinkAdvice(f"{text} {_TO_FORWARD}", LinkAction.FORWARD)
@@ -98,13 +98,13 @@ def _during_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Li
         obstacles = list(dict.fromkeys([*before_move, *stopping(findings, MoveStep.PROMOTE)]))
         blocked = concerned_topics(obstacles, quiet)
         ready = [topic for topic in quiet if topic not in blocked]
-        text = "Promote the topics to which no producer writes at the source."
+        text = "Promote the topics that no longer have producers at the source."
         return LinkAdvice(text, LinkAction.PROMOTE, ready) if ready else _resolve(obstacles)
     if before_move:
         return _resolve(before_move)
     if written := [mirror.topic for mirror in link.mirrors if mirror.direct_per_second]:
         return LinkAdvice(f"Move the producers of {some_names(written)} to this cluster, and wait a minute.")
-    return LinkAdvice("Wait until the topics are here.")
+    return LinkAdvice("Wait until the mirrors have caught up.")
 
 
 def _after_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> LinkAdvice:
@@ -113,20 +113,22 @@ def _after_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Lin
         if obstacles := stopping(findings, MoveStep.MOVE_CLIENTS):
             return _resolve(obstacles)
         if not (link.has_promoted or link.mirrors):
-            return LinkAdvice("Wait until the topics are here.")
+            return LinkAdvice("Wait until the mirrors have caught up.")
         if link.groups_at_source:
             return LinkAdvice(f"Move the consumers of {some_names(sorted(link.groups_at_source))} to this cluster.")
         if link.has_warnings:
             return LinkAdvice("See the warnings: consumers may still read at the source.")
     if not link.has_promoted or any(mirror.topic not in link.excluded for mirror in link.mirrors):
-        return LinkAdvice("Some topics no longer follow. `link failover` keeps their copies as ordinary topics.")
+        return LinkAdvice("Some topics have stopped mirroring. `link failover` converts them to ordinary topics.")
     if obstacles := stopping(findings, MoveStep.DELETE):
         return _resolve(obstacles)
     if link.has_problem:
         return LinkAdvice(
-            "The source does not answer, so nothing is verified. If you have turned it off, use `link delete`."
+            "The source does not respond, so nothing is verified. If you have shut it down, use `link delete`."
         )
-    return LinkAdvice("Delete the link once you need no way back. Then turn the source off.", LinkAction.DELETE)
+    return LinkAdvice(
+        "Delete the link once you no longer need to roll back. Then shut down the source.", LinkAction.DELETE
+    )
 
 
 def _resolve(obstacles: Sequence[LinkFinding]) -> LinkAdvice:

@@ -31,7 +31,7 @@ def link_lagging(feature: LinksFeature) -> Conditions:
     links = feature.service
     for link, seconds in () if links is None else links.lags().items():
         if seconds > _LATE_SECONDS:
-            cause = f"records of the link {link} have been missing for {duration_text(seconds)}"
+            cause = f"link {link} is lagging by {duration_text(seconds)}"
             cause += ", in this cluster or in the former source"
             command = f"sprawl-admin link describe {link}"
             yield ActiveCondition(Subject(SubjectType.LINK, link), seconds, cause, "find the reason", command)
@@ -42,7 +42,7 @@ def link_lagging(feature: LinksFeature) -> Conditions:
     Level.WARNING,
     headline="Mirror topic {name} has stopped",
     expr="sprawl_link_stopped > 0",
-    summary="$topic no longer follows its source, or is stale. See sprawl-admin link describe.",
+    summary="$topic has stopped mirroring its source, or is stale. See sprawl-admin link describe.",
 )
 def link_stopped(feature: LinksFeature) -> Conditions:
     """A topic no longer follows [the source cluster](how-to/from-kafka.md), because it was deleted or re-created
@@ -57,7 +57,7 @@ def link_stopped(feature: LinksFeature) -> Conditions:
     for topic, (link, reason) in () if links is None else links.stopped().items():
         cause = f"topic {topic} differs from its source: {reason}"
         command = f"sprawl-admin link verify {link} --topics {topic} --quick"
-        yield ActiveCondition(Subject.topic(topic), 1, cause, "compare both clusters to get the fix", command)
+        yield ActiveCondition(Subject.topic(topic), 1, cause, "compare both clusters to find the fix", command)
 
 
 @AlertKind(

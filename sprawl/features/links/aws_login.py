@@ -44,7 +44,7 @@ class AwsSigner:
             return region
         if match := _REGION_IN_HOST.search(host):
             return match[1]
-        raise SaslError(f'the name {host} has no region of AWS: add awsRegion="..." to sasl.jaas.config')
+        raise SaslError(f'the host name {host} contains no AWS region: add awsRegion="..." to sasl.jaas.config')
 
     def _present_keys(self) -> Any:
         options = self._options
@@ -54,7 +54,7 @@ class AwsSigner:
             self._credentials = Session(profile=options.get("awsProfileName")).get_credentials()
         if self._credentials is None:
             raise SaslError(
-                "this node has no credentials for AWS: give it a role, or add an access key to sasl.jaas.config as "
+                "this broker has no credentials for AWS: give it a role, or add an access key to sasl.jaas.config as "
                 'username="..." password="..."'
             )
         return self._credentials.get_frozen_credentials()

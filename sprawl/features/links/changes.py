@@ -213,21 +213,27 @@ def promoted_topics(image: MetadataImage, link: str) -> list[str]:
 def why_not_followed(image: MetadataImage, link: str, topic: SourceTopic) -> str:
     """Returns the reason why a link cannot follow a topic; empty if it can."""
     if topic.id == NO_ID:
-        return "the source has no id for this topic: it must run Apache Kafka 2.8 or newer, with its protocol"
+        return (
+            "the source reports no topic ID for it: the source must run Apache Kafka 2.8 or newer, with a matching "
+            "inter.broker.protocol.version"
+        )
     if topic.name not in image.topics:
         if find_kept(image, topic.id) is not None:  # a mirror has the id of its source, and would take the kept logs
-            return "it was deleted here: `topic undelete` brings it back, and after `topic delete --purge` it is copied"
+            return (
+                "it was deleted here: restore it with `topic undelete`, or run `topic delete --purge` to mirror it "
+                "again"
+            )
         if (renamed := image.topics_by_id.get(topic.id)) is not None:
             return f"it was undeleted here as {renamed.name}"
         target = target_of(topic.settings or {})
-        return target and f"it is a delay topic, whose records come here when the source delivers them to {target}"
+        return target and f"it is a delay topic, whose records are mirrored once the source delivers them to {target}"
     here = linked_topic(image, topic.name)
     if here.is_promoted and here.link == link:
         return "it was promoted"
     if not here.is_mirror:
         return "a topic with this name exists here"
     if here.link != link and has_link(image, here.link):
-        return f"the link {here.link!r} follows a topic with this name"
+        return f"the link {here.link!r} already mirrors a topic with this name"
     return ""
 
 
@@ -352,4 +358,4 @@ def _store(image: MetadataImage, topic: str, after: LinkedTopic) -> list[Metadat
 
 
 def _changed_meanwhile(topic: str) -> ApiError:
-    return ApiError(ErrorCode.POLICY_VIOLATION, f"The topic {topic!r} has changed meanwhile: try again.")
+    return ApiError(ErrorCode.POLICY_VIOLATION, f"The topic {topic!r} changed in the meantime: retry.")

@@ -117,5 +117,5 @@ def _content(path: str, read: ReadFile) -> bytes:
         contents = [read(str(file)) for file in sorted(Path(path).iterdir()) if file.is_file()]
     certificates = [content for content in dict.fromkeys(contents) if b"-----BEGIN CERTIFICATE-----" in content]
     if not certificates:
-        raise KeyStoreError(f"the folder {path} has no certificates as PEM")
+        raise KeyStoreError(f"the directory {path} contains no PEM certificates")
     return b"\n".join(certificates)

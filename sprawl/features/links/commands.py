@@ -63,7 +63,7 @@ Settings = Annotated[
     list[str] | None, Option("--set", "-s", help="A setting of the link; may be repeated.", metavar="KEY=VALUE")
 ]
 Topics = Annotated[str, Option("--topics", help="Names of topics.", metavar="TOPIC[,...]")]
-Force = Annotated[bool, Option("--force", help="Also if findings of `link verify` stop this step.")]
+Force = Annotated[bool, Option("--force", help="Proceed even if findings of `link verify` block this step.")]
 Everything = Annotated[bool, Option("--all", help="All topics of the link.")]
 
 
@@ -75,15 +75,18 @@ def link_create(
         str,
         Option(
             "--from",
-            help="Brokers of the cluster to follow, or the properties file of a client, with its TLS and login.",
+            help=(
+                "Bootstrap servers of the cluster to mirror, or a client properties file with its TLS and SASL "
+                "settings."
+            ),
             metavar="HOST:PORT[,...]|FILE",
         ),
     ],
     topics: Annotated[
-        str, Option("--topics", help="Regular expressions for topic names.", metavar="PATTERN[,...]")
+        str, Option("--topics", help="Regular expressions for the topics to mirror.", metavar="PATTERN[,...]")
     ] = "",
     exclude: Annotated[
-        str, Option("--exclude", help="The same for topics to leave out.", metavar="PATTERN[,...]")
+        str, Option("--exclude", help="Regular expressions for the topics to exclude.", metavar="PATTERN[,...]")
     ] = "",
     settings: Settings = None,
     yes: Yes = False,
@@ -100,12 +103,12 @@ def link_create(
     body = NewLink(name, wanted, plan=not yes)
     if yes:
         link = ask(where, "POST", "/v1/links", body, _WAIT_LIMIT_SECONDS, answer=LinkDetails)
-        report(f"{name} follows {source}; `sprawl-admin link describe {name}` shows the progress", [link], output)
+        report(f"{name} is mirroring {source}; `sprawl-admin link describe {name}` shows the progress", [link], output)
         return
     plan = ask(where, "POST", "/v1/links", body, _WAIT_LIMIT_SECONDS, answer=LinkPlan)
     show_rows(plan.topics, output)
     click.echo(plan.summary, err=True)
-    click.echo(plan.problem or "nothing is followed yet; add --yes to proceed", err=True)
+    click.echo(plan.problem or "nothing is mirrored yet; add --yes to proceed", err=True)
 
 
 def _source(typed: str) -> dict[str, str]:
@@ -161,7 +164,7 @@ def _as_texts(link: LinkDetails) -> Cells:
     groups = {side: [group.group for group in link.groups if group.reads == side] for side in _SIDES}
     late = [topic for topic in link.written_back if topic.problem or topic.lag != 0]
     written_back = [f"{len(link.written_back) - len(late)} up to date"] if link.written_back else []
-    written_back += [f"{topic.topic}: " + (topic.problem or f"{topic.lag} records to go") for topic in late]
+    written_back += [f"{topic.topic}: " + (topic.problem or f"{topic.lag} records behind") for topic in late]
     texts = {
         "name": link.name,
         "settings": " ".join(f"{key}={'(PEM)' if value.startswith(_PEM) else value}" for key, value in settings),
@@ -198,11 +201,11 @@ def link_verify(
     topics: Annotated[str, Option("--topics", help="Only these topics.", metavar="TOPIC[,...]")] = "",
     quick: Annotated[bool, Option("--quick", help="Compare only the last records of each partition.")] = False,
     accept_gaps: Annotated[
-        bool, Option("--accept-gaps", help="Forget the records that expired before they were copied.")
+        bool, Option("--accept-gaps", help="Stop reporting records that expired before they were copied.")
     ] = False,
     accept: Annotated[
         list[str] | None,
-        Option("--accept", help="Accept a finding whose remedy allows that; may be repeated.", metavar="SUBJECT"),
+        Option("--accept", help="Accept a finding, if its fix allows that; may be repeated.", metavar="SUBJECT"),
     ] = None,
     output: OutputOption = None,
 ) -> None:
@@ -239,7 +242,7 @@ def _verify(where: NodeTarget, name: str, body: TopicsToVerify) -> VerificationR
 def _compare_all(where: NodeTarget, name: str, topics: list[str], inventory: VerificationReport) -> VerificationReport:
     """Compares the unread records. Returns the inventory with their findings: a new one if that has taken long."""
     if resumed := inventory.resumed_offsets:
-        click.echo(f"an interrupted run has compared {resumed:,} offsets; this one goes on from there", err=True)
+        click.echo(f"an interrupted run has already compared {resumed:,} offsets; resuming from there", err=True)
     unread = inventory.unread
     total = _offsets_in(unread)
     began = reported = time.monotonic()
@@ -268,7 +271,7 @@ def _offsets_in(ranges: Sequence[RecordRange]) -> int:
 
 def _progress(total: int, left: int, seconds: float) -> str:
     estimate = f", about {math.ceil(seconds * left / (total - left) / 60)} min" if left < total else ""
-    return f"{left:,} offsets are still to be compared{estimate}; --quick leaves them out"
+    return f"{left:,} offsets remain to be compared{estimate}; --quick skips them"
 
 
 def _finding_cells(finding: LinkFindingRow) -> Cells:
@@ -286,7 +289,7 @@ def _finding_cells(finding: LinkFindingRow) -> Cells:
 
 def _counts(findings: Sequence[LinkFindingRow]) -> str:
     mattering = sum(finding.matters for finding in findings)
-    return f"findings that matter: {mattering}, notes: {len(findings) - mattering}"
+    return f"problems: {mattering}, notes: {len(findings) - mattering}"
 
 
 def _names(topics: str) -> list[str]:
@@ -298,7 +301,7 @@ def link_alter(
     where: NodeTarget,
     name: Name,
     source: Annotated[
-        str, Option("--from", help="Other brokers, or another properties file.", metavar="HOST:PORT[,...]|FILE")
+        str, Option("--from", help="New bootstrap servers, or a new properties file.", metavar="HOST:PORT[,...]|FILE")
     ] = "",
     settings: Settings = None,
     unset: Annotated[
@@ -333,7 +336,7 @@ def link_resume(where: NodeTarget, name: Name) -> None:
     Example: `sprawl-admin link resume old`
     """
     ask(where, "POST", f"{_path(name)}/resume", LinkPause(), answer=object)
-    click.echo(f"the link {name} copies again")
+    click.echo(f"the link {name} is resumed")
 
 
 def _chosen_topics(topics: str, everything: bool) -> list[str]:
@@ -363,8 +366,10 @@ def _change(
 def link_refresh(
     where: NodeTarget,
     name: Name,
-    topics: Annotated[str, Option("--topics", help="Topics to copy anew.", metavar="TOPIC[,...]")],
-    force: Annotated[bool, Option("--force", help="Also topics whose home is here, and last copies.")] = False,
+    topics: Annotated[str, Option("--topics", help="Topics to copy again from the start.", metavar="TOPIC[,...]")],
+    force: Annotated[
+        bool, Option("--force", help="Also refresh promoted topics, and mirrors that hold the last copy of records.")
+    ] = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -385,14 +390,14 @@ def link_promote(
         int,
         Option(
             "--quiet",
-            help="Seconds for which no record may have come to the source directly.",
+            help="Seconds for which the source must have received no direct writes.",
             metavar="SECONDS",
             min=0,
         ),
     ] = 60,
     force: Annotated[
         bool,
-        Option("--force", help="Abort open transactions; accept stale topics, equal producer ids and findings."),
+        Option("--force", help="Abort open transactions, and accept stale topics, producer ID conflicts and findings."),
     ] = False,
     yes: Yes = False,
     output: OutputOption = None,
@@ -458,11 +463,11 @@ def link_delete(
             click.echo(f"warning: {visible(str(finding))}", err=True)
     following = [topic.topic for topic in link.topics if not topic.stopped]
     if following and link.promoted:
-        warning = f"not promoted, and without the link they get no new records: {some_names(following)}"
+        warning = f"these topics are not promoted, and get no new records without the link: {some_names(following)}"
         click.echo(f"warning: {visible(warning)}", err=True)
     if not yes:
         show_rows(link.topics, output)
-        click.echo("the link is still there; --yes deletes it", err=True)
+        click.echo("nothing was changed; --yes deletes the link", err=True)
         return
     ask(where, "DELETE", f"{path}?force=true" if force else path, min_seconds=2 * _WAIT_LIMIT_SECONDS, answer=object)
-    report(f"deleted the link {name}; its topics stay as read-only copies", [LinkName(name)], output)
+    report(f"deleted the link {name}; its topics remain as read-only copies", [LinkName(name)], output)

@@ -193,7 +193,7 @@ class LinksFeature(OptionalFeature):
         try:
             settings = await node.runtime.in_thread(self._first_settings)
         except (OSError, ValueError) as problem:
-            log.error("cannot follow another cluster: %s: %s", node.config.sprawl_follow_config, problem)
+            log.error("cannot mirror another cluster: %s: %s", node.config.sprawl_follow_config, problem)
             return
         addresses = settings.get("bootstrap.servers", "")
         while not node.image().features.get(LINKS):
@@ -203,15 +203,15 @@ class LinksFeature(OptionalFeature):
                 if isinstance(problem, ApiError) and problem.code is ErrorCode.DUPLICATE_RESOURCE:
                     return  # another node was quicker
                 if isinstance(problem, ApiError) and not problem.code.retriable:
-                    log.error("cannot follow %s: %s", addresses, problem)
+                    log.error("cannot mirror %s: %s", addresses, problem)
                     return
-                log.warning("cannot follow %s yet, retrying: %s", addresses, problem)
+                log.warning("cannot mirror %s yet, retrying: %s", addresses, problem)
                 await sleep(_PAUSE)
             else:
                 return
         if not has_link(node.image(), FIRST_LINK):
             why = f"the link {FIRST_LINK} was deleted: `sprawl-admin link create`"
-            log.info("not following %s, because %s", addresses, why)
+            log.info("not mirroring %s, because %s", addresses, why)
 
     def _first_settings(self) -> dict[str, str]:
         """Reads the settings of the first link. Raises `OSError`, `ValueError`."""
@@ -271,7 +271,7 @@ class LinksFeature(OptionalFeature):
             if self._verify_orders is None:
                 check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, CLUSTER)
                 name = order.link_name if isinstance(order, LinkQuery) else ""
-                raise ApiError(ErrorCode.RESOURCE_NOT_FOUND, f"There is no link {name!r}; there are: none.")
+                raise ApiError(ErrorCode.RESOURCE_NOT_FOUND, f"Link {name!r} does not exist; available: none.")
             check_access(self._metadata.authorizer, requester, right, CLUSTER)
             if not call.cancellable:
                 return await method(self._verify_orders)(requester, order)
@@ -301,7 +301,7 @@ class LinksFeature(OptionalFeature):
         """Returns the service for the question of a node. Raises `ApiError`."""
         check_access(self._metadata.authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         if self.service is None:
-            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "no link runs here yet")
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "no link is running on this broker yet")
         return self.service
 
     async def _findings_of(self, link: str, node: int, only_there: Sequence[RecordRange]) -> NodeFindings:
@@ -314,7 +314,10 @@ class LinksFeature(OptionalFeature):
         except ApiError as refusal:
             if refusal.code is not ErrorCode.INVALID_REQUEST:
                 raise
-            log.warning("only an event names a gap of a mirror, because the controller is older: %s", refusal)
+            log.warning(
+                "a gap in a mirror is recorded only as an event, because the controller runs an older version: %s",
+                refusal,
+            )
 
     async def _written(self, link: str) -> dict[tuple[str, int], int]:
         ends: dict[tuple[str, int], int] = {}
@@ -322,7 +325,7 @@ class LinksFeature(OptionalFeature):
             try:
                 answer = await self._ask_leader(node, link_calls.WRITTEN_ENDS, LinkQuery(link))
             except (ApiError, ClientError) as problem:  # `link verify` names the groups whose positions wait
-                log.debug("link %s: node %d does not tell what it has written back: %s", link, node, problem)
+                log.debug("link %s: broker %d did not report what it has written back: %s", link, node, problem)
             else:
                 ends |= {written.place: written.end for written in answer}
         return ends
@@ -366,12 +369,12 @@ class LinksFeature(OptionalFeature):
         if config.sprawl_link and header.is_transactional:
             raise ApiError(
                 ErrorCode.POLICY_VIOLATION,
-                f"{partition.topic} follows another cluster, which does not know the transactions of this one: produce "
-                "there, or promote the topic first",
+                f"{partition.topic} mirrors another cluster, so transactions of this cluster cannot write to it: "
+                "produce to the source, or promote the topic first",
             )
         forwarder = None if self.service is None else self.service.forwarder_of(partition)
         if forwarder is None:
-            refusal = ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{partition}: the link does not run now: retry")
+            refusal = ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{partition}: the link is not running: retry")
             partition.rejected.observe(header, refusal, self._node.runtime.clock.monotonic())
             raise refusal
         return forwarder.pass_on(partition, records, header, append_here, seconds, context)

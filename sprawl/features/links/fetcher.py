@@ -188,7 +188,7 @@ class MirrorFetcher:
                 await sleep(0)
                 continue
             if answer.error_code:
-                await self._fail_all(f"the source answers {error_code(answer.error_code).name}")
+                await self._fail_all(f"the source returned {error_code(answer.error_code).name}")
                 continue
             await self._take(answer)
             self._follow_starts()
@@ -200,7 +200,7 @@ class MirrorFetcher:
 
     async def _fail_all(self, reason: str) -> None:
         """Ends the session after a fetch that failed as a whole. The lag of its partitions is unknown now."""
-        log.debug("broker %d of the source gives no records, retrying: %s", self._broker, reason)
+        log.debug("cannot fetch from broker %d of the source, retrying: %s", self._broker, reason)
         self._requests.forget()
         for key, mirror in list(self._followed.all.items()):
             mirror.problem = reason
@@ -264,7 +264,7 @@ class MirrorFetcher:
             except (ApiError, ClientError, ProtocolError, OSError, ValueError) as problem:
                 reason = problem.message if isinstance(problem, ApiError) else str(problem)
                 if mirror.problem != reason:
-                    log.warning("%s: not taken from the source, retrying: %s", partition, reason)
+                    log.warning("%s: fetch from the source failed, retrying: %s", partition, reason)
                 mirror.problem = reason
                 self._followed.pause(key)
 
@@ -307,9 +307,9 @@ class MirrorFetcher:
             case LocateAgain(error):
                 self._followed.pause(key)
                 self._events.moved((topic_id_of(key), key[1]))
-                mirror.problem = f"the source answers {error.name}"
+                mirror.problem = f"the source returned {error.name}"
             case TryLater(error):
-                raise ApiError(error, f"the source answers {error.name}")
+                raise ApiError(error, f"the source returned {error.name}")
             case GiveUp(reason):
                 self._followed.pause(key)
                 await self._events.stop(partition, reason)
@@ -325,7 +325,7 @@ class MirrorFetcher:
                     try:
                         partition.log.start.advance(reached)
                     except ApiError as problem:
-                        log.warning("%s: old records not deleted yet, retrying: %s", partition, problem)
+                        log.warning("%s: cannot delete old records yet, retrying: %s", partition, problem)
                         continue
                     partition.watchers.changed()
                 if reached > partition.trimmed_until and self._events.follows_start(partition.topic):
@@ -368,7 +368,7 @@ class MirrorFetcher:
         place = partition.topic, partition.index
         leaders = {place: Leader(self._broker, epoch)}
         start, end = [(await offsets_of(self._source, leaders, which))[place] for which in (EARLIEST, LATEST)]
-        check(start.error_code or end.error_code, "the source does not tell its offsets")
+        check(start.error_code or end.error_code, "the source did not report its offsets")
         return start.offset, end.offset
 
     async def _ends_in_old_format(self, mirror: MirrorPartition, first: int, last: int) -> bool:

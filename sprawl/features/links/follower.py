@@ -117,7 +117,7 @@ class LinkFollower:
                 try:
                     await self._locate()
                 except (ApiError, ClientError) as problem:
-                    log.debug("the source does not tell its leaders, retrying: %s", problem)
+                    log.debug("the source did not report its leaders, retrying: %s", problem)
                     for key in self._lost:
                         self.mirrors[key].problem = str(problem)
                 if self._lost:
@@ -154,7 +154,7 @@ class LinkFollower:
             for partition in topic.partitions
         }
         refusals = {
-            topic.name: f"the source answers {error_code(topic.error_code).name}"
+            topic.name: f"the source returned {error_code(topic.error_code).name}"
             for topic in answer.topics
             if topic.error_code
         }
@@ -186,7 +186,7 @@ class LinkFollower:
         ends = await offsets_of(self._source, leaders, LATEST)
         starts = await offsets_of(self._source, leaders, start_ms)
         for place, mirror in zip(leaders, new.values(), strict=True):
-            check(ends[place].error_code or starts[place].error_code, "the source does not tell where to start")
+            check(ends[place].error_code or starts[place].error_code, "the source did not report the start offset")
             partition = mirror.partition
             first = starts[place].offset
             async with partition.replica.lock:

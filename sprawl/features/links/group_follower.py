@@ -155,7 +155,7 @@ class GroupFollower:
 
     async def run(self) -> None:
         """Looks until it is cancelled."""
-        await keep_polling(self, _EVERY, f"link {self._link}: positions of groups not copied")
+        await keep_polling(self, _EVERY, f"link {self._link}: cannot copy group offsets")
 
     async def poll(self) -> None:
         """Raises `ApiError`, `ClientError`."""
@@ -216,7 +216,7 @@ class GroupFollower:
                 followed.awaited_topics = share.awaited_topics
                 positions = starts
         if isinstance(positions, ErrorCode):
-            raise ApiError(positions, f"the source answers {positions.name}")
+            raise ApiError(positions, f"the source returned {positions.name}")
         while True:
             self._written = None
             ends = await self._ends(positions)
@@ -228,9 +228,9 @@ class GroupFollower:
         self._read_again.add(name)
         await self._exchange(followed, positions, sends=False)
         if followed.awaited_topics:
-            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{min(followed.awaited_topics)} is not here yet")
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{min(followed.awaited_topics)} is not mirrored yet")
         if any((at.topic, at.partition) not in followed.ends for at in positions):
-            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "a leader here does not tell where its partition ends")
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "a leader in this cluster did not report its end offset")
 
     async def must_wait(self, name: str, problem: BaseException | None) -> bool:
         """Returns True if a group may lack all its positions. Raises `ApiError`.
@@ -297,7 +297,7 @@ class GroupFollower:
             await topic.ensure_topic()
         coordinators = {name: topic.leader_of(name) async for name in cooperatively(listed)}
         uncoordinated = [name for name, node in coordinators.items() if node is None or node < 0]
-        self._left_out = [_unchecked(name, "no node coordinates it here now") for name in uncoordinated]
+        self._left_out = [_unchecked(name, "it currently has no coordinator in this cluster") for name in uncoordinated]
         groups = [listed[name] for name, node in coordinators.items() if node == self._services.node_id]
         groups += await self._unlisted(listed)
         known = {name: self._groups[name] for name in self._read_again if name in self._groups}
@@ -582,7 +582,7 @@ class GroupFollower:
         except ApiError as refusal:
             if refusal.code not in _HAS_MEMBERS:
                 raise
-            log.debug("group %s has members here now, and keeps its positions: %s", name, refusal)
+            log.debug("group %s now has members in this cluster, so its offsets are not overwritten: %s", name, refusal)
 
     def _has_had_members(self, name: str) -> bool:
         """Raises `ApiError`."""
@@ -629,11 +629,11 @@ def _unchecked(group: str, reason: str) -> LinkFinding:
 
 def _not_sent(group: str, error: ErrorCode, places: Iterable[TopicNamePartition]) -> LinkFinding:
     if error.retriable:
-        return _unchecked(group, f"the source answers {error.name} to its positions")
+        return _unchecked(group, f"the source returned {error.name} for its offsets")
     return LinkFinding.of(
         FindingKind.WAY_BACK_BROKEN,
         f"group {group}",
-        f"its positions do not go back, because the source answers {error.name}",
+        f"its offsets are not written back, because the source returned {error.name}",
         "grant the link's user READ on the group there, or add the group to groups.exclude",
         tuple(sorted({at.topic for at in places})),
     )
@@ -645,7 +645,7 @@ def _not_copied(group: str, refusal: ApiError, positions: SourceOffsets) -> Link
     return LinkFinding.of(
         FindingKind.GROUP_NOT_COPIED,
         f"group {group}",
-        f"its positions are not copied: {refusal.message}",
+        f"its offsets are not copied: {refusal.message}",
         "remove the cause here, or add the group to groups.exclude",
         tuple(sorted({at.topic for at in positions})),
     )

@@ -120,7 +120,7 @@ class GroupSettingsFollower:
 
     async def run(self) -> None:
         """Copies until it is cancelled."""
-        await keep_polling(self, _EVERY, f"link {self._link}: settings of groups not copied")
+        await keep_polling(self, _EVERY, f"link {self._link}: cannot copy group settings")
 
     async def poll(self) -> None:
         """Raises `ApiError`, `ClientError`."""

@@ -67,9 +67,9 @@ class AwsIdentity:
         """Raises `ValueError`."""
         options = jaas_options(settings)
         if "awsRoleArn" in options:
-            raise ValueError("awsRoleArn is not supported: name a profile with this role_arn as awsProfileName")
+            raise ValueError("awsRoleArn is not supported: specify a profile with this role_arn as awsProfileName")
         if ("username" in options) != ("password" in options):
-            raise ValueError("an access key needs its id as username, and its secret as password")
+            raise ValueError("an access key needs its ID as username, and its secret as password")
         return cls(options)
 
 
@@ -151,7 +151,7 @@ class LinkLogin:
             token = str(issued["access_token"])
             seconds = float(issued.get("expires_in", 0))
         except (ValueError, KeyError, TypeError, RecursionError):
-            raise SaslError(f"no token from {_URL}, status {answer.status}: check the client's id and secret") from None
+            raise SaslError(f"no token from {_URL}, status {answer.status}: check the client's ID and secret") from None
         self._token = token
         self._renew_at = self._runtime.clock.monotonic() + _USED_PART * seconds
 
@@ -165,4 +165,4 @@ def check_security(settings: LinkSettings) -> None:
         if settings.encrypted:
             client_context(for_client)
     except (OSError, ValueError) as problem:
-        raise ApiError(ErrorCode.INVALID_CONFIG, f"the settings for TLS or login cannot be used: {problem}") from None
+        raise ApiError(ErrorCode.INVALID_CONFIG, f"the TLS or SASL settings cannot be used: {problem}") from None

@@ -21,25 +21,25 @@ def measure_links(registry: Registry, links: LinksFeature) -> None:
     for name, text, label, read in (
         (
             "sprawl_link_lag_seconds",
-            "Seconds for which records of a link have been missing here, or at the former source of a promoted topic.",
+            "Lag of a link in seconds, either to this cluster or to the former source of a promoted topic.",
             "link",
             rows(lambda service: service.lags()),
         ),
         (
             "sprawl_link_lag_records",
-            "Records missing here or at a former source, in partitions led by this node; absent while unknown.",
+            "Lag of a link in records, in either direction, for partitions led by this broker. Absent while unknown.",
             "link",
             rows(lambda service: service.missing_records()),
         ),
         (
             "sprawl_link_copied_bytes",
-            "Bytes that this node has copied from another cluster since its start.",
+            "Bytes that this broker has copied from another cluster since its start.",
             "link",
             rows(lambda service: service.copied_bytes()),
         ),
         (
             "sprawl_link_stopped",
-            "1: the topic no longer follows another cluster, or is stale. The controller reports it.",
+            "1 if the topic has stopped mirroring, or is stale. Reported by the controller.",
             "topic",
             rows(lambda service: dict.fromkeys(service.stopped(), 1.0)),
         ),
@@ -47,7 +47,7 @@ def measure_links(registry: Registry, links: LinksFeature) -> None:
         registry.table(name, text, (label,), read)
     registry.table(
         "sprawl_link_left_behind",
-        "1: new records of a promoted partition no longer reach its former source.",
+        "1 if new records of a promoted partition no longer reach its former source.",
         ("topic", "partition"),
         lambda: (
             [] if (service := links.service) is None else [((topic, str(at)), 1) for topic, at in service.left_behind()]

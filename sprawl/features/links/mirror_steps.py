@@ -138,7 +138,7 @@ def next_step(end: MirrorEnd, answer: PartitionData) -> Step:
 
 
 def _lose(end: MirrorEnd, offset: int) -> Step:
-    return GiveUp(f"the source has lost records from offset {offset} on") if end.is_diskless else Truncate(offset)
+    return GiveUp(f"the source has lost records from offset {offset} onward") if end.is_diskless else Truncate(offset)
 
 
 def _common_end(end: MirrorEnd, epoch: int, end_offset: int) -> int:
@@ -160,9 +160,9 @@ def within_bounds(end: MirrorEnd, first: int, last: int) -> Step:
         if end.is_empty and not end.is_diskless:
             return BeginAt(last)
         return GiveUp(
-            f"the source ends at offset {last}, before this copy at {end.offset}, and does not know the leader epoch "
-            "of the copy's last record"
+            f"the source ends at offset {last}, before the mirror's end at {end.offset}, and does not have the "
+            "leader epoch of the mirror's last record"
         )
     if end.is_empty:
         return Append()
-    return GiveUp(f"the source does not know the leader epoch of the copy's last record, at offset {end.offset - 1}")
+    return GiveUp(f"the source does not have the leader epoch of the mirror's last record, at offset {end.offset - 1}")

@@ -56,7 +56,7 @@ def with_progress(
     problems = (link.acl_problem, *(node.group_problem for node in nodes))
     warnings = [
         *dict.fromkeys(problem for problem in problems if problem and problem != link.problem),
-        *(f"node {node} does not answer" for node in silent),
+        *(f"broker {node} does not respond" for node in silent),
     ]
     mirrors = [_mirror(link, name, parts[name], whole=not silent) for name in sorted(link.topics)]
     situation = LinkSituation(
@@ -210,9 +210,11 @@ def _loss(parts: Sequence[FollowedPartition]) -> str:
     if not parts or any(part.source_end is None for part in parts):
         return "loses an unknown number of records"
     if not any(part.problem for part in parts):
-        return f"loses {_lag(parts)} records; the source still answers, and `link promote` would lose none"
+        return f"loses {_lag(parts)} records; the source is still reachable, and `link promote` would lose none"
     seconds = max(part.seconds for part in parts)
-    return f"loses {_lag(parts)} records, and all that the source took in the last {duration_text(seconds)} or more"
+    return (
+        f"loses {_lag(parts)} records, plus all that the source accepted in the last {duration_text(seconds)} or more"
+    )
 
 
 def _written_back(link: KnownLink, partitions: Sequence[WrittenBackPartition]) -> list[WrittenBackTopic]:

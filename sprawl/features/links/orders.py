@@ -107,7 +107,7 @@ class LinkOrders:
         try:
             yield source
         except ClientError as problem:
-            raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, f"The source does not answer: {problem}") from None
+            raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, f"The source does not respond: {problem}") from None
         finally:
             await source.close()
 
@@ -120,7 +120,7 @@ class LinkOrders:
         if wanted.sasl_mechanism == AWS_MSK_IAM:
             require(image, Capability.AWS_MSK_IAM)
         if wanted.forwards and not LinkSettings.accepted(before).forwards and has_older_ids(image):
-            first = "This cluster has producers whose ids the source may give out, too: set writes=forward later."
+            first = "This cluster has producer IDs that the source may also allocate: set writes=forward later."
             if reason := why_not_forwarded(await self.homes.low_ids()) if image.features.get(LINKS) else first:
                 raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
 
@@ -184,7 +184,7 @@ class LinkOrders:
             answer = await source.metadata(topics, with_rights=True)
         for topic in answer.topics:
             if not topic.error_code and (lacks := missing_rights(topic, source.settings)):
-                step = "Grant these permissions there, or leave the topic out with topics.exclude."
+                step = "Grant these permissions at the source, or add the topic to topics.exclude."
                 raise ApiError(ErrorCode.POLICY_VIOLATION, f"{topic.name}: {lacks}. {step}")
 
     async def refresh(self, order: HomeOrder) -> list[TopicOutcome]:

@@ -60,7 +60,7 @@ def why_ids_meet(producers: Sequence[LowProducer], topics: Iterable[str]) -> dic
     own = {producer.id: producer for producer in producers if not producer.linked}
     mirrors = set(topics)
     return {
-        producer.topic: f"the source has a producer with the same id as {_restart(own[producer.id])}, or use --force"
+        producer.topic: f"the source has a producer with the same ID as {_restart(own[producer.id])}, or use --force"
         for producer in producers
         if producer.topic in mirrors and producer.id in own
     }
@@ -69,11 +69,11 @@ def why_ids_meet(producers: Sequence[LowProducer], topics: Iterable[str]) -> dic
 def why_not_forwarded(producers: Sequence[LowProducer]) -> str:
     """Returns the reason why writes cannot be passed on yet. Ignores transactions, which are never passed on."""
     own = next((producer for producer in producers if not producer.linked and not producer.transactional), None)
-    return "" if own is None else f"The source may give out the same id as that of {_restart(own)}."
+    return "" if own is None else f"The source may allocate the same ID as that of {_restart(own)}."
 
 
 def _restart(producer: LowProducer) -> str:
-    advice = "give it another transactional id" if producer.transactional else "restart it"
+    advice = "give it another transactional ID" if producer.transactional else "restart it"
     return (
         f"producer {producer.id} of the topic {producer.topic} here, which is older than the first link: "
         f"{advice} and wait {_ACTIVE_MINUTES} minutes"

@@ -53,7 +53,7 @@ async def _last_copy(
     here = image.topics[topic]
     (there,) = (await source.metadata([topic])).topics
     if there.error_code:
-        return f"this may be the last copy, because the source answers {error_code(there.error_code).name}", True
+        return f"this may be the last copy, because the source returned {error_code(there.error_code).name}", True
     if there.topic_id != here.id:
         return "this deletes the last copy of the former topic's records; `link failover` keeps it", False
     if linked_topic(image, topic).state is MirrorState.DIVERGED:
@@ -64,7 +64,7 @@ async def _last_copy(
     leaders = {(topic, part.partition_index): Leader(part.leader_id) for part in there.partitions}
     source_starts = await offsets_of(source, leaders, EARLIEST)
     for answer in (*starts.values(), *source_starts.values()):
-        check(answer.error_code, f"a leader of {topic} does not tell its first offset")
+        check(answer.error_code, f"the leader of a partition of {topic} did not report its log start offset")
     older = sum(max(source_starts[place].offset - starts[place].offset, 0) for place in starts.keys() & leaders.keys())
     return (f"only this archive still has the oldest {older:,} records", True) if older else ("", False)
 
@@ -76,7 +76,7 @@ async def _state_there(image: MetadataImage, topic: str, source: SourceCluster) 
         (described,) = await source.topic_settings([topic], (LINK, PROMOTED))
         if metadata.topic_id == image.topics[topic].id and not described.error_code:
             return LinkedTopic.of({setting.name: setting.value for setting in described.configs if setting.value})
-    raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic {topic!r} is no topic of the link's source.")
+    raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic {topic!r} does not exist at the link's source.")
 
 
 def why_it_stays(here: LinkedTopic, there: LinkedTopic, *, force: bool) -> str:
@@ -84,8 +84,12 @@ def why_it_stays(here: LinkedTopic, there: LinkedTopic, *, force: bool) -> str:
     if here.is_mirror:
         return f"it belongs to the link {here.link!r}"
     if there.is_mirror or there.state is MirrorState.PROMOTED:
-        return "the source has a link for it, which may lead here: fail over there, or delete that link"
-    return "" if force else "its home is here: save what the source lacks (`topic consume`), then use --force"
+        return "the source mirrors it through a link, possibly from this cluster: fail over there, or delete that link"
+    return (
+        ""
+        if force
+        else "it has been promoted here: save the records that the source lacks (`topic consume`), then use --force"
+    )
 
 
 def own_records(here: LinkedTopic, there: LinkedTopic, ends: Sequence[int]) -> str:
@@ -95,7 +99,7 @@ def own_records(here: LinkedTopic, there: LinkedTopic, ends: Sequence[int]) -> s
         return "records that the source lacks will be lost; their number is unknown"
     starts = [*parted, *[0] * len(ends)]
     lost = [
-        f"{end - starts[index]} of partition {index} from offset {starts[index]} on"
+        f"{end - starts[index]} of partition {index} from offset {starts[index]} onward"
         for index, end in enumerate(ends)
         if end > starts[index]
     ]

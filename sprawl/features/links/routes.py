@@ -45,7 +45,7 @@ from sprawl.features.links.operations import (
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 Order = TypeVar("Order", bound=LinkQuery)
-_Force = Annotated[bool, "True: also if findings of `verify` stop this step."]
+_Force = Annotated[bool, "If true, proceed even if findings of `verify` block this step."]
 
 
 class LinkRoutes(HttpRoutes):
@@ -56,7 +56,7 @@ class LinkRoutes(HttpRoutes):
 
     @route("POST", "/v1/links", problems=(409,))
     async def create_link(self, call: ApiCall, body: NewLink) -> LinkPlan | LinkDetails:
-        """Follow topics of another cluster. Returns the plan, or the new link."""
+        """Mirror topics from another cluster. Returns the plan, or the new link."""
         order = NewLinkOrder(body.name, body.settings)
         plan = await self._order(call, link_calls.PLAN_LINK, order)
         if body.plan:
@@ -131,14 +131,14 @@ class LinkRoutes(HttpRoutes):
 
     @route("POST", "/v1/links/{link}/promote", problems=(409, 429))
     async def promote_topics(self, call: ApiCall, link: str, body: TopicsToPromote) -> list[TopicOutcome]:
-        """Make copies ordinary topics, which no longer follow the source. Producers that write here wait for less than
+        """Promote mirrors to ordinary topics. Producers that write here wait for less than
         a second."""
         order = HomeOrder(link, body.topics, body.plan, body.quiet, body.force)
         return await self._change_home(call, MoveStep.PROMOTE, order, "Nothing was promoted")
 
     @route("POST", "/v1/links/{link}/return", problems=(409, 429))
     async def return_topics(self, call: ApiCall, link: str, body: TopicsToReturn) -> list[TopicOutcome]:
-        """Make the former source of promoted topics their home again. Producers may write to them meanwhile."""
+        """Roll back a promotion, so that the former source is the primary again. Producers can keep running."""
         order = HomeOrder(link, body.topics, body.plan, force=body.force)
         return await self._change_home(call, MoveStep.RETURN, order, "Nothing was returned")
 
@@ -158,7 +158,7 @@ class LinkRoutes(HttpRoutes):
         except ApiError as refusal:
             if refusal.code not in (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_CONFIG):
                 raise
-            reason = f"is not verified, because the controller answers: {refusal.message}"
+            reason = f"is not verified, because the controller reported: {refusal.message}"
             return LinkVerification([LinkFinding.of(FindingKind.NOT_VERIFIED, f"link {order.link_name}", reason)])
 
     async def _alter(self, call: ApiCall, order: AlterLinkOrder) -> LinkDetails:

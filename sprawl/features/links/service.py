@@ -91,7 +91,7 @@ class _RunningLink:
             restarting(self.follower.run, f"link {name}"),
             restarting(self.forwarder.run, f"writes of link {name}"),
             restarting(self.groups.run, f"groups of link {name}"),
-            restarting(self.back_writer.run, f"way back of link {name}"),
+            restarting(self.back_writer.run, f"write-back of link {name}"),
         )
         self._watching: list[asyncio.Task[None]] = []
 
@@ -280,13 +280,13 @@ class LinkService:
             if not isinstance(problem, ApiError | ClientError):
                 raise problem
         if late or problems:
-            why = "; ".join(map(str, problems)) or "the source does not answer, or its records are not here yet"
+            why = "; ".join(map(str, problems)) or "the source does not respond, or its records are not mirrored yet"
             for link, task in zip(links, asking, strict=True):
                 failure = None if task in late else task.exception()
                 if (task in late or failure is not None) and await link.groups.must_wait(group, failure):
-                    waits = f"group {group} waits for its positions at the source of a link: {why}"
+                    waits = f"group {group} is waiting for its offsets from the source of a link: {why}"
                     raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, waits)
-            log.warning("group %s begins here with the offsets that were copied last, if any: %s", group, why)
+            log.warning("group %s starts here with the most recently copied offsets, if any: %s", group, why)
 
     def forwarder_of(self, partition: Partition) -> WriteForwarder | None:
         """Returns the object that passes producers' records on, or holds them; None if no running link does that."""
@@ -300,7 +300,7 @@ class LinkService:
         link = self._links.get(question.link_name)
         keys = [(question.topic_id, index) for index in question.partitions]
         if link is None:
-            return [NotReady("the link does not run on its leader")] * len(keys)
+            return [NotReady("the link is not running on its leader")] * len(keys)
         if question.returning:
             return await asyncio.gather(*(link.returning.prepare(key, hold=question.hold) for key in keys))
         return await asyncio.gather(*(link.promoting.prepare(key, question) for key in keys))
@@ -391,7 +391,7 @@ class LinkService:
         """Returns this node's part of `link verify`. Raises `ApiError`, `ClientError`."""
         link = self._links.get(name)
         if link is None:
-            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "the link does not run on this node")
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "the link is not running on this broker")
         groups, findings = await link.groups.verify(only_there)
         return NodeFindings(
             findings + way_back_findings((await self.progress(name)).written_back), groups, knows_starts=True

@@ -180,7 +180,7 @@ class SourceCluster:
         try:
             return cast("T", await self.in_thread(parse))
         except ProtocolError as problem:
-            raise ClientError(f"the source sent an answer that cannot be read: {problem}") from problem
+            raise ClientError(f"the source sent a response that cannot be read: {problem}") from problem
 
     def forget_answers(self) -> None:
         """Lets `news` return all answers again."""
@@ -260,7 +260,7 @@ class SourceCluster:
         try:
             await self._log_in(connection)
         except (SaslError, ClientError) as problem:
-            log.debug("link %s: login not renewed, connecting again: %s", self._link, problem)
+            log.debug("link %s: reauthentication failed, reconnecting: %s", self._link, problem)
             connection.client.abort()
         except asyncio.CancelledError:
             connection.client.abort()  # the broker accepts no other request in the middle of a login
@@ -303,7 +303,7 @@ class SourceCluster:
             self.wrong_addresses.pop((host, port), None)
             if other := self._other_cluster(cluster_id):
                 description = self.wrong_addresses[host, port] = f"{listeners.address(host, port)} leads to {other}"
-                raise WrongClusterError(f"{description}: name the source's own brokers with --from")
+                raise WrongClusterError(f"{description}: specify the source's own brokers with --from")
         except BaseException:
             client.abort()
             raise
@@ -314,7 +314,7 @@ class SourceCluster:
             return "this cluster itself"
         identity = self._identity()
         if identity is not None and cluster_id != identity.cluster_id:
-            return f"the cluster {cluster_id}, but the link follows {identity.cluster_id}"
+            return f"the cluster {cluster_id}, but the link mirrors {identity.cluster_id}"
         return ""
 
     def _identity(self) -> SourceIdentity | None:
@@ -327,7 +327,7 @@ class SourceCluster:
             known = self._addresses.values() or (() if identity is None else identity.brokers)
             return list(dict.fromkeys((*self.settings.addresses, *known)))
         if broker not in self._addresses:
-            raise NotConnectedError(f"the source has no broker {broker} now")
+            raise NotConnectedError(f"the source currently has no broker {broker}")
         return [self._addresses[broker]]
 
     async def _tls(self) -> ssl.SSLContext | None:

@@ -104,7 +104,7 @@ async def coordinator_of(source: SourceCluster, group: str) -> int:
         request.coordinator_keys = [group]
     answer = await source.ask(request, FindCoordinatorResponse)
     coordinator = answer.coordinators[0] if answer.coordinators else answer
-    check(coordinator.error_code, f"the source does not tell the coordinator of group {group}")
+    check(coordinator.error_code, f"the source did not report the coordinator of group {group}")
     return coordinator.node_id
 
 
@@ -201,16 +201,16 @@ async def read_record_states(
 
     Brokers ask this of each other. With the leader epoch that the source has told, it changes nothing there."""
     if await source.version_of(ReadShareGroupStateRequest) < 0:
-        raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "the source does not tell the states of records")
+        raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "the source did not report the states of records")
     finding = FindCoordinatorRequest(key_type=CoordinatorKind.SHARE, coordinator_keys=[str(key)])
     (coordinator,) = (await source.ask(finding, FindCoordinatorResponse, channel=OPTIONAL)).coordinators
-    check(coordinator.error_code, "the source does not tell its share coordinator")
+    check(coordinator.error_code, "the source did not report its share coordinator")
     partition = ReadStatePartition(partition=key.partition, leader_epoch=leader_epoch)
     topic = ReadStateData(topic_id=key.topic_id, partitions=[partition])
     request = ReadShareGroupStateRequest(group_id=key.group_id, topics=[topic])
     answer = await source.ask(request, ReadShareGroupStateResponse, coordinator.node_id, channel=OPTIONAL)
     states = [state for result in answer.results for state in result.partitions]
-    check(states[0].error_code if states else ErrorCode.UNKNOWN_SERVER_ERROR, "the source does not tell the states")
+    check(states[0].error_code if states else ErrorCode.UNKNOWN_SERVER_ERROR, "the source did not report the states")
     return batches_of(states[0].state_batches)
 
 

@@ -11,7 +11,9 @@ from typing import Final
 from sprawl.broker.partitions.partition import Partition
 from sprawl_protocol.batches import headers
 
-LOST_SUCCESSORS: Final = "it may lack keys, because the source has lost records that had replaced older ones here"
+LOST_SUCCESSORS: Final = (
+    "it may lack keys, because the source lost records that had already replaced older values in the mirror"
+)
 """Reason after a truncation. Each replica compacts by itself, so the leader cannot tell that none has."""
 
 
@@ -29,7 +31,7 @@ async def why_stale(partition: Partition, records: memoryview, current_ms: int, 
     newest = await partition.whole_log.max_timestamp_offset()
     if newest is None or limit <= newest[1] <= now_ms:
         return ""  # no key is here yet, or a missed tombstone would be too young for its removal
-    return "it may have missed deletions, because it was behind for longer than delete.retention.ms"
+    return "it may have missed deletions, because it lagged for longer than delete.retention.ms"
 
 
 def _lacks_offsets(records: memoryview, due: int) -> bool:

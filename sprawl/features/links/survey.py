@@ -51,8 +51,8 @@ _WITH_RIGHTS: Final = 8
 _WITH_IDS: Final = 10
 """Versions of Metadata."""
 _WITHOUT_IDS: Final = (
-    "the source has no topic ids, without which a link cannot tell a topic from a later one of the same name: upgrade "
-    "it (Apache Kafka has ids since 2.8, with inter.broker.protocol.version 2.8), or copy it with MirrorMaker"
+    "the source has no topic IDs, which a link needs to detect a re-created topic: upgrade it to Apache Kafka 2.8 or "
+    "newer with inter.broker.protocol.version 2.8 or higher, or use MirrorMaker"
 )
 
 Survey = Callable[[str, SourceCluster], Awaitable[LinkPlan]]
@@ -180,21 +180,21 @@ def missing_rights(topic: MetadataResponseTopic, settings: LinkSettings) -> str:
 def summary(count: int, size: int | None, settings: LinkSettings) -> str:
     topics = f"{count:,} topic{'s' * (count != 1)}"
     if size is None:
-        return f"{topics} of unknown size: the source tells sizes only to users with DESCRIBE on the cluster"
+        return f"{topics} of unknown size: the source reports sizes only to users with DESCRIBE on the cluster"
     if settings.start_ms is not None:
         return f"{topics} with {_bytes(size)}, of which the records from {settings.start} on are copied"
     rate = settings.bytes_per_second if settings.bytes_per_second > 0 else _ASSUMED_RATE
     lasts = duration_text(max(size / rate, 1))
-    return f"{topics} with {_bytes(size)}: all is here in about {lasts}, at {_bytes(rate)}/s"
+    return f"{topics} with {_bytes(size)}: the copy takes about {lasts} at {_bytes(rate)}/s"
 
 
 def why_no_room(needed: int | None, room: int | None, settings: LinkSettings) -> str:
     if needed is None or room is None or needed <= room or settings.start_ms is not None:
         return ""
     return (
-        f"the topics have {_bytes(needed)}, but the disks here have room for {_bytes(room)}, so nothing is copied: "
-        "choose some (--set topics.include=PATTERN), leave out old records (--set start=latest), or keep them in a "
-        "bucket (log.diskless.enable=true)"
+        f"the topics have {_bytes(needed)}, but this cluster's disks have room for only {_bytes(room)}, so nothing "
+        "is copied: select fewer topics (--set topics.include=PATTERN), skip old records (--set start=latest), or "
+        "store them in a bucket (log.diskless.enable=true)"
     )
 
 
@@ -209,12 +209,12 @@ async def until_room(
         except (ApiError, ClientError) as refusal:
             plan = LinkPlan(link, source_id=None, topics=[], summary="", problem=str(refusal))
         if not plan.problem:
-            log.info("link %s follows %s. Next: sprawl-admin link describe %s", link, plan.summary, link)
+            log.info("link %s is mirroring %s. Next: sprawl-admin link describe %s", link, plan.summary, link)
             for problem, count in Counter(row.problem for row in plan.topics if row.problem).items():
-                log.warning("link %s cannot follow %d of the topics: %s", link, count, problem)
+                log.warning("link %s cannot mirror %d of the topics: %s", link, count, problem)
             return
         if not known:
-            log.warning("link %s waits: %s. To change it: sprawl-admin link alter %s", link, plan.problem, link)
+            log.warning("link %s is waiting: %s. To change it: sprawl-admin link alter %s", link, plan.problem, link)
         tell(known := plan.problem)
         await sleep(_EVERY)
 
@@ -251,7 +251,9 @@ async def _room(context: DecisionContext, nodes: BrokerRequests) -> int | None:
         try:
             answer = await nodes.ask(DescribeLogDirsRequest(topics=[]), DescribeLogDirsResponse, node)
         except ClientError as problem:
-            raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, f"node {node} does not tell its space: {problem}") from None
+            raise ApiError(
+                ErrorCode.BROKER_NOT_AVAILABLE, f"broker {node} did not report its free disk space: {problem}"
+            ) from None
         free += [directory.usable_bytes for directory in answer.results if directory.usable_bytes >= 0]
     replicas = min(max(default_replicas(context.image, context.broker), 1), len(active))
     return min(free) * len(active) // replicas if free else None

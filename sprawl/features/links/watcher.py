@@ -87,7 +87,7 @@ class LinkWatcher:
         self._source.forget_answers()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(GroupSettingsFollower(self._name, self._source, self._controller).run())
-            await keep_polling(self, _EVERY, f"link {self._name}: the source cannot be followed now")
+            await keep_polling(self, _EVERY, f"link {self._name}: the source currently cannot be mirrored")
 
     async def poll(self) -> None:
         """Does nothing for topics that are as at the last look, because there may be thousands.
@@ -209,7 +209,9 @@ class LinkWatcher:
 def check_source(answer: MetadataResponse, own_cluster: str) -> None:
     """Raises `ApiError` for a link from a cluster to itself."""
     if answer.cluster_id == own_cluster:
-        raise ApiError(ErrorCode.INVALID_REQUEST, "the link leads to this cluster itself: name brokers of another one")
+        raise ApiError(
+            ErrorCode.INVALID_REQUEST, "the link points to this cluster itself: specify the brokers of another cluster"
+        )
 
 
 def topics_to_follow(source: SourceCluster, answer: MetadataResponse) -> list[MetadataResponseTopic]:

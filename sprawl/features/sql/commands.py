@@ -27,12 +27,12 @@ app = CommandSet()
 def sql(
     where: NodeTarget,
     query: str,
-    rows: Annotated[int, Option("--rows", help="Largest number of rows.", metavar="NUMBER", min=1)] = 10_000,
+    rows: Annotated[int, Option("--rows", help="Maximum number of rows.", metavar="NUMBER", min=1)] = 10_000,
     records: Annotated[
         int | None,
         Option(
             "--records",
-            help="Read so many of the newest records at most.",
+            help="Read at most this many of the newest records.",
             metavar="NUMBER",
             min=1,
             show_default="1000000, and all for latest()",
@@ -43,7 +43,7 @@ def sql(
     """Query topics with SQL. Topics are its tables, and the fields of their values are the columns.
 
     `kafka.timestamp`, `kafka.offset`, `kafka.partition`, `kafka.key` and `kafka.headers` have the rest of a record.
-    `latest(TOPIC)` has the newest record of each key. Exit code 8: partitions are missing in the answer, or a
+    `latest(TOPIC)` has the newest record of each key. Exit code 8: partitions are missing from the result, or a
     key may have a newer record that cannot be read.
 
     Example: `sprawl-admin sql "SELECT customer.name, sum(amount) FROM orders GROUP BY 1"`
@@ -53,7 +53,7 @@ def sql(
     for note in (note for note, has_warnings in notes if has_warnings):
         click.echo(f"Warning: {visible(note)}", err=True)
     if answer.more_rows:
-        click.echo(f"There are more than these {len(answer.rows)} rows: use --rows.", err=True)
+        click.echo(f"Only {len(answer.rows)} rows are shown: use --rows to show more.", err=True)
     names = _distinct([column.name for column in answer.columns])
     keeps_lists = chosen(output) in (Output.JSON, Output.YAML)
     show_rows(

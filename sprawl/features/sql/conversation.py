@@ -49,13 +49,14 @@ class Conversation:
                 reply = unpack(await self._worker.ask(*pack(message)))
         except TimeoutError:
             reason = (
-                f"The query's process gives no answer in {seconds:g} s. Ask for less, or when the node is less busy."
+                f"The query process did not respond within {seconds:g} s. Request less data, or retry when the "
+                "broker is less busy."
             )
             raise QueryError(reason, is_limit=True) from None
         except OSError as problem:
             reason = (
-                f"The query has ended its process, probably because it needs more than {self._megabytes} MB of memory. "
-                f"Ask for less, such as fewer records, rows or columns ({problem})."
+                f"The query process exited, probably because it needed more than {self._megabytes} MB of memory. "
+                f"Request fewer records, rows or columns ({problem})."
             )
             raise QueryError(reason, is_limit=True) from None
         self._unanswered -= 1

@@ -110,7 +110,7 @@ def refusal_of(problem: Exception, seconds: float, memory_bytes: int) -> QueryRe
     elif isinstance(problem, (duckdb.OutOfMemoryException, MemoryError)):
         limit = f"needs more than {memory_bytes // (1024 * 1024)} MB of memory"
     if limit:
-        return QueryRefused(f"The query {limit}. Ask for less, such as fewer rows, groups or columns.", is_limit=True)
+        return QueryRefused(f"The query {limit}. Request fewer rows, groups or columns.", is_limit=True)
     return QueryRefused(
         _LATEST_NAME.sub(r"latest(\1)", str(problem)), is_unknown_name=isinstance(problem, duckdb.BinderException)
     )

@@ -66,7 +66,7 @@ class QueryProcess:
             refusal = refusal_of(problem, seconds, self._memory_bytes)
         except Exception as bug:
             log.exception("query failed")
-            refusal = QueryRefused(f"The query fails by a bug, of which the node's log has more: {bug!r}")
+            refusal = QueryRefused(f"The query failed because of a bug; see the broker's log: {bug!r}")
         self._forget()
         return b"".join(pack(refusal))
 

@@ -13,7 +13,7 @@ import duckdb
 from sprawl.features.sql.messages import LATEST, TableName
 from sprawl.features.sql.sql_text import quoted_name
 
-ONLY_QUERIES: Final = "Only one query is possible here: SELECT, WITH, FROM, DESCRIBE, SUMMARIZE, PIVOT or EXPLAIN."
+ONLY_QUERIES: Final = "Only a single query is allowed: SELECT, WITH, FROM, DESCRIBE, SUMMARIZE, PIVOT or EXPLAIN."
 _PIVOTS: Final = frozenset({"pivot", "unpivot", "pivot_wider", "pivot_longer"})
 _ABOUT_TABLES: Final = frozenset({"describe", "desc", "show", "summarize", "table", *_PIVOTS})
 _QUERY_STARTS: Final = frozenset({"select", "with", "from", "values", "(", *_ABOUT_TABLES})

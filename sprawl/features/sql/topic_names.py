@@ -40,6 +40,7 @@ def why_ambiguous(topics: Iterable[str]) -> str:
     for topic in topics:
         if (other := seen.setdefault(topic.casefold(), topic)) != topic:
             return (
-                f"SQL cannot tell the topics {other} and {topic} apart, because it ignores case. Ask them one by one."
+                f"SQL cannot distinguish the topics {other} and {topic}, because it ignores case. Query them "
+                "separately."
             )
     return ""

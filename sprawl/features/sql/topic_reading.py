@@ -224,7 +224,7 @@ class TopicReading:
     ) -> Mapping[int, int] | None:
         """Returns the offsets at which the files end; None if the topic must be read without them."""
         if self._sources.tables is None:
-            self._report.unread_table = "this node does not work on tables (sprawl.table.worker): ask another node"
+            self._report.unread_table = "this broker does not process tables (sprawl.table.worker): use another broker"
             return None
         table = await self._sources.tables.table(self._topic)
         content = None if table is None else await table_content(table)

@@ -75,17 +75,20 @@ class QueriedTopic:
     def _missing_records(self) -> Iterator[str]:
         if self.missing_partitions:
             partitions = ", ".join(map(str, self.missing_partitions))
-            yield f"partitions {partitions} are missing, because their leaders do not answer"
+            yield f"partitions {partitions} are missing, because their leaders do not respond"
         if self.left_out:
             yield f"{_counted(self.left_out, 'older one')} {'was' if self.left_out == 1 else 'were'} left out"
         if self.held_back:
-            yield f"up to {_counted(self.held_back, 'newer record')} behind an open transaction cannot be read yet"
+            yield f"up to {_counted(self.held_back, 'newer record')} after an open transaction cannot be read yet"
         if self.has_key_schema:
-            yield "keys with a schema are encoded bytes, which equal no text: `topic get` finds them"
+            yield (
+                "keys with a schema are stored as encoded bytes, which never equal a string: use `topic get` to find "
+                "them"
+            )
         if self.unread_table:
-            yield f"rows that only its table has are left out, because {self.unread_table}"
+            yield f"rows that exist only in its table are omitted, because {self.unread_table}"
         if self.rows.invalid:
-            yield f"left out as unreadable: {_counted(self.rows.invalid, 'record')}"
+            yield f"skipped as unreadable: {_counted(self.rows.invalid, 'record')}"
         if self.may_be_outdated:
             yield "latest() shows an older value for a key whose newest record is unreadable: `topic get` finds it"
         if self.drops_invalid:
@@ -107,16 +110,19 @@ class QueriedTopic:
         if rows.has_hidden_fields:
             yield "fields that you may not see are hidden"
         if rows.has_unresolved_versions:
-            yield "records with hidden fields are read by their own version of the schema, not by the newest one"
+            yield "records with masked fields are decoded with their writer's schema version, not with the latest one"
         if self.registry_problem:
-            yield f"records are not read by the newest version of their schema: {self.registry_problem}"
+            yield f"records are not decoded with the latest version of their schema: {self.registry_problem}"
         if rows.rest:
             yield f"values that fit no column are in `rest`: {_by_field(rows.rest)}"
         if rows.numbers_as_text:
             fields = _by_field(rows.numbers_as_text)
-            yield f"numbers among other values are text, and sort as text without TRY_CAST: {fields}"
+            yield f"numbers in columns of mixed types are strings, and sort as strings without TRY_CAST: {fields}"
         if rows.other_units:
-            yield f"times seem to have another unit than most in their column: {_by_field(rows.other_units)}"
+            yield (
+                "some timestamps seem to use a different unit than the rest of their column: "
+                f"{_by_field(rows.other_units)}"
+            )
         if rows.split:
             pairs = ", ".join(f"{name} and {other}" for name, other in rows.split[:_NAMED_FIELDS])
             yield f"a field has had several types, and its values are in two columns: {pairs}"

@@ -56,7 +56,7 @@ class TablesHttp:
     async def respond(self, request: HttpRequest) -> HttpPage:
         services = self._services()
         if services is None:
-            raise Problem(503, "this node is still starting", Retry_After="1")
+            raise Problem(503, "this broker is still starting", Retry_After="1")
         if (request.method, request.path) == ("POST", _TOKENS):
             return await self._login(request)
         if request.headers.get("authorization") == _NO_LOGIN:

@@ -40,24 +40,30 @@ def table_run(
         Option("--columns", help="Types of JSON fields: `amount double, created timestamptz`.", metavar="TYPES"),
     ] = "",
     lag: Annotated[
-        float, Option("--lag", help="Seconds until a record is in the table.", metavar="SECONDS", min=0.1)
+        float,
+        Option(
+            "--lag", help="Target delay in seconds until a record appears in the table.", metavar="SECONDS", min=0.1
+        ),
     ] = 60.0,
     drop_invalid: Annotated[
         bool,
-        Option("--drop-invalid", help="Only count invalid records, which otherwise are in `invalid/TOPIC`."),
+        Option("--drop-invalid", help="Count invalid records without writing them to `invalid/TOPIC`."),
     ] = False,
     drop_lost: Annotated[
         bool,
         Option(
             "--drop-lost",
-            help="Delete rows whose records an unclean election removed. Otherwise the command ends there.",
+            help=(
+                "Delete rows whose records an unclean election removed. Without this flag, the command exits in that "
+                "case."
+            ),
         ),
     ] = False,
     retention: Annotated[
         float | None,
         Option(
             "--retention",
-            help="Delete rows after so many hours, a file at a time.",
+            help="Delete rows after this many hours, one file at a time.",
             metavar="HOURS",
             min=0,
             show_default="never",
@@ -67,14 +73,17 @@ def table_run(
         float | None,
         Option(
             "--erase-lag",
-            help="Seconds in which a tombstone removes the rows of its key from all files, and all older snapshots.",
+            help=(
+                "Seconds within which a tombstone removes its key's rows from all files, along with all older "
+                "snapshots."
+            ),
             metavar="SECONDS",
             min=60,
             show_default="never",
         ),
     ] = None,
     registry: RegistryOption = None,
-    once: Annotated[bool, Option("--once", help="End when the table has all present records.")] = False,
+    once: Annotated[bool, Option("--once", help="Exit once the table has all current records.")] = False,
     bootstrap: Bootstrap = LOCAL,
     output: OutputOption = None,
     timeout: Timeout = 10.0,
@@ -93,7 +102,7 @@ def table_run(
     from sprawl.features.tables.writer.table_writer import WriterSettings
 
     if mode not in list(TableMode):
-        fail(f"{mode}: a mode is {', '.join(TableMode)}.", USAGE)
+        fail(f"{mode}: the mode must be {', '.join(TableMode)}.", USAGE)
     if problem := column_problem(columns):
         fail(f"--columns: {problem}.", USAGE)
     logging.basicConfig(format="%(message)s")

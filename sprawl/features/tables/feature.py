@@ -81,7 +81,7 @@ class TablesFeature(OptionalFeature):
                     self.former = await self._list_former()
                     may_have_some = bool(self.former)
                 except StoreError as problem:
-                    log.warning("tables of the former cluster not listed, retrying: %s", problem)
+                    log.warning("cannot list the tables of the former cluster, retrying: %s", problem)
 
     async def _list_former(self) -> dict[str, str]:
         """Raises `StoreError`."""

@@ -27,7 +27,7 @@ def measure_tables(registry: Registry, tables: TablesFeature) -> None:
         ("sprawl_table_commits_total", "Commits to tables.", counted(lambda done: done.commits)),
     ):
         registry.counter(name, text, read)
-    lag, target = "Seconds for which records wait for the topic's table.", "Seconds in which records should be there."
+    lag, target = "Lag of the topic's table in seconds.", "Target lag of the topic's table in seconds."
     registry.table("sprawl_table_lag_seconds", lag, ("topic",), lambda: lags(0))
     registry.table("sprawl_table_target_seconds", target, ("topic",), lambda: lags(1))
 
@@ -36,5 +36,5 @@ def measure_tables(registry: Registry, tables: TablesFeature) -> None:
         writers = {} if service is None else service.writers
         return [((topic, name), count) for topic, each in writers.items() for name, count in each.rest.items()]
 
-    rest = "Values in the column `rest`, because their field has another type; by field, the 100 with most values."
+    rest = "Values stored in the `rest` column because of a type mismatch, for the 100 most affected fields."
     registry.table("sprawl_table_rest_values", rest, ("topic", "field"), rests)

@@ -54,7 +54,7 @@ batch has one small record. Smaller turns cost more time in all."""
 _AGAIN_AFTER: Final = 600.0
 """Seconds until a table is looked at again that cannot go on by itself."""
 _HOW_TO_GO_ON: Final = (
-    ". The table stops, because it has rows of these records. To delete them and continue, set "
+    ". The table is no longer updated, because it has rows of these records. To delete them and continue, set "
     "unclean.leader.election.enable=true on the topic"
 )
 
@@ -197,7 +197,9 @@ class NodeTables:
                 else:
                     await self._ask_node(leader, topic)
         except (TimeoutError, ApiError, ClientError) as problem:
-            log.info("table of %s: a query may lack the newest records: %s", topic, str(problem) or "no answer in time")
+            log.info(
+                "table of %s: a query may lack the newest records: %s", topic, str(problem) or "no response in time"
+            )
 
     async def catch_up_here(self, topic: str) -> None:
         """Returns once the table that this node writes has the present records. The caller limits the time, because
@@ -230,11 +232,11 @@ class NodeTables:
                 await writer.run()
             except (LostRecords, StoreError) as problem:
                 reason = f"{problem}{_HOW_TO_GO_ON if isinstance(problem, LostRecords) else ''}"
-                log.error("table of %s: %s; trying again in %d s", wanted.topic, reason, _AGAIN_AFTER)
+                log.error("table of %s: %s; retrying in %d s", wanted.topic, reason, _AGAIN_AFTER)
                 self._record_event("table", wanted.topic, reason)
                 await self._pause(wanted.topic)
             except Exception:
-                log.exception("table of %s: failed, trying again in %d s", wanted.topic, _AGAIN_AFTER)
+                log.exception("table of %s: failed, retrying in %d s", wanted.topic, _AGAIN_AFTER)
                 await self._pause(wanted.topic)
             finally:
                 self.writers.pop(wanted.topic, None)

@@ -94,7 +94,7 @@ async def write_table(
             )
             if schemas is None and settings.mode is TableMode.VALUE_SCHEMA_LATEST:
                 raise ClusterRefusedError(
-                    f"--mode {settings.mode} needs a schema registry: name it with --schema-registry", USAGE
+                    f"--mode {settings.mode} needs a schema registry: specify it with --schema-registry", USAGE
                 )
             writer = TableWriter(reader, lake, converter, runtime, settings, schemas)
             await writer.run(once=once)

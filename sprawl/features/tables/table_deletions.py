@@ -54,7 +54,7 @@ class TableDeletions:
                 self._known = {UUID(number): topic for number, topic in found["topics"].items()}
                 self._cluster, self._offset = found["cluster"], found["offset"]
         except (OSError, ValueError, LookupError, TypeError, AttributeError) as problem:
-            log.warning("%s cannot be read: %s; tables of topics deleted before may stay", self._path, problem)
+            log.warning("%s cannot be read: %s; tables of previously deleted topics may remain", self._path, problem)
 
     async def follow(self, image: MetadataImage, tables: Mapping[UUID, str], written_here: Collection[UUID]) -> None:
         """Begins to delete the tables of topics that are gone. `tables` are those that go with their topics."""
@@ -87,7 +87,7 @@ class TableDeletions:
                 break
             except StoreError as problem:
                 pause = _AGAIN_AFTER
-                log.warning("table of %s: not deleted with its topic: %s; trying again", topic, problem)
+                log.warning("table of %s: cannot delete it with its topic: %s; retrying", topic, problem)
         await self._store({each: name for each, name in self._known.items() if each != number}, self._offset)
         del self._running[number]
 
@@ -101,4 +101,4 @@ class TableDeletions:
             try:
                 await self._runtime.in_thread(lambda: self._runtime.files.write_atomic(self._path, content))
             except OSError as problem:
-                log.warning("%s: %s; a table may outlive its topic if all nodes stop", self._path, problem)
+                log.warning("%s: %s; a table may outlive its topic if all brokers stop", self._path, problem)

@@ -71,7 +71,7 @@ class RecordFault(NamedTuple):
     @property
     def message(self) -> str:
         record = f"record {self.batch_index} of the batch"
-        return f"{record} breaks the subject {self.subject} in its {self.part}: {self.reason}"
+        return f"{record} violates the subject {self.subject} in its {self.part}: {self.reason}"
 
 
 @dataclass(slots=True)
@@ -125,7 +125,7 @@ def _fault_of(
         framed = Framed(0, bytes(stored))
         use = SchemaUse(topic, rule, None)
         if not rule.checks_content or rule.strategy is not SubjectStrategy.TOPIC:
-            return use.subject(), FaultReason("it has no schema id: send it with a serializer of the schema registry")
+            return use.subject(), FaultReason("it has no schema ID: send it with a serializer of the schema registry")
     inspection.used.add(use)
     verdict = verdicts.get(use)
     reason = None if verdict is None else _reason_of(framed, verdict, inspection)
@@ -147,7 +147,7 @@ def _reason_of(framed: Framed, verdict: SchemaVerdict, inspection: Inspection) -
     except TooManyValues as problem:
         return FaultReason(f"its content cannot be checked: {problem}")
     except SchemaError as problem:
-        return FaultReason("it does not fit its schema", str(problem)[:_LONGEST_REASON])
+        return FaultReason("it does not match its schema", str(problem)[:_LONGEST_REASON])
     if verdict.messages is not None and message not in verdict.messages:
         return FaultReason(f"it is a {message}, whose subject does not have schema {framed.schema}")
     return None

@@ -12,7 +12,7 @@ _REASONS_OF_TOPIC: Final = 20
 _MAX_TOPICS: Final = 1000
 _MAX_COUNTERS: Final = 1000
 _OTHER: Final = ("other", "other")
-_WITHHELD: Final = "the reason may quote the record, and is shown once the refusing node is upgraded"
+_WITHHELD: Final = "the reason is hidden because it may quote the record; upgrade the rejecting broker to see it"
 
 
 def without_content(refusal: NodeSchemaRefusal) -> NodeSchemaRefusal:

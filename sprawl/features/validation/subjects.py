@@ -44,7 +44,7 @@ class SubjectLookup:
     async def _on_plain_json(self, place: TopicPart) -> SchemaVerdict:
         subject, newest = await self._schemas.latest(place, at_present=True)
         if newest.kind != "JSON":
-            return SchemaVerdict(subject, f"it has no schema id, which a subject in {newest.kind} needs")
+            return SchemaVerdict(subject, f"it has no schema ID, which a subject in {newest.kind} needs")
         return SchemaVerdict(subject, codec=await self._schemas.codec(await self._schemas.newest(subject), subject))
 
     async def _on_id(self, use: SchemaUse, schema: SchemaId) -> SchemaVerdict:
@@ -86,6 +86,6 @@ class SubjectLookup:
                     return None
                 reason = f"HTTP status {answer.status}"
             except (OSError, TimeoutError, h11.ProtocolError, ValueError) as problem:
-                reason = str(problem) or "no answer in time"
+                reason = str(problem) or "no response in time"
             problems.append(f"schema registry {address.name}: {reason}")
         raise RegistryError("; ".join(problems))

@@ -99,7 +99,7 @@ class SchemaValidator:
             try:
                 await self._ask_about(inspection.in_doubt - fresh.keys(), fresh)
             except RegistryError as problem:
-                message = f"{batch.topic} validates schemas, but cannot check a new id now: {problem}"
+                message = f"{batch.topic} validates schemas, but cannot check a new ID now: {problem}"
                 self._warn(batch.topic, client, message)
                 raise ApiError(ErrorCode.REQUEST_TIMED_OUT, message) from None
         self._used |= inspection.used & self._accepted.keys()
@@ -126,7 +126,7 @@ class SchemaValidator:
                 verdicts[use] = await self._ask(use)
                 refused += bool(verdicts[use].refusal)
             else:
-                verdicts[use] = SchemaVerdict(use.subject(), f"its batch has {refused} wrong schema ids, or more")
+                verdicts[use] = SchemaVerdict(use.subject(), f"its batch has at least {refused} invalid schema IDs")
 
     async def _ask(self, use: SchemaUse) -> SchemaVerdict:
         """Raises `RegistryError`."""
@@ -160,7 +160,7 @@ class SchemaValidator:
     def _warn(self, topic: str, client: RequestContext, message: str) -> None:
         if self._log_limiter.due(topic, self._runtime.clock.monotonic()):
             log.warning(
-                "%s: batch of client %r at %s refused: %s", topic, client.client_id, client.client_host, message
+                "%s: batch of client %r at %s rejected: %s", topic, client.client_id, client.client_host, message
             )
 
     async def run(self) -> None:
@@ -177,7 +177,7 @@ class SchemaValidator:
                 if use not in used and use not in self._used:
                     self._accepted.pop(use, None)
         except RegistryError as problem:
-            log.warning("accepted schema ids stay valid, because they cannot be checked again: %s", problem)
+            log.warning("cannot recheck the accepted schema IDs, so they stay valid: %s", problem)
 
 
 def _pieces(batch: ProducedBatch) -> Iterator[BatchPiece | LeftOut]:

@@ -87,7 +87,7 @@ class Forecaster:
             self._trees = Trees.from_text(begin.trees) if begin.trees else None
             if self._trees is not None and self._trees.features != len(names(len(BaselineKind) + 1)):
                 self._trees = None
-                raise ValueError("the stored forecast model is of another version: training a new one")
+                raise ValueError("the stored forecast model has a different version: training a new one")
         except (TreesUnavailableError, ValueError) as problem:
             return messages.Lesson(more=False, problem=str(problem))
         return messages.Lesson(more=False)

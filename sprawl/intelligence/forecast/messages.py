@@ -121,7 +121,7 @@ def question(data: bytes) -> Question:
             return Predict(fields["now_ms"])
         case "Learn":
             return Learn()
-    raise ValueError(f"{fields['kind']!r} is no question to the forecaster")
+    raise ValueError(f"{fields['kind']!r} is not a valid forecaster request")
 
 
 def lesson(data: bytes) -> Lesson:

@@ -34,7 +34,7 @@ class _CopyLag:
     after=900,
     expr="sum by (instance) (kafka_server_brokertopicmetrics_remotecopylagbytes) > 0 and sum by (instance) "
     "(delta(kafka_server_brokertopicmetrics_remotecopylagbytes[15m])) >= 0",
-    summary="$value bytes of $instance wait for their upload to the cloud tier: see its log",
+    summary="$value bytes on $instance are waiting for upload to the cloud tier. Check its log.",
 )
 class TierLagging(_CopyLag):
     """The backlog of closed segments to upload to the cloud tier is not shrinking. Nothing is lost, but the segments
@@ -51,7 +51,7 @@ class TierLagging(_CopyLag):
     headline="The second region is lagging",
     after=900,
     expr="sprawl_tier_replica_lag_bytes > 0 and delta(sprawl_tier_replica_lag_bytes[15m]) >= 0",
-    summary="$value bytes of $instance wait for their copy to the second region: see its log",
+    summary="$value bytes on $instance are waiting for replication to the second region. Check its log.",
 )
 class SecondRegionLagging(_CopyLag):
     """The backlog of segments to copy to the [second region](tiers.md#a-second-region) is not shrinking. Clients are
@@ -68,7 +68,10 @@ class SecondRegionLagging(_CopyLag):
     headline="Backup is overdue",
     after=120,
     expr="sprawl_backup_age_seconds > 1800 or sprawl_backup_age_seconds < 0",
-    summary="a restore from the bucket would lose $value s of the records of $instance (-1: unknown): see its log",
+    summary=(
+        "A restore from the bucket would lose the last $value s of records on $instance (-1 means unknown). Check "
+        "its log."
+    ),
     check=DoctorCheck.BACKUP,
 )
 def backup_old(watch: WatchedNode) -> Conditions:
@@ -112,7 +115,7 @@ def bucket_missing(watch: WatchedNode) -> Conditions:
     it. [Correct the URL or the mount](bucket.md#a-broker-without-its-bucket), and uploads resume within 30 seconds.
     If a restore has taken the bucket by mistake, [reclaim it](bucket.md#reclaim-the-bucket)."""
     if (tier := watch.services.tiers.service) is not None and (missing := tier.backup.no_bucket) is not None:
-        headline = "No backup: a restore has taken the bucket" if missing.taken_by_restore else ""
+        headline = "No backup: a restore has taken over the bucket" if missing.taken_by_restore else ""
         yield ActiveCondition(THIS_NODE, 1, missing.cause, missing.step, headline=headline)
 
 
@@ -157,7 +160,9 @@ def tier_missing(watch: WatchedNode) -> Conditions:
     Level.CRITICAL,
     headline="Diskless topics are stalled",
     expr=f"sprawl_journal_waiting_seconds > {_JOURNAL_SECONDS}",
-    summary="producers of diskless topics on $instance have waited for the object store for $value s: see its log",
+    summary=(
+        "Producers of diskless topics on $instance have been waiting for the object store for $value s. Check its log."
+    ),
 )
 def journal_waiting(watch: WatchedNode) -> Conditions:
     """Writes of [diskless topics](how-to/diskless.md) to the object store have been pending for 10 seconds. Their

@@ -43,7 +43,7 @@ _INFO_LABELS: Final = (
 def count_left_out(registry: Registry) -> Family[Counter]:
     return registry.counters(
         "sprawl_client_metrics_left_out_total",
-        "Points of clients' metrics left out at /metrics, or lost on the way to OpenTelemetry, by reason.",
+        "Client metric data points that were omitted from /metrics or not delivered to OpenTelemetry, by reason.",
         "reason",
     )
 

@@ -67,7 +67,7 @@ class ClientMetricsExport:
             result = problem
         if result is not self._data.MetricExportResult.SUCCESS:
             self._left_out.of("export failed").add(points)
-            log.warning("OpenTelemetry: %d points of clients' metrics are lost: %s", points, result)
+            log.warning("OpenTelemetry: dropped %d client metric data points: %s", points, result)
 
     def data(self, pushes: Iterable[ClientPush]) -> Any:
         """Converts pushes for the exporter."""

@@ -30,14 +30,18 @@ class ClusterMetrics:
         self._found: _ImageFindings | None = None
         self._now_ms = now_ms
         controller = "kafka_controller_kafkacontroller_"
-        registry.gauge(f"{controller}activecontrollercount", "1 on the controller.", lambda: int(quorum.leading))
+        registry.gauge(
+            f"{controller}activecontrollercount",
+            "1 on the active controller, otherwise 0.",
+            lambda: int(quorum.leading),
+        )
         for name, text, count in (
             ("offlinepartitionscount", "Partitions without a leader.", lambda _: len(self.leaderless())),
             ("globaltopiccount", "Topics.", lambda image: len(image.topics)),
             ("globalpartitioncount", "Partitions.", lambda image: image.partition_count),
-            ("activebrokercount", "Nodes that are active.", lambda image: len(_active(image))),
-            ("fencedbrokercount", "Nodes that are fenced.", lambda image: len(image.brokers) - len(_active(image))),
-            ("preferredreplicaimbalancecount", "Partitions not led by their first replica.", _imbalanced),
+            ("activebrokercount", "Active brokers.", lambda image: len(_active(image))),
+            ("fencedbrokercount", "Fenced brokers.", lambda image: len(image.brokers) - len(_active(image))),
+            ("preferredreplicaimbalancecount", "Partitions not led by their preferred replica.", _imbalanced),
         ):
             text = f"{text} (On the controller; 0 elsewhere.)"
             registry.gauge(f"{controller}{name}", text, self._by_controller(count))
@@ -47,13 +51,15 @@ class ClusterMetrics:
             lambda: len(self.too_few_replicas()),
         )
         registry.gauge(
-            "sprawl_moves_under_way", "Partitions being moved. (On the controller.)", self._by_controller(moving)
+            "sprawl_moves_under_way", "Partitions being reassigned. (On the controller.)", self._by_controller(moving)
         )
-        registry.table("kafka_brokers", "Nodes that are active.", (), self._rows(_brokers))
-        registry.table("kafka_broker_info", "1 for each active node.", ("id", "address"), self._rows(_broker_info))
+        registry.table("kafka_brokers", "Active brokers.", (), self._rows(_brokers))
+        registry.table("kafka_broker_info", "1 for each active broker.", ("id", "address"), self._rows(_broker_info))
         registry.table("kafka_topic_partitions", "Partitions of a topic.", ("topic",), self._rows(_topic_partitions))
         registry.gauge("sprawl_quorum_voters", "Voters of the metadata quorum.", lambda: len(self._quorum.voters))
-        registry.gauge("sprawl_quorum_margin", "Voters that may fail before metadata cannot change.", self.margin)
+        registry.gauge(
+            "sprawl_quorum_margin", "Voters that can fail before the quorum loses its majority.", self.margin
+        )
         registry.gauge(
             "sprawl_quorum_commit_delay_seconds",
             "Age of the oldest uncommitted metadata change. (On the controller; 0 elsewhere.)",
@@ -62,13 +68,18 @@ class ClusterMetrics:
         raft = "kafka_server_raftmetrics_"
         registry.gauge(f"{raft}current_epoch", "The quorum's epoch.", lambda: quorum.epoch)
         registry.gauge(
-            f"{raft}current_leader", "Node id of the quorum's leader; -1: unknown.", lambda: quorum.leader_id
+            f"{raft}current_leader", "Node ID of the quorum leader, or -1 if unknown.", lambda: quorum.leader_id
         )
         registry.gauge(
             f"{raft}high_watermark", "End offset of the committed metadata.", lambda: quorum.describe().high_watermark
         )
         registry.gauge(f"{raft}log_end_offset", "Offset of the next metadata record.", self._end_offset)
-        registry.table(f"{raft}current_state", "1, with this node's role.", ("current_state",), self._state)
+        registry.table(
+            f"{raft}current_state",
+            "Always 1, with the broker's quorum role as a label.",
+            ("current_state",),
+            self._state,
+        )
 
     def margin(self) -> int | None:
         """Returns the number of voters that may fail before the quorum has no majority. None if this node does not lead

@@ -77,19 +77,19 @@ class GroupHealth:
         coordinator.activity.watch(clock.monotonic, counters)
         registry.table(
             "sprawl_consumergroup_consumers_wanted",
-            "Members that the group needs for its arrivals and its backlog, once a member has been busy.",
+            "Members that the group needs for its incoming traffic and backlog. Reported once a member has been busy.",
             ("consumergroup",),
             lambda: [((name,), judge.demand.wanted) for name, judge in self._judges.items() if judge.demand.wanted],
         )
         registry.table(
             "sprawl_consumergroup_warning",
-            "1 for each group and topic whose verdict is a warning.",
+            "1 for each group and topic whose lag diagnosis is a warning.",
             ("consumergroup", "topic", "verdict"),
             lambda: [((verdict.group, verdict.topic, str(verdict.kind)), 1) for verdict in self.warnings()],
         )
         registry.table(
             "sprawl_consumergroup_loses_in_seconds",
-            "Time until retention deletes the first record that the group has not read, if that is foreseen.",
+            "Predicted time until retention deletes the group's oldest unread record, if a loss is predicted.",
             ("consumergroup", "topic"),
             lambda: [
                 ((verdict.group, verdict.topic), verdict.loses_in_seconds)
@@ -186,7 +186,7 @@ class GroupHealth:
                 for first in range(0, len(records), _HISTORIES_PER_WRITE):
                     shard.store_histories(records[first : first + _HISTORIES_PER_WRITE])
             except ApiError as refusal:
-                log.debug("the histories of %d groups are not stored, retrying: %s", len(records), refusal)
+                log.debug("cannot store the histories of %d groups, retrying: %s", len(records), refusal)
 
     def _overloaded_leaders(self, topic: str, lags: Sequence[PartitionLag]) -> list[int]:
         known = self._image().topics.get(topic)

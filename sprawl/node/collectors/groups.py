@@ -60,12 +60,12 @@ class GroupLagMetrics:
             ("kafka_consumergroup_current_offset", "The committed offset, if there is one.", lambda lag: lag.committed),
             (
                 "kafka_consumergroup_lag",
-                "Records that the group has not read; all if it never committed.",
+                "Consumer lag in records. Counts all records if the group has never committed.",
                 lambda lag: lag.records,
             ),
             (
                 "sprawl_consumergroup_lag_seconds",
-                "Age of the next record that the group reads.",
+                "Age of the group's oldest unread record.",
                 lambda lag: lag.seconds,
             ),
         ):
@@ -206,15 +206,15 @@ class GroupLagMetrics:
 def measure_shares(registry: Registry, shares: SharePartitions, dead_letters: DeadLetterQueue) -> None:
     registry.gauge(
         "kafka_server_sharesessioncache_sharesessionscount",
-        "Members of share groups that fetch from this node.",
+        "Members of share groups that fetch from this broker.",
         lambda: len(shares.sessions),
     )
     registry.gauge(
-        "sprawl_share_locked_records", "Records that members of share groups have at the moment.", shares.locked_records
+        "sprawl_share_locked_records", "Records currently acquired by share group members.", shares.locked_records
     )
     registry.table(
         "sprawl_sharegroup_oldest_lock_seconds",
-        "Time since the oldest delivery that a member has not acknowledged.",
+        "Age of the oldest unacknowledged delivery.",
         ("consumergroup", "topic", "partition"),
         lambda: [
             ((group, topic, str(index)), summary.oldest_lock_ms / 1000)
@@ -224,7 +224,8 @@ def measure_shares(registry: Registry, shares: SharePartitions, dead_letters: De
     )
     registry.table(
         "sprawl_sharegroup_waiting_records",
-        "Records of share groups that wait for an earlier one of their key, or pause after a delivery that failed.",
+        "Share group records that are blocked by an earlier record with the same key, or are backing off after a "
+        "failed delivery.",
         ("consumergroup", "topic", "partition", "reason"),
         lambda: [
             ((group, topic, str(index), reason), count)
@@ -235,7 +236,7 @@ def measure_shares(registry: Registry, shares: SharePartitions, dead_letters: De
     )
     registry.table(
         "sprawl_sharegroup_records",
-        "Unfinished records of partitions led by this node, by their number of deliveries.",
+        "Unfinished records in partitions led by this broker, by delivery count.",
         ("consumergroup", "deliveries"),
         lambda: _by_count(shares),
     )
@@ -276,17 +277,18 @@ class TransactionMetrics:
         """First offset of the earliest open transaction, and the time when it was first seen."""
         registry.gauge(
             "sprawl_transactions_unfinished",
-            "Transactions coordinated by this node that are open or wait for their markers.",
+            "Transactions coordinated by this broker that are open or waiting for their markers.",
             coordinator.count_unfinished,
         )
         registry.gauge(
             "sprawl_transactions_oldest_seconds",
-            "Age of the oldest of them.",
+            "Age of the oldest open transaction coordinated by this broker.",
             lambda: coordinator.longest_open_ms() / 1000,
         )
         registry.gauge(
             "kafka_server_replicamanager_partitionswithlatetransactionscount",
-            "Led partitions with a transaction that is open for longer than transaction.max.timeout.ms and 5 minutes.",
+            "Partitions led by this broker with a transaction open for longer than transaction.max.timeout.ms plus 5 "
+            "minutes.",
             lambda: len(self.late()),
         )
 

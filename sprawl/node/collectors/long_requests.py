@@ -21,12 +21,12 @@ def measure_long_requests(registry: Registry, budget: LongRequestBudget) -> None
     registry.gauges_by(
         "kind",
         "sprawl_long_requests_queued",
-        "Long-running requests that wait for a slot.",
+        "Long-running requests that are waiting for a slot.",
         lambda: {kind: slots.queued for kind, slots in budget.slots.items()},
     )
     registry.table(
         "sprawl_long_requests_aborted_total",
-        "Long-running requests that were rejected, cancelled by their client, or timed out.",
+        "Long-running requests that were rejected, canceled by their client, or timed out.",
         ("reason",),
         lambda: [((reason.value,), count) for reason, count in budget.aborted.items()],
         kind="counter",

@@ -98,7 +98,7 @@ class OtelExport:
         samples, now = list(self._registry.samples()), self._runtime.clock.wall_ms() * 1_000_000
         result = await in_detached_thread(lambda: self._exporter.export(self.data(samples, now)))
         if result is not self._data.MetricExportResult.SUCCESS:
-            raise ConnectionError("the collector refused the metrics; see opentelemetry's lines in this log")
+            raise ConnectionError("the collector rejected the metrics; see the opentelemetry entries in this log")
         if self._delta:
             self._exported = {(name, labels): number for kind, name, labels, number in samples if kind in _GROWING}
             self._began = now

@@ -41,58 +41,70 @@ class PartitionMetrics:
         self._unopenable = unopenable
         self._image = image
         broker = "kafka_server_replicamanager_"
-        registry.gauge(f"{broker}partitioncount", "Replicas on this node.", lambda: self._count(lambda _: True))
+        registry.gauge(f"{broker}partitioncount", "Replicas on this broker.", lambda: self._count(lambda _: True))
         registry.gauge(
-            f"{broker}leadercount", "Partitions led by this node.", lambda: self._count(attrgetter("leading"))
+            f"{broker}leadercount", "Partitions led by this broker.", lambda: self._count(attrgetter("leading"))
         )
         registry.gauge(
             f"{broker}underreplicatedpartitions",
-            "Led partitions with replicas out of sync.",
+            "Under-replicated partitions led by this broker.",
             lambda: finish(self.counting_ailments()).under_replicated,
         )
         registry.gauge(
             f"{broker}underminisrpartitioncount",
-            "Led partitions with fewer in-sync replicas than min.insync.replicas.",
+            "Partitions led by this broker with fewer in-sync replicas than min.insync.replicas.",
             lambda: finish(self.counting_ailments()).under_min_isr,
         )
         registry.gauge(
             f"{broker}atminisrpartitioncount",
-            "Led partitions with exactly min.insync.replicas in-sync replicas.",
+            "Partitions led by this broker with exactly min.insync.replicas in-sync replicas.",
             lambda: self._count(lambda each: each.leading and _spare(each) == 0),
         )
         registry.gauge(
             f"{broker}offlinereplicacount",
-            "Replicas of this node that cannot be opened or are damaged.",
+            "Replicas of this broker that cannot be opened or are damaged.",
             lambda: finish(self.counting_ailments()).offline,
         )
         for name, text, of in (
             ("kafka_cluster_partition_replicascount", "Replicas.", lambda each, kept: len(kept.replicas)),
-            ("kafka_cluster_partition_insyncreplicascount", "Replicas in sync.", lambda each, kept: len(_isr(each))),
-            ("kafka_cluster_partition_underminisr", "1: too few in sync.", lambda each, _: _spare(each) < 0),
-            ("kafka_cluster_partition_atminisr", "1: just enough in sync.", lambda each, _: _spare(each) == 0),
-            ("kafka_topic_partition_current_offset", "Offset of the next committed record.", _high_watermark),
+            (
+                "kafka_cluster_partition_insyncreplicascount",
+                "Number of in-sync replicas.",
+                lambda each, kept: len(_isr(each)),
+            ),
+            (
+                "kafka_cluster_partition_underminisr",
+                "1 if the ISR is smaller than min.insync.replicas.",
+                lambda each, _: _spare(each) < 0,
+            ),
+            (
+                "kafka_cluster_partition_atminisr",
+                "1 if the ISR size equals min.insync.replicas.",
+                lambda each, _: _spare(each) == 0,
+            ),
+            ("kafka_topic_partition_current_offset", "High watermark of the partition.", _high_watermark),
             (
                 "kafka_topic_partition_oldest_offset",
                 "Offset of the oldest record.",
                 lambda each, _: each.log.log_start_offset,
             ),
-            ("kafka_topic_partition_in_sync_replica", "Replicas in sync.", lambda each, _: len(_isr(each))),
-            ("kafka_topic_partition_leader", "The leader's node id.", lambda each, _: each.replica.leader),
+            ("kafka_topic_partition_in_sync_replica", "Number of in-sync replicas.", lambda each, _: len(_isr(each))),
+            ("kafka_topic_partition_leader", "The leader's node ID.", lambda each, _: each.replica.leader),
             (
                 "kafka_topic_partition_leader_is_preferred",
-                "1: the preferred replica leads.",
+                "1 if the preferred replica is the leader.",
                 lambda each, kept: kept.replicas[:1] == (each.replica.leader,),
             ),
             ("kafka_topic_partition_replicas", "Replicas.", lambda each, kept: len(kept.replicas)),
             (
                 "kafka_topic_partition_under_replicated_partition",
-                "1: a replica is out of sync.",
+                "1 if the partition is under-replicated.",
                 _under_replicated,
             ),
         ):
             registry.table(name, text, _LABELS, self._led(of))
         for name, text, of_log in (
-            ("kafka_log_log_size", "Bytes on this node's disk.", lambda each: each.log.size_bytes),
+            ("kafka_log_log_size", "Bytes on this broker's disk.", lambda each: each.log.size_bytes),
             ("kafka_log_log_logendoffset", "Offset of the next record.", lambda each: each.log.log_end_offset),
             ("kafka_log_log_logstartoffset", "Offset of the oldest record.", lambda each: each.log.log_start_offset),
             ("kafka_log_log_numlogsegments", "Segments of the log.", lambda each: len(each.log.segments)),
@@ -158,9 +170,9 @@ def _high_watermark(partition: Partition, _: PartitionImage) -> int:
 def measure_upkeep(registry: Registry, cleaner: Cleaner, scrubber: Scrubber) -> None:
     done = cleaner.counters
     for name, text, read in (
-        ("sprawl_compaction_runs_total", "Runs of compaction over a log.", lambda: done.runs),
+        ("sprawl_compaction_runs_total", "Completed log compaction runs.", lambda: done.runs),
         ("sprawl_compaction_freed_bytes_total", "Bytes freed by compaction.", lambda: done.bytes_freed),
-        ("sprawl_compaction_failures_total", "Failed runs of compaction.", lambda: done.failures),
+        ("sprawl_compaction_failures_total", "Failed log compaction runs.", lambda: done.failures),
         ("sprawl_scrub_bytes_total", "Bytes checked by the scrubber.", lambda: scrubber.bytes_read),
         ("sprawl_scrub_damaged_total", "Damaged logs found by the scrubber.", lambda: scrubber.found_damaged),
     ):
@@ -172,6 +184,6 @@ def measure_upkeep(registry: Registry, cleaner: Cleaner, scrubber: Scrubber) -> 
     )
     registry.gauge(
         "kafka_log_logcleanermanager_max_dirty_percent",
-        "Largest part of a log that could be compacted but is not yet.",
+        "Highest dirty ratio of any compacted log.",
         cleaner.max_dirty_percent,
     )

@@ -35,10 +35,12 @@ class ProcessMetrics:
     """`start` and `stop` control the timer; the gauges exist from the beginning."""
 
     def __init__(self, registry: Registry) -> None:
-        registry.gauges("sprawl_build_info", "1, with the version as a label.", "version").of(__version__).value = 1
+        registry.gauges("sprawl_build_info", "Always 1, with the version as a label.", "version").of(
+            __version__
+        ).value = 1
         registry.counter("process_cpu_seconds_total", "CPU time used, user and system.", cpu_seconds)
         if Path("/proc/self/statm").exists():
-            registry.gauge("process_resident_memory_bytes", "Memory in use, as the system counts it.", _resident_bytes)
+            registry.gauge("process_resident_memory_bytes", "Resident memory of the process.", _resident_bytes)
             registry.gauge("process_open_fds", "Open files and sockets.", _open_files)
         for what in ("read", "write"):
             if _disk_bytes(what) is not None:

@@ -23,9 +23,17 @@ _COUNTED: Final[tuple[tuple[str, str, Callable[[TierCounters], int]], ...]] = (
     (f"{_KAFKA}fetchrequests_total", "Requests to read from the cloud tier.", lambda c: c.fetch_requests),
     (f"{_KAFKA}fetcherrors_total", "Reads from the cloud tier that failed.", lambda c: c.fetch_errors),
     (f"{_KAFKA}deleterequests_total", "Segments deleted from the cloud tier.", lambda c: c.deleted_segments),
-    ("sprawl_tier_copies_refused_total", "Uploads refused because another node leads.", lambda c: c.copies_refused),
+    (
+        "sprawl_tier_copies_refused_total",
+        "Uploads rejected because another broker became the leader.",
+        lambda c: c.copies_refused,
+    ),
     ("sprawl_tier_swept_objects_total", "Orphaned objects deleted.", lambda c: c.orphans_deleted),
-    ("sprawl_tier_damaged_reads_total", "Reads refused for a wrong checksum.", lambda c: c.damaged_chunks),
+    (
+        "sprawl_tier_damaged_reads_total",
+        "Cloud tier reads that failed checksum verification.",
+        lambda c: c.damaged_chunks,
+    ),
     ("sprawl_tier_verified_bytes_total", "Bytes read from the tier by its scrubber.", lambda c: c.scrubbed_bytes),
     ("sprawl_tier_mended_segments_total", "Damaged segments uploaded again.", lambda c: c.repaired_segments),
     ("sprawl_tier_backups_total", "Sections of the cluster's backup written.", lambda c: c.backups),
@@ -47,33 +55,33 @@ class TierMetrics:
         self._partitions = partitions
         for name, text, read in _COUNTED:
             registry.counter(name, text, partial(read, tiering.counters))
-        registry.gauge("sprawl_tier_usable", "1: the object store is usable.", lambda: float(tiering.usable))
+        registry.gauge("sprawl_tier_usable", "1 if the object store is available.", lambda: float(tiering.usable))
         registry.gauge(
             "sprawl_tier_backup_age_seconds",
-            "Age of this node's metadata and offsets in the bucket; -1: never written.",
+            "Age of this broker's metadata and offsets in the bucket, or -1 if they were never written.",
             lambda: tiering.backup_age,
         )
         registry.gauge(
             "sprawl_backup_age_seconds",
-            "Age of the oldest record that the bucket lacks, of this node's partitions; -1: unknown.",
+            "Age of the oldest record in this broker's partitions that is not in the bucket yet, or -1 if unknown.",
             lambda: -1.0 if (backup := tiering.backup).unknown else backup.age_seconds,
         )
         registry.gauge(
             "sprawl_tier_damaged_segments",
-            "Segments of led partitions that are damaged in the tier and not repaired yet.",
+            "Damaged segments in the cloud tier that are not repaired yet, for partitions led by this broker.",
             lambda: float(len(tiering.damages)),
         )
         registry.gauge("sprawl_tier_cache_bytes", "Bytes of the cache on disk.", lambda: tiering.cached_bytes)
         registry.counter(
             "sprawl_tier_records_refused_total",
-            "Records of replaced leaders in the tier's topic, ignored.",
+            "Records from former leaders that were ignored in the tier's catalog topic.",
             lambda: tiering.catalogs.refused,
         )
         for name, text, of in (
             (f"{_KAFKA}logsizebytes", "Bytes of a partition in the cloud tier, reported by its leader.", self._size),
             (f"{_KAFKA}copylagbytes", "Bytes of closed segments that are not uploaded yet.", self._lag_bytes),
             (f"{_KAFKA}copylagsegments", "Closed segments that are not uploaded yet.", self._lag_segments),
-            ("sprawl_tier_segments_deleting", "Segments whose objects wait to be deleted.", self._deleting),
+            ("sprawl_tier_segments_deleting", "Segments whose objects are pending deletion.", self._deleting),
         ):
             registry.table(name, text, ("topic", "partition"), partial(self._rows, of))
         _measure_journal(registry, tiering)
@@ -117,13 +125,29 @@ def _measure_journal(registry: Registry, tiering: TierService) -> None:
         """The node begins to lead diskless partitions after its metrics are registered."""
         return lambda: 0.0 if tiering.diskless is None else value(tiering.diskless)
 
-    puts = "Objects put with new records of diskless topics."
+    puts = "Objects written with new records of diskless topics."
     registry.counter("sprawl_journal_puts_total", puts, read(lambda now: now.puts))
     for name, text, value in (
-        ("unstored_bytes", "New records that wait for the object store.", read(lambda now: now.writer.unstored_bytes)),
-        ("waiting_seconds", "Time for which the oldest of them waits.", read(lambda now: now.writer.waiting_seconds)),
-        ("put_seconds", "Time until the last object was stored.", read(lambda now: now.writer.latency)),
-        ("objects", "Objects with records that are not in segments yet.", read(lambda now: now.writer.kept)),
+        (
+            "unstored_bytes",
+            "Records of diskless topics that are waiting for the object store.",
+            read(lambda now: now.writer.unstored_bytes),
+        ),
+        (
+            "waiting_seconds",
+            "Time that the oldest diskless record has been waiting for the object store.",
+            read(lambda now: now.writer.waiting_seconds),
+        ),
+        (
+            "put_seconds",
+            "Write latency of the most recent diskless journal object.",
+            read(lambda now: now.writer.latency),
+        ),
+        (
+            "objects",
+            "Diskless journal objects whose records are not in segments yet.",
+            read(lambda now: now.writer.kept),
+        ),
     ):
         registry.gauge(f"sprawl_journal_{name}", text, value)
 
@@ -141,7 +165,7 @@ _COUNTED_IN_REGION: Final[tuple[tuple[str, str, Callable[[TierCounters], int]], 
 def measure_second_region(registry: Registry, region: SecondRegion) -> None:
     for name, text, read in _COUNTED_IN_REGION:
         registry.counter(f"{_NAME}_{name}", text, partial(read, region.counters))
-    registry.gauge(f"{_NAME}_usable", "1: the second region is usable.", lambda: float(region.usable))
+    registry.gauge(f"{_NAME}_usable", "1 if the second region is available.", lambda: float(region.usable))
     registry.gauge(
         f"{_NAME}_lag_segments", "Segments in the tier that the second region lacks.", lambda: region.behind.segments
     )
@@ -149,5 +173,7 @@ def measure_second_region(registry: Registry, region: SecondRegion) -> None:
         f"{_NAME}_lag_bytes", "Bytes of the segments that the second region lacks.", lambda: region.behind.bytes
     )
     registry.gauge(
-        f"{_NAME}_lag_seconds", "Time that the oldest of them has been in the tier.", lambda: region.behind.seconds
+        f"{_NAME}_lag_seconds",
+        "Age of the oldest segment that is not in the second region yet.",
+        lambda: region.behind.seconds,
     )

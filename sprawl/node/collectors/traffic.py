@@ -83,7 +83,7 @@ class Traffic:
         """Counts of each partition at the last look. They are kept because a partition may be closed."""
         self._seconds = registry.histograms(
             "sprawl_request_seconds",
-            f"Time from reading a request to its answer; at least one in {SAMPLED} is timed.",
+            f"Time from reading a request to sending its response. At least one in {SAMPLED} requests is sampled.",
             "request",
         )
         _register(registry, self)
@@ -214,9 +214,13 @@ def _register(registry: Registry, traffic: Traffic) -> None:
         ("bytesout", "Bytes of records fetched by clients.", lambda counts: counts.bytes_out),
         ("messagesin", "Records appended by producers.", lambda counts: counts.records_in),
         ("totalproducerequests", "Appends by producers, one per partition.", lambda counts: counts.produces),
-        ("failedproducerequests", "Appends that were refused immediately.", lambda counts: counts.failed_produces),
-        ("totalfetchrequests", "Partitions in answers to consumers' fetches.", lambda counts: counts.fetches),
-        ("failedfetchrequests", "Partitions with an error in these answers.", lambda counts: counts.failed_fetches),
+        ("failedproducerequests", "Appends that were rejected immediately.", lambda counts: counts.failed_produces),
+        ("totalfetchrequests", "Partitions in responses to consumer Fetch requests.", lambda counts: counts.fetches),
+        (
+            "failedfetchrequests",
+            "Partitions with an error in responses to consumer Fetch requests.",
+            lambda counts: counts.failed_fetches,
+        ),
     )
     for name, text, of in topics:
         registry.table(
@@ -229,14 +233,14 @@ def _register(registry: Registry, traffic: Traffic) -> None:
     )
     registry.table(
         "kafka_network_requestmetrics_requests_total",
-        "Requests by API, including those of other nodes.",
+        "Requests by API, including those of other brokers.",
         ("request",),
         lambda: [((request.name,), request.total) for request in list(traffic.requests.values()) if request.total],
         kind=Counter.KIND,
     )
     registry.table(
         "sprawl_requests_refused_total",
-        "Requests refused as a whole.",
+        "Requests rejected as a whole.",
         ("request",),
         lambda: [((request.name,), request.failed) for request in list(traffic.requests.values()) if request.failed],
         kind=Counter.KIND,
@@ -262,14 +266,14 @@ class QuotaMetrics:
         self._fullest: Sequence[QuotaUse] = ()
         self.throttled: Mapping[str, float] = {}
         """Seconds since the clients were first over their quotas."""
-        ratio = "Used part of a client quota, for the fullest quotas. Above 1, the client is throttled."
-        total = "Time for which clients over a quota were asked to wait, for the fullest quotas."
+        ratio = "Utilization of the most heavily used client quotas. Above 1, the client is throttled."
+        total = "Throttle time imposed on clients, for the most heavily used quotas."
         for kind, name, text, value in (
             (Gauge.KIND, "sprawl_quota_used_ratio", ratio, _fullness),
             (Counter.KIND, "sprawl_quota_throttle_seconds_total", total, attrgetter("throttle_seconds")),
         ):
             registry.table(name, text, ("quota", "user", "client_id"), partial(self._rows, value), kind=kind)
-        waits = "Milliseconds that the next request of a client over this quota must wait."
+        waits = "Throttle time in milliseconds for the next request of a client that exceeds this quota."
         for key, kind, rate, text in _KAFKAS:
             for name, told, value in ((rate, text, attrgetter("used")), ("throttle_time", waits, _wait_ms)):
                 name, read = f"kafka_server_{kind}_{name}", partial(self._rows, value, key)

@@ -174,5 +174,7 @@ class UnreadRecords:
         try:
             return await self._calls.ask_node(node, call, query)
         except (ApiError, ClientError) as problem:
-            log.debug("node %d: no answer to the question %r, the next look asks again: %s", node, call.name, problem)
+            log.debug(
+                "broker %d did not respond to the query %r; retrying at the next check: %s", node, call.name, problem
+            )
             return []

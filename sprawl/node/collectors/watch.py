@@ -112,7 +112,11 @@ class Watch:
         self._judging = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
         self._starting: asyncio.Task[None] | None = None
-        registry.gauge("sprawl_starting", "1 until the node serves clients.", lambda: int(self._starting is not None))
+        registry.gauge(
+            "sprawl_starting",
+            "1 while the broker is starting and does not serve clients yet.",
+            lambda: int(self._starting is not None),
+        )
 
     def installed(self, services: Services, routes: dict[ApiKey, Handler], listeners: Listeners) -> None:
         """Registers the metrics of the services. Call it before clients are served."""
@@ -192,7 +196,7 @@ class Watch:
         self._webhook = webhook
         if webhook is not None:
             self._tasks.append(restarting(webhook.run, "alert webhook"))
-        self._starting = restarting(partial(self._check_start, step), "watch of the start")
+        self._starting = restarting(partial(self._check_start, step), "startup monitor")
 
     async def _check_start(self, step: Callable[[], str]) -> None:
         while True:
@@ -334,23 +338,23 @@ class Watch:
         registry.gauges_by("listener", name, "Open connections.", listeners.connections)
         registry.gauge(
             "sprawl_connections_waiting",
-            "Clients that wait until others disconnect, because too many are connected.",
+            "Connections waiting to be accepted because the connection limit is reached.",
             lambda: listeners.admission.waiting,
         )
         registry.table(
             "sprawl_alerts_firing",
-            "Alerts of this node that are firing.",
+            "Alerts of this broker that are firing.",
             ("alertname", "severity"),
             lambda: Counts((state.alert.kind, str(state.alert.level)) for state in self.alerts.firing).items(),
         )
         registry.gauges_by(
             "harm",
             "sprawl_harmful_clients",
-            "Clients whose records are refused, that make new producers or connections all the time, or whose "
-            "certificates expire.",
+            "Clients whose records are rejected, that keep creating producers or connections, or whose certificates "
+            "expire soon.",
             lambda: {str(kind): len(clients) for kind, clients in self.harm.items()},
         )
-        registry.gauges_by("state", "sprawl_gossip_members", "Members known by gossip.", self._members)
+        registry.gauges_by("state", "sprawl_gossip_members", "Cluster members as seen by gossip.", self._members)
         registry.gauge(
             "sprawl_events_waiting", "Events not yet written to the event topic.", lambda: services.metadata.events.due
         )
@@ -361,19 +365,19 @@ class Watch:
         )
         registry.counter(
             "sprawl_forwards_total",
-            "Requests forwarded to this node by others.",
+            "Requests forwarded to this broker by others.",
             lambda: self.traffic.requests[ApiKey.ENVELOPE].total,
         )
         registry.gauge(
             "sprawl_store_bytes",
-            "Bytes of records on this node's disk.",
+            "Bytes of records on this broker's disk.",
             lambda: sum(partition.log.size_bytes for partition in services.records.partitions),
         )
-        expiry = "Seconds until the certificate of a listener, or an authority that it needs, expires."
+        expiry = "Seconds until a listener's certificate, or a CA that it depends on, expires."
         registry.gauges_by("listener", "sprawl_certificate_expiry_seconds", expiry, self.certificates)
         registry.table(
             "sprawl_certificate_refused",
-            "1 for each listener that keeps its certificate, because it cannot use the new one in its file.",
+            "1 for each listener that still uses its old certificate because the new one is invalid.",
             ("listener",),
             lambda: [((name,), 1) for name in self.refused_certificates()],
         )
@@ -381,13 +385,14 @@ class Watch:
         registry.gauge("sprawl_disk_free_bytes", "Free bytes on the disk of the data directory.", self.free_bytes)
         registry.gauge(
             "sprawl_disk_full_in_seconds",
-            "Time until the disk is full, by its recent rate and retention. Missing unless it fills.",
+            "Predicted time until the disk is full, based on recent growth and retention. Absent if the disk is not "
+            "filling up.",
             self.filling.seconds_left,
         )
         registry.gauge("sprawl_disk_total_bytes", "Size of the disk of the data directory.", self.total_bytes)
         registry.gauge(
             "sprawl_disk_sync_seconds",
-            "Mean time of a sync in the last seconds, or the age of a sync that does not end.",
+            "Mean fsync latency over the last few seconds, or the age of an fsync that is stuck.",
             lambda: None if (sync_ms := services.disks.sync_ms) is None else sync_ms / 1000,
         )
         registry.table(
@@ -398,22 +403,22 @@ class Watch:
         )
         registry.table(
             "sprawl_broker_cut_off",
-            "1 for each broker that gives up its leaderships because of a cut of the network. (On the controller.)",
+            "1 for each broker that lost its leaderships because of a network partition. (On the controller.)",
             ("broker",),
             lambda: [((str(broker),), 1) for broker in sorted(services.network.cuts.cut_off)],
         )
         registry.gauge(
             "sprawl_clock_in_doubt",
-            "1 while the nodes do not agree on the time of this one.",
+            "1 while this broker's clock disagrees with those of the other brokers.",
             lambda: int(self._runtime.clock.in_doubt),
         )
         registry.gauge(
             "sprawl_clock_ahead_seconds",
-            "Difference of this node's clock to that of most nodes.",
+            "Offset of this broker's clock from that of the majority of brokers.",
             lambda: None if (ahead := self._runtime.clock.ahead_ms) is None else ahead / 1000,
         )
         registry.gauge(
-            "sprawl_disk_full", "1 while writes are refused because the disk is full.", lambda: int(services.logs.full)
+            "sprawl_disk_full", "1 while writes are rejected because the disk is full.", lambda: int(services.logs.full)
         )
 
     def _members(self) -> dict[str, int]:

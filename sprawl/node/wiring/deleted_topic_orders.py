@@ -245,14 +245,14 @@ class DeletedTopicOrders:
         if not matches:
             raise ApiError(
                 ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-                f"No deleted topic '{name_or_id}' is kept, or {requester.principal} may not describe it: see "
-                "`topic list --deleted`.",
+                f"Deleted topic '{name_or_id}' was not found, or {requester.principal} is not authorized to describe "
+                "it: see `topic list --deleted`.",
             )
         if len(matches) > 1:
             raise ApiError(
                 ErrorCode.INVALID_REQUEST,
-                f"{len(matches)} deleted topics are named '{name_or_id}': name one by its id from "
-                "`topic list --deleted`.",
+                f"{len(matches)} deleted topics are named '{name_or_id}': specify one by its ID from `topic list "
+                "--deleted`.",
             )
         return matches[0]
 
@@ -267,7 +267,9 @@ class DeletedTopicOrders:
             try:
                 answer = await self._calls.ask_node(node, KEPT_LOGS, KeptLogsQuery(image.offset, topic_id))
             except (ApiError, ClientError, TimeoutError) as problem:
-                log.warning("node %d does not tell its logs of deleted topics: %s", node, str(problem) or repr(problem))
+                log.warning(
+                    "broker %d did not report its logs of deleted topics: %s", node, str(problem) or repr(problem)
+                )
                 return
             by_topic = logs[node] = defaultdict(list)
             for kept in answer:
@@ -285,7 +287,7 @@ class DeletedTopicOrders:
                 if self._quorum.in_charge:
                     await self._tend()
             except ApiError as problem:
-                log.warning("deleted topics not given up yet, retrying: %s", problem)
+                log.warning("cannot purge expired deleted topics, retrying: %s", problem)
 
     async def _tend(self) -> None:
         """Purges topics whose time is over, and removes the marks of failed attempts. Raises `ApiError`."""
@@ -343,7 +345,7 @@ def _warnings(replaced: TopicImage | None) -> list[str]:
     warnings = []
     if replaced is not None:
         warnings.append(
-            f"the topic that had the name {replaced.name} is deleted in exchange, with its records: "
-            f"`topic undelete {replaced.id} --as NAME` brings them back"
+            f"the existing topic {replaced.name} was deleted to free its name: `topic undelete {replaced.id} --as "
+            "NAME` restores it with its records"
         )
     return warnings

@@ -55,7 +55,7 @@ class DeletedTopicsFeature(NodeFeature):
             async with asyncio.timeout(_ANSWER_SECONDS):
                 await self._partitions.settled(query.offset)
         except TimeoutError:
-            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "it is still applying changes of the metadata") from None
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "it is still applying metadata changes") from None
         logs = self._node.logs
         if query.topic_id is not None:
             return await logs.confirm_kept(query.topic_id)

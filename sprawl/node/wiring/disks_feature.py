@@ -147,7 +147,7 @@ class DisksFeature(NodeFeature):
         has_successor = len(well.intersection(quorum.voters.ids)) >= quorum.voters.majority
         if quorum.leading and has_successor and now >= self._may_resign_at:
             self._may_resign_at = now + _RESIGN_AGAIN_SECONDS
-            await quorum.give_way("its disk is far slower than those of the other nodes")
+            await quorum.give_way("its disk is far slower than those of the other brokers")
 
     async def _probe(self) -> None:
         """Syncs a file of one byte when the node is idle. A failure loses no records, so the node goes on."""
@@ -163,7 +163,12 @@ class DisksFeature(NodeFeature):
                         level = logging.WARNING
                         await self._probe_due.wait()
             except OSError as problem:
-                log.log(level, "%s: not synced, so the sync time of this node may be old; retrying: %s", path, problem)
+                log.log(
+                    level,
+                    "%s: fsync probe failed, so the reported disk latency may be stale; retrying: %s",
+                    path,
+                    problem,
+                )
                 level = logging.DEBUG
                 await sleep(_PROBE_RETRY_SECONDS)
 
@@ -180,7 +185,7 @@ class DisksFeature(NodeFeature):
                     await self._record_verdicts()
                     await self._relieve()
             except ApiError as problem:
-                log.warning("brokers with slow disks keep their partitions for now, retrying: %s", problem)
+                log.warning("cannot move partitions away from brokers with slow disks, retrying: %s", problem)
 
     async def _record_verdicts(self) -> None:
         """Raises `ApiError`."""

@@ -43,7 +43,7 @@ class FormerTransactions:
                 if first_valid := first_valid_producer_id(self._node.image()):
                     await self._abort_unknown(first_valid)
             except (ApiError, ClientError) as problem:
-                log.warning("transactions from before the recovery are not aborted yet, retrying: %s", problem)
+                log.warning("cannot abort transactions from before the recovery yet, retrying: %s", problem)
 
     async def _abort_unknown(self, first_valid: int) -> None:
         """Leaves out mirrors, because their producers belong to another cluster."""

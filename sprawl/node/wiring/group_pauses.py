@@ -99,7 +99,7 @@ class GroupPauseCalls:
                 await self._starts.before_pause(query.group, uncommitted)
         if await pauses.pause(query.group, str(requester.principal), options):
             self.changed.set()
-            length = "until a resume" if options.seconds is None else f"for up to {duration_text(options.seconds)}"
+            length = "until it is resumed" if options.seconds is None else f"for up to {duration_text(options.seconds)}"
             self._observe(
                 "group-paused", requester, query, f"paused it {length}: {options.reason or 'no reason given'}"
             )
@@ -126,7 +126,7 @@ class GroupPauseCalls:
         else:
             await shard.move_paused(query.group, offsets)
         places = some_names([f"{at.topic}-{at.partition} to {commit.offset}" for at, commit in offsets.items()])
-        self._observe(OFFSETS_MOVED, requester, query, f"moved it in a pause: {places}")
+        self._observe(OFFSETS_MOVED, requester, query, f"reset its offsets during a pause: {places}")
         return shard.pauses.status(query.group)
 
     def _commit_of(self, requester: Requester, row: MovedOffset) -> CommittedOffset:
@@ -149,7 +149,7 @@ class GroupPauseCalls:
             if refusal is not None:
                 raise refusal
         if answers.silent:
-            message = f"broker {answers.silent[0]} does not answer, and may deliver from the former offsets: try again"
+            message = f"broker {answers.silent[0]} does not respond, and may still deliver from the old offsets: retry"
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, message)
 
     async def _reload(self, requester: Requester, query: OneGroup) -> None:

@@ -57,11 +57,13 @@ class KeyPromises:
         try:
             obstacle = await self._obstacle(topic)
         except (ApiError, ClientError) as problem:
-            obstacle = f"It is not known whether earlier records of these keys are unfinished: {problem}. Try again."
+            obstacle = (
+                f"Cannot determine whether earlier records with these keys are unfinished: {problem}. Retry later."
+            )
         if obstacle:
             raise ApiError(
                 ErrorCode.POLICY_VIOLATION,
-                f"{name} cannot get more partitions now, because keys would move to other partitions. {obstacle}",
+                f"Cannot add partitions to {name} now, because keys would map to different partitions. {obstacle}",
             )
 
     async def _obstacle(self, topic: TopicImage) -> str:
@@ -80,24 +82,24 @@ class KeyPromises:
             unfinished = await self._unfinished(states, reset, topic)
             if unfinished and states:
                 return (
-                    f"Share group {group_id} keeps the order of keys, and has not finished {unfinished} records. "
-                    "Start its consumers, and stop the producers until the group has no lag. Or give up the order with "
+                    f"Share group {group_id} uses key ordering, and has {unfinished} unfinished records. Start its "
+                    "consumers, and stop the producers until the group has no lag, or disable key ordering with "
                     f"{KEY_ORDER}=off."
                 )
             if unfinished and await self._may_have_keys(topic):
                 return (
-                    f"Share group {group_id} keeps the order of keys, and has no topic yet. If it is meant for this "
-                    f"one, it has not finished {unfinished} records: start its consumers, and wait for them. "
-                    f"If it is meant for another, name that: `sprawl-admin share seek {quote(group_id)} --topic TOPIC "
-                    f"--to-earliest --yes`. If it is not used, set {KEY_ORDER}=off."
+                    f"Share group {group_id} uses key ordering, and has not subscribed to a topic yet. If it will "
+                    f"consume this topic, it has {unfinished} unfinished records: start its consumers, and wait for "
+                    f"them. If it will consume another topic, run `sprawl-admin share seek {quote(group_id)} --topic "
+                    f"TOPIC --to-earliest --yes`. If it is unused, set {KEY_ORDER}=off."
                 )
         for delay_topic in delay_topics_of(image, topic.name):
             cancels = topic_settings(image, delay_topic.name).in_force(None).compacts  # it has its own policy
             if (cancels or is_read_in_order) and (waiting := await self._waiting(delay_topic)):
-                harm = "could not be replaced or cancelled" if cancels else "would not keep the order of their keys"
+                harm = "could not be replaced or canceled" if cancels else "would not keep the order of their keys"
                 return (
-                    f"Records that wait in {delay_topic.name} {harm}, and it has {waiting}. Stop its producers until "
-                    f"none waits, or deliver them with `sprawl-admin topic due {delay_topic.name} --now`."
+                    f"Pending records in {delay_topic.name} {harm}, and it has {waiting}. Stop its producers until "
+                    f"no records are pending, or deliver them with `sprawl-admin topic due {delay_topic.name} --now`."
                 )
         return ""
 

@@ -96,12 +96,12 @@ class NetworkFeature(NodeFeature):
         isolation.serves_nothing = not serves_some
         if doubted and not isolation.doubted:
             log.warning(
-                "this node hears neither the controller nor all in-sync replicas of %d partitions, so it sends their "
-                "clients to other nodes: start the nodes that are down, or repair the network",
+                "the broker cannot reach the controller or all in-sync replicas of %d partitions, so it redirects "
+                "their clients to other brokers: start the brokers that are offline, or repair the network",
                 len(doubted),
             )
         elif isolation.doubted and not doubted:
-            log.info("this node knows the leaders of all its partitions again")
+            log.info("the broker has current leader information for all its partitions again")
         if doubted != isolation.doubted:
             isolation.doubted = frozenset(doubted)
 
@@ -129,7 +129,7 @@ class NetworkFeature(NodeFeature):
         async with asyncio.TaskGroup() as group:
             while True:
                 broker = await self._suspects.get()
-                group.create_task(self._probe(broker), name=f"probe node {broker}")
+                group.create_task(self._probe(broker), name=f"probe broker {broker}")
 
     async def _probe(self, broker: int) -> None:
         """Probes a broker until it answers, or is fenced."""
@@ -152,9 +152,9 @@ class NetworkFeature(NodeFeature):
         try:
             await self._metadata.calls.ask_node(broker, PROBE, PaddedProbe(_PADDING))
         except ApiError as refusal:
-            log.debug("broker %d is reachable, but of an earlier version or still starting: %s", broker, refusal)
+            log.debug("broker %d is reachable, but runs an older version or is still starting: %s", broker, refusal)
         except ClientError as problem:
-            log.debug("broker %d does not answer a probe: %s", broker, problem)
+            log.debug("broker %d does not respond a probe: %s", broker, problem)
             return False
         return True
 
@@ -163,7 +163,7 @@ class NetworkFeature(NodeFeature):
         try:
             await self._metadata.calls.ask_node(self._node.quorum.leader_id, UNREACHABLE_BROKERS, report)
         except (ApiError, ClientError) as problem:
-            log.debug("the controller has not taken the report of unreachable brokers: %s", problem)
+            log.debug("cannot report unreachable brokers to the controller: %s", problem)
 
     # -- on the controller ------------------------------------------------------------------------------------------
 
@@ -179,7 +179,7 @@ class NetworkFeature(NodeFeature):
         control.cut_off = cuts.cut_off
         for broker in sorted(cuts.cut_off - before.cut_off):
             others = cuts.others(broker)
-            reason = f"it cannot exchange data with nodes {others}, so other replicas lead its partitions"
+            reason = f"it cannot exchange data with brokers {others}, so other replicas lead its partitions"
             self._metadata.events.record("cut-off", f"node {broker}", reason, broker=broker, others=others)
         for broker in sorted(before.cut_off - cuts.cut_off):
             self._metadata.events.record("cut-over", f"node {broker}", "it may lead partitions again", broker=broker)
@@ -201,7 +201,10 @@ class NetworkFeature(NodeFeature):
                     self._judge_now()
                 settled = image, cuts
             except ApiError as problem:
-                log.warning("brokers behind a cut of the network keep their partitions for now, retrying: %s", problem)
+                log.warning(
+                    "cannot move leaderships away from brokers that are cut off by a network partition, retrying: %s",
+                    problem,
+                )
 
     def _changes(self, image: MetadataImage) -> list[MetadataRecord]:
         return work_around(image, self.cuts, leadership_rules(self._node.settings, image), PARTITIONS_AT_ONCE)

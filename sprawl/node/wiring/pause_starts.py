@@ -99,7 +99,11 @@ class PauseStarts:
             async with asyncio.timeout(_LOG_END_SECONDS):
                 await self._save_log_ends(group_id, partitions)
         except (TimeoutError, ApiError) as problem:
-            log.info("group %s: start offsets not saved, so a pause will use its own log ends: %r", group_id, problem)
+            log.info(
+                "group %s: cannot save its start offsets, so a pause will use the log end offsets at that time: %r",
+                group_id,
+                problem,
+            )
         await pauses.hold_starts(group_id, partitions.values())
         starts = pauses.starts(group_id)
         held = [start async for at in cooperatively(partitions.values()) if (start := starts.held(at)) is not None]

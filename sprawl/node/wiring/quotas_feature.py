@@ -83,5 +83,8 @@ class QuotasFeature(NodeFeature):
 
 
 def _tell(use: QuotaUse) -> None:
-    message = "quotas: %s is used up, responses ask to wait; raise it with `sprawl-admin quota alter`, or use less"
+    message = (
+        "quotas: %s is exceeded, so its clients are throttled; raise it with `sprawl-admin quota alter`, or reduce "
+        "the traffic"
+    )
     log.info(message, use)

@@ -66,13 +66,13 @@ class RightsFeature(NodeFeature):
         self._expiry = asyncio.get_running_loop().call_later(seconds, self._expire)
         if self._old_rights.ends is not None:
             self._old_rights.end()
-            log.info("this node has the present ACLs again, and serves new records")
+            log.info("the broker's ACLs are current again, and it serves new records")
 
     def _expire(self) -> None:
         self._old_rights.begin(self._partitions)
         log.warning(
-            "this node has had no current metadata for %g s, so its ACLs may be old; it serves no newer records: "
-            "repair its connection to the controller",
+            "the broker has had no current metadata for %g s, so its ACLs may be stale and it serves no newer "
+            "records: repair its connection to the controller",
             _CURRENT_SECONDS,
         )
 

@@ -83,7 +83,7 @@ class SecretFeature(NodeFeature):
                 in_file = secrets_in(await runtime.in_thread(lambda: runtime.files.read_bytes(path)), path)
         except (OSError, ConfigError) as problem:
             if self.problem != str(problem):
-                log.warning("the file of the cluster's secret is unusable; correct it before a restart: %s", problem)
+                log.warning("the cluster secret file is unusable; correct it before the next restart: %s", problem)
             self.problem = str(problem)
             return
         self.problem = ""
@@ -111,9 +111,9 @@ class SecretFeature(NodeFeature):
             secrets.forget_unused({*self._sealing_links(), *(other.signing for other in others)})
         secrets.choose_signing(others, all_answered=active_answered and not silent, active_answered=active_answered)
         if secrets.signing != signing:
-            log.info("cluster secret: this node signs with %s", fingerprint(secrets.signing))
+            log.info("cluster secret: the broker now signs with %s", fingerprint(secrets.signing))
         if forgotten := [fingerprint(secret) for secret in accepted if secret not in secrets.accepted]:
-            log.info("cluster secret: %s no longer counts on this node", " and ".join(forgotten))
+            log.info("cluster secret: the broker no longer accepts %s", " and ".join(forgotten))
             node.peers.end_revoked()
             await node.listeners.end_revoked_sessions()
 

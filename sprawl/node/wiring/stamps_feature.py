@@ -28,10 +28,10 @@ _FEWEST_WITNESSES: Final = 2
 
 def stale_directory(evidence: str) -> str:
     return (
-        f"this data directory is an old copy, such as a disk snapshot or a clone: {evidence}. The node stops, because "
-        "it would destroy newer records. If the original still runs, remove this copy. If other nodes have the "
-        "cluster, move the directory away, and join with an empty one. Otherwise run `sprawl recover-quorum` here, "
-        "which adds the bucket's records, or `sprawl-admin cluster restore` (docs/snapshots.md)"
+        f"this data directory is an old copy, such as a disk snapshot or a clone: {evidence}. The broker stops, "
+        "because it would destroy newer records. If the original is still running, remove this copy. If the cluster "
+        "still runs on other brokers, move the directory away, and join with an empty one. Otherwise run `sprawl "
+        "recover-quorum` here, which adds the bucket's records, or `sprawl-admin cluster restore` (docs/snapshots.md)"
     )
 
 
@@ -48,8 +48,8 @@ async def reject_running_original(stamps: DirectoryStamps, peers: PeerConnection
         return  # as after each crash
     if other.directory_id == stamps.directory_id:
         raise OSError(
-            f"this data directory is a clone, and its original runs as {other} at {host}:{port}. To add a node, start "
-            "it with an empty directory. To move the node, stop it, and copy its directory again"
+            f"this data directory is a clone, and its original runs as {other} at {host}:{port}. To add a broker, "
+            "start it with an empty directory. To move the broker, stop it, and copy its directory again"
         )
 
 
@@ -91,7 +91,7 @@ class StampsFeature(NodeFeature):
         behind = [node for node, epoch in epochs.items() if self._shown.get(node) != (epoch, stamps.newest)]
         answers = await self._calls.ask(WITNESS, ShownPast(stamps.directory_id, stamps.past), nodes=behind)
         for node, stamp in answers.by_node.items():
-            stamps.check(stamp, f"node {node}")
+            stamps.check(stamp, f"broker {node}")
             self._shown[node] = epochs[node], stamp
 
     def _witnesses(self) -> dict[int, int]:

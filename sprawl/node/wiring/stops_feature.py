@@ -39,7 +39,7 @@ _ELECTION_SECONDS: Final = 20.0
 """A node without a controller for so long no longer expects one, as when the whole cluster stops."""
 _ANNOUNCE_SECONDS: Final = 10.0
 """Hosts that leave together learn of each other within this time. None stops earlier."""
-_NO_CONTROLLER: Final = "this node does not reach the controller"
+_NO_CONTROLLER: Final = "the broker cannot reach the controller"
 
 
 class StopsFeature(NodeFeature):
@@ -110,10 +110,10 @@ class StopsFeature(NodeFeature):
         answers = await self._metadata.calls.ask(LOADING, NoQuery(), nodes=unknown)
         for broker, subject in answers.by_node.items():
             if subject:
-                return f"broker {broker} still loads {subject}; other machines must keep running"
+                return f"broker {broker} is still loading {subject}; other hosts must keep running"
             if all(partition.leader >= 0 for partition in image.topics[TIER_TOPIC].partitions):
                 self._loaded[broker] = image.brokers[broker].epoch
-        return f"broker {answers.silent[0]} does not tell whether it still loads" if answers.silent else ""
+        return f"broker {answers.silent[0]} did not report whether it has finished loading" if answers.silent else ""
 
     async def request_stop(self) -> StopAnswer:
         """After a "yes", no other host gets one until this host has started again, or its time is over."""
@@ -131,7 +131,7 @@ class StopsFeature(NodeFeature):
         """Begins the departure, if a file in the data directory asks for it. So the caller needs no login."""
         runtime = self._node.runtime
         if not runtime.files.exists(self._leave_file):
-            reason = "this node was not asked to leave: run `sprawl prepare-stop --leave` with its --data-dir"
+            reason = "this broker was not asked to leave: run `sprawl prepare-stop --leave` with its --data-dir"
             return StopAnswer(StopVerdict.UNKNOWN, reason)
         census = await self._census()
         if not self._is_current(census):
@@ -210,7 +210,7 @@ class StopsFeature(NodeFeature):
                 return _answer(obstacle)
             now = self._node.runtime.clock.monotonic()
             if now < self._stops_until and self._id not in census.hosts[query.broker]:
-                return _answer(f"the machine of broker {self._id} stops first")
+                return _answer(f"the host of broker {self._id} must stop first")
             obstacle, records = grants.request(census.image, census.hosts[query.broker], now)
             if records:
                 await self._node.quorum.propose(records)
@@ -234,7 +234,7 @@ class StopsFeature(NodeFeature):
                     if quorum.in_charge and (records := self._grants_of_term().end(quorum.proposed, clock.monotonic())):
                         await quorum.propose(records)
             except ApiError as problem:
-                log.warning("a granted stop has not been ended, retrying: %s", problem)
+                log.warning("cannot release a stop permission, retrying: %s", problem)
 
     async def _begin_departure(self, requester: Requester, query: DepartingBroker) -> None:
         check_access(self._metadata.authorizer, requester, Operation.ALTER, CLUSTER)
@@ -255,7 +255,7 @@ class StopsFeature(NodeFeature):
                 if records := departures.end(quorum.proposed):
                     await quorum.propose(records)
             except ApiError as problem:
-                log.warning("brokers that have left stay registered for now, retrying: %s", problem)
+                log.warning("cannot unregister brokers that have left, retrying: %s", problem)
 
 
 def _answer(obstacle: str, warning: str = "") -> StopAnswer:

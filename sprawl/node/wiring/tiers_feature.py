@@ -153,7 +153,10 @@ class TiersFeature(NodeFeature):
         if not others or not tiered:
             return
         urls = sorted({settings.tier for settings in kept_settings(image).values() if settings.tier})
-        step = f"Start this node with the tier's settings of the others, or with --bucket {next(iter(urls), 'URL')}."
+        step = (
+            "Start this broker with the same cloud tier settings as the other brokers, or with --bucket "
+            f"{next(iter(urls), 'URL')}."
+        )
         if store is None:
             cause = f"the cluster has topics in the cloud tier, such as {tiered[0]}"
             raise ConfigError("remote.log.storage.system.enable", "false", f"{cause}. {step}")
@@ -164,7 +167,7 @@ class TiersFeature(NodeFeature):
                 marker = await read_marker(store)
             except StoreError as problem:
                 raise ConfigError(
-                    "sprawl.tier.url", url, f"is new in the cluster, and fails: {problem}. {step}"
+                    "sprawl.tier.url", url, f"is new to the cluster, and cannot be accessed: {problem}. {step}"
                 ) from problem
             binding = bucket_binding(image, Region.FIRST)
             if marker is None or marker.cluster_id != image.cluster_id or (binding and binding.id != marker.bucket_id):
@@ -209,7 +212,9 @@ class TiersFeature(NodeFeature):
 
     async def start(self) -> None:
         for name, by_broker in differing_settings(self._node.image()).items():
-            log.warning("the brokers differ in %s: %s. Give all the same value", name, by_broker)
+            log.warning(
+                "the brokers have different values for %s: %s. Set the same value on all brokers", name, by_broker
+            )
         if self.service is not None:
             await self.service.start(self._node.open_store)
 

@@ -74,7 +74,7 @@ class TrafficSums:
             try:
                 await self.keep()
             except ApiError as problem:
-                log.warning("traffic of other nodes not kept, retrying: %s", problem)
+                log.warning("cannot store the traffic history of other brokers, retrying: %s", problem)
 
     async def keep(self) -> None:
         """Begins with the whole hour, so that a restarted node gets the sums of the others. Raises `ApiError`."""

@@ -109,7 +109,7 @@ class UnreadQueries:
                     partition.topic_id, partition.index, (first, on_disk) if first < on_disk else ()
                 )
         except (ApiError, TimeoutError) as problem:
-            log.debug("%s: the tier's catalog was not read, the next look tries again: %r", partition, problem)
+            log.debug("%s: cannot read the tier's catalog, retrying at the next check: %r", partition, problem)
             return None
         next_record = keys = None
         try:
@@ -118,7 +118,7 @@ class UnreadQueries:
             if question.wants_keys:
                 keys = await self._keys(partition)
         except (ApiError, ProtocolError) as problem:
-            log.debug("%s: unread records not examined, the next look tries again: %s", partition, problem)
+            log.debug("%s: cannot examine unread records, retrying at the next check: %s", partition, problem)
         stable = partition.last_stable_offset
         open_at = partition.log.producers.unstable.open
         return UnreadFacts(

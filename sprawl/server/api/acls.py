@@ -80,13 +80,13 @@ class QuotaRoutes(HttpRoutes):
 
     @route("POST", "/v1/quotas")
     async def alter_quota(self, call: ApiCall, body: QuotaAlteration) -> None:
-        """Set or remove limits of a user, a client id, both, or an address."""
+        """Set or remove the quotas of a user, a client ID, both, or an IP address."""
         cluster = self._cluster.of(call.caller)
         await alter_quota(cluster, to_builtins(body.entity), to_builtins(body.limits), only_check=False)
 
     @route("GET", "/v1/quotas/use")
     async def list_quota_use(self, call: ApiCall) -> list[NodeQuotaUse]:
-        """Use of the fullest quotas on all nodes, throttled clients first."""
+        """Utilization of the most heavily used quotas on all brokers, throttled clients first."""
         answers = await self._cluster.calls.ask(QUOTA_USE, NoQuery(), call.caller)
         call.silent.update(answers.silent)
         return sorted(answers.rows(), key=lambda row: (not row.throttled_for, -row.used / row.limit))

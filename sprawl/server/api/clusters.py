@@ -81,7 +81,7 @@ class ClusterRoutes(HttpRoutes):
 
     @route("GET", "/v1/secret")
     async def describe_secret(self, call: ApiCall) -> SecretRotation:
-        """Fingerprints of the cluster's secrets on each node. A node has several while the secret is changed."""
+        """Fingerprints of the cluster's secrets on each broker. A broker has several during a rotation."""
         return await self._cluster.of(call.caller).secret_rotation()
 
     @route("GET", "/v1/features")

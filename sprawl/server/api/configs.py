@@ -10,7 +10,7 @@ from sprawl.base.contract.configs import SETTING_SOURCES, SettingDetails
 from sprawl.base.contract.fields import Spec
 
 Changes = Annotated[
-    dict[str, str | None], "New values by name; null restores the default. Other settings stay.", Spec(1)
+    dict[str, str | None], "New values by name; null restores the default. Other settings are unchanged.", Spec(1)
 ]
 
 

@@ -39,7 +39,7 @@ _TURN: Final = 10
 class ConnectorRoutes(HttpRoutes):
     @route("GET", "/v1/connectors", problems=(409, 501))
     async def list_connectors(self, call: ApiCall) -> list[ConnectorStatus]:
-        """Connectors of the Kafka Connect cluster that `sprawl.connect.url` names."""
+        """Connectors of the Kafka Connect cluster at `sprawl.connect.url`."""
         self._cluster.require(call.caller, Operation.DESCRIBE)
         found = await self._ask("GET", "/connectors?expand=status&expand=info")
         return [_connector(name, found[name]) async for name in cooperatively(sorted(found), _TURN)]
@@ -84,7 +84,7 @@ class ConnectorRoutes(HttpRoutes):
         try:
             found = registry_settings({"schema.registry.url": url})
         except SchemaError:
-            raise Problem(501, "sprawl.connect.url is no address such as http://127.0.0.1:8083") from None
+            raise Problem(501, "sprawl.connect.url is not a valid URL, such as http://127.0.0.1:8083") from None
         if found is None:
             raise Problem(501, "set sprawl.connect.url to the address of Kafka Connect, such as http://127.0.0.1:8083")
         return found
@@ -102,8 +102,8 @@ class ConnectorRoutes(HttpRoutes):
         status = answer.status if answer.status in (404, 409) else 422 if answer.status < 500 else 503
         reason = found.get("message") if isinstance(found, dict) else None
         if not reason:
-            reason = f"it gave no reason (HTTP status {answer.status}); see the log of its worker"
-            reason = "it takes no names with a slash" if "%2F" in path else reason
+            reason = f"no reason given (HTTP status {answer.status}); check the worker's log"
+            reason = "connector names cannot contain a slash" if "%2F" in path else reason
         raise Problem(status, f"Kafka Connect: {reason}")
 
 

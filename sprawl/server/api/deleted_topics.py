@@ -28,11 +28,11 @@ class DeletedTopicRoutes(HttpRoutes):
 
     @route("POST", "/v1/deleted-topics/{topic}/undelete", problems=(404, 409, 422, 501))
     async def undelete_topic(self, call: ApiCall, topic: str, body: UndeleteOptions) -> UndeletedTopic:
-        """Bring back the deleted topic with this name or id: its records, its settings and the offsets of groups."""
+        """Restore the deleted topic with this name or ID, including its records, settings and group offsets."""
         query = UndeleteQuery(topic, body.name or None, body.plan, body.replace, body.drop_protection or UNSET)
         return await self._cluster.calls.ask_controller(UNDELETE_TOPIC, query, call.caller)
 
     @route("DELETE", "/v1/deleted-topics/{topic}", problems=(404, 409))
     async def purge_topic(self, call: ApiCall, topic: str) -> None:
-        """Free the records of the deleted topic with this name or id now. This cannot be undone."""
+        """Purge the deleted topic with this name or ID. This cannot be undone."""
         await self._cluster.calls.ask_controller(PURGE_TOPIC, OneTopic(topic), call.caller)

@@ -35,11 +35,14 @@ from sprawl.cluster.metadata.image import EVENTS_TOPIC, FORMER_REPLICAS
 
 _Checks = Annotated[
     Literal["all", "quick"],
-    f"`quick` leaves out {', '.join(NOT_QUICK)}, which together take a second on a cluster of 10,000 partitions.",
+    f"`quick` skips {', '.join(NOT_QUICK)}, which together take a second on a cluster with 10,000 partitions.",
 ]
-_MaxLag = Annotated[int | None, "Records. Warn about each group with more lag, whatever its verdict.", Spec(0)]
+_MaxLag = Annotated[
+    int | None, "Warn about each group whose lag exceeds this number of records, regardless of its diagnosis.", Spec(0)
+]
 _Scope = Annotated[
-    Literal["node", "cluster"], "`node`: alerts of the node that answers. `cluster`: of all active nodes that answer."
+    Literal["node", "cluster"],
+    "`node`: alerts of the responding broker. `cluster`: alerts of all active brokers that respond.",
 ]
 _EVENTS: Final = 500
 
@@ -55,7 +58,9 @@ class DiagnosisRoutes(HttpRoutes):
         """Problems of the cluster, the worst first; at least one finding for each check that applies."""
         caller = call.caller
         if not self._cluster.authorizer.authorize(caller, Operation.DESCRIBE, CLUSTER):
-            raise Problem(403, f"{caller.principal} may not describe the cluster", "CLUSTER_AUTHORIZATION_FAILED")
+            raise Problem(
+                403, f"{caller.principal} is not authorized to describe the cluster", "CLUSTER_AUTHORIZATION_FAILED"
+            )
         is_quick = checks == "quick"
 
         async def collect() -> Facts:
@@ -152,5 +157,5 @@ class AlertRoutes(HttpRoutes):
     async def list_past_alerts(
         self, call: ApiCall, limit: Annotated[int, "Number of changes.", Spec(1, 1000)] = 100
     ) -> list[PastAlert]:
-        """Latest starts and ends of alerts on all nodes, newest last."""
+        """Alerts that recently fired or resolved on any broker, newest last."""
         return await alert_history(self._cluster.of(call.caller), limit)

@@ -21,19 +21,19 @@ _LIMITS = {
 _ALWAYS = {
     400: "Invalid request.",
     403: "The caller lacks the permission.",
-    500: "Internal error; see the log of the node.",
-    503: "Not available now; try again.",
-    504: "No result in time; the request may have been carried out.",
+    500: "Internal error; check the broker's log.",
+    503: "Temporarily unavailable; retry later.",
+    504: "The request timed out, but may have been applied.",
 }
 _SPECIAL = {
-    401: "A login is needed, or the password is wrong.",
+    401: "Authentication is required, or the credentials are invalid.",
     404: "Not found.",
-    409: "Conflict with the present state.",
+    409: "The request conflicts with the current state.",
     413: "Too large.",
     416: "Offset out of range.",
-    422: "Refused by a policy.",
-    429: "A quota or a limit is used up; try again after `Retry-After`.",
-    501: "Not supported, or switched off by a setting.",
+    422: "Rejected by a policy.",
+    429: "A quota or limit is exceeded; retry after `Retry-After`.",
+    501: "Not supported, or disabled by a setting.",
 }
 
 
@@ -46,7 +46,9 @@ def document(operations: Iterable[HttpOperation], version: str) -> dict[str, Any
         "info": {
             "title": "Sprawl",
             "version": version,
-            "description": "Administration, producing and consuming over HTTP. Every node answers for the cluster.",
+            "description": (
+                "Administration, producing and consuming over HTTP. Any broker serves requests for the whole cluster."
+            ),
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "servers": [{"url": "/"}],

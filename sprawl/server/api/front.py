@@ -69,14 +69,14 @@ class HttpFront:
             if self._local and (name := misdirected_host(received.headers, self._names)):
                 raise Problem(421, _why_misdirected(name))
             if service.changes and request.method not in SAFE and (site := foreign_site(request.headers, self._names)):
-                raise Problem(403, f"a page of another site ({site}) may not change {service.changes}")
+                raise Problem(403, f"cross-site request from {site} rejected: it may not change {service.changes}")
             _check_url(request)
             return await service.respond(request)
         except Problem as problem:
             return service.refusal(problem, request.path)
         except Exception:
-            log.exception("HTTP: %s %s failed, answered with status 500", request.method, request.path)
-            return service.refusal(Problem(500, "internal error: see the log of this node"), request.path)
+            log.exception("HTTP: %s %s failed, responded with status 500", request.method, request.path)
+            return service.refusal(Problem(500, "internal error: check the broker's log"), request.path)
 
 
 def _check_url(request: HttpRequest) -> None:
@@ -132,8 +132,8 @@ def reject_misdirected_metrics(names: Collection[str], path: str, headers: Mappi
 
 
 def _why_misdirected(name: str) -> str:
-    reason = f"this node serves only its own machine, but the request is for {name!r}"
-    return f"{reason}: if a proxy passes it on, add this name to sprawl.http.names"
+    reason = f"the broker only accepts requests for localhost, but this request is for {name!r}"
+    return f"{reason}: if the request comes through a proxy, add this host name to sprawl.http.names"
 
 
 def _name_in(host: str) -> str:

@@ -33,7 +33,7 @@ class PauseRoutes(HttpRoutes):
 
     @route("POST", "/v1/groups/{group}/pause", problems=(404, 409, 501))
     async def pause_group(self, call: ApiCall, group: str, body: PauseOptions) -> PauseStatus:
-        """Take all partitions from the running members. Returns at once: the group stands still without `holders`."""
+        """Revoke all partitions of the members. Returns immediately; the group has stopped once `holders` is empty."""
         return await NodePauseOrders(self._cluster, call.caller, group).pause(body)
 
     @route("DELETE", "/v1/groups/{group}/pause", problems=(404,))
@@ -79,4 +79,4 @@ class NodePauseOrders:
         except ApiError as refusal:
             raise ClusterRefusedError.of(f"group {self._group}", refusal.code, refusal.message) from refusal
         except ClientError as problem:
-            raise NoAnswerError(f"the coordinator of group {self._group} does not answer: {problem}") from problem
+            raise NoAnswerError(f"the coordinator of group {self._group} does not respond: {problem}") from problem

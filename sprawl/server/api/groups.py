@@ -62,7 +62,7 @@ class GroupRoutes(HttpRoutes):
 
     @route("GET", "/v1/verdicts", problems=(404,))
     async def list_verdicts(
-        self, call: ApiCall, group: Annotated[str, "Only verdicts on this group. Default: on all groups."] = ""
+        self, call: ApiCall, group: Annotated[str, "Return only the diagnoses of this group. Default: all groups."] = ""
     ) -> list[Verdict]:
         """Health of each group in each of its topics: well, or the cause and the next step."""
         cluster = self._cluster.of(call.caller)
@@ -124,7 +124,10 @@ class GroupRoutes(HttpRoutes):
 
     @route("GET", "/v1/groups/{group}/waiting", problems=(404,), long=LongRunning(WorkKind.REPORT))
     async def describe_waiting(
-        self, call: ApiCall, group: str, limit: Annotated[int, "Oldest records of each partition.", Spec(1, 1000)] = 100
+        self,
+        call: ApiCall,
+        group: str,
+        limit: Annotated[int, "Number of records to list per partition, oldest first.", Spec(1, 1000)] = 100,
     ) -> list[WaitingRecord]:
         """Records of a share group that wait for an earlier one of their key, or pause after a delivery that failed."""
         if (await self._members(call, group)).type != SHARE:
@@ -161,7 +164,7 @@ class GroupRoutes(HttpRoutes):
 
     @route("POST", "/v1/groups/{group}/cures", problems=(404, 409, 501))
     async def cure_group(self, call: ApiCall, group: str, body: CureOptions) -> CurePlan:
-        """Plan a cure that a verdict offers, and carry it out. A cure without effect is refused."""
+        """Plan and apply a fix that a lag diagnosis offers. A fix that would have no effect is rejected."""
 
         async def rebalance(member_id: str | None) -> None:
             await self._cluster.ask_coordinator(REBALANCE_NOW, RebalanceQuery(group, member_id), call.caller)
@@ -192,7 +195,7 @@ class GroupRoutes(HttpRoutes):
         aim = _aim_of(body)
         only = None if body.topic is UNSET else body.topic
         if body.partitions is not UNSET and only is None:
-            raise Problem(400, "`partitions` need a `topic`", ErrorCode.INVALID_REQUEST.name)
+            raise Problem(400, "`partitions` requires `topic`", ErrorCode.INVALID_REQUEST.name)
         progress = await group_progress(cluster, group)
         share = progress.group.type == SHARE
         read = {topic for (topic, _), position in progress.positions.items() if share or position.offset is not None}
@@ -210,7 +213,9 @@ def _aim_of(body: SeekOptions) -> Aim:
     """Raises `Problem`."""
     for name, value in (("time", body.time), ("offset", body.offset)):
         if (body.to == name) is (value is UNSET):
-            raise Problem(400, f"give `{name}` with to={name}, and only then", ErrorCode.INVALID_REQUEST.name)
+            raise Problem(
+                400, f"`{name}` is required with to={name}, and not allowed otherwise", ErrorCode.INVALID_REQUEST.name
+            )
     if body.offset is not UNSET:
         return Aim(offset=body.offset)
     if body.time is not UNSET:

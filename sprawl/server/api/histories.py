@@ -19,7 +19,7 @@ class HistoryRoutes(HttpRoutes):
         self,
         call: ApiCall,
         topic: Annotated[str, "Only traffic of this topic. Default: all traffic.", Spec(maximum=249)] = "",
-        minutes: Annotated[int, "Time that the points cover.", Spec(5, 1440)] = 60,
+        minutes: Annotated[int, "Time range of the history.", Spec(5, 1440)] = 60,
     ) -> ClusterTraffic:
         """Recent traffic of clients, in steps of equal length."""
         step = minutes * 60_000 // POINTS

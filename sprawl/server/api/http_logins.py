@@ -45,8 +45,8 @@ _CHALLENGE_TO_SCRIPTS: Final = 'Session realm="sprawl"'
 _GROUP_BYTES: Final = 2000
 """Room for groups in a cookie. Browsers drop cookies above 4 KiB, and nginx refuses answers with more headers."""
 _NEEDS_TLS: Final = (
-    "passwords need TLS between machines: start the node with --http https://HOST:PORT, or name the proxy that ends "
-    "TLS in sprawl.http.trusted.proxies"
+    "password authentication from another host requires TLS: start the broker with --http https://HOST:PORT, or add "
+    "the proxy that terminates TLS to sprawl.http.trusted.proxies"
 )
 
 
@@ -145,15 +145,14 @@ class HttpLogins:
         has_password = self._has_password(person.name)
         if self._admission is None or not self._admission.admits(person, has_password=has_password):
             raise NotAdmitted(
-                f"a Kafka user with a password has the same name: if it is this person, put {person} into "
-                "sprawl.openid.allowed"
+                f"a SCRAM user has the same name: if it is the same person, add {person} to sprawl.openid.allowed"
                 if has_password
-                else "sprawl.openid.allowed names neither the person nor one of these groups"
+                else "neither the user nor any of these groups is listed in sprawl.openid.allowed"
             )
         for groups in (person.groups, self._admission.groups_in_use(person.groups)):
             if len(json.dumps(list(groups))) <= _GROUP_BYTES:
                 return self._new_session(person.name, groups, headers)
-        raise NotAdmitted(f"ACLs name so many of these groups that they exceed {_GROUP_BYTES} bytes: use fewer groups")
+        raise NotAdmitted(f"the user's groups that appear in ACLs exceed {_GROUP_BYTES} bytes: use fewer groups")
 
     def is_encrypted(self, headers: Mapping[str, str]) -> bool:
         """Returns True if the client speaks TLS, with this node or with a proxy."""
@@ -301,7 +300,7 @@ def _credentials(header: str) -> tuple[str, str]:
     except ValueError:  # of base64, or of the text in it
         separator = ""
     if scheme.lower() != "basic" or not separator or not user or not password or "\0" in user + password:
-        raise _refusal("the header Authorization must be `Basic` with a user name and a password")
+        raise _refusal("the Authorization header must use the `Basic` scheme with a user name and a password")
     return user, password
 
 

@@ -25,8 +25,8 @@ class KeyRoutes(HttpRoutes):
         call: ApiCall,
         topic: str,
         key: str,
-        history: Annotated[bool, "true: also older records, of all partitions."] = False,
-        limit: Annotated[int, "Most records of the history.", Spec(1, MAX_MATCHES)] = 100,
+        history: Annotated[bool, "If true, also return the key's older records from all partitions."] = False,
+        limit: Annotated[int, "Maximum number of history records.", Spec(1, MAX_MATCHES)] = 100,
         encoding: KeyEncoding = "text",
     ) -> EncodedAnswer[RecordsOfKey]:
         """Get the newest record of a key, or its history, the newest first. A null value has deleted the key."""

@@ -15,7 +15,7 @@ from sprawl.cluster.controller.slow_disks import stepped_aside
 class LoadRoutes(HttpRoutes):
     @route("GET", "/v1/load")
     async def list_loads(self, call: ApiCall) -> list[LoadRow]:
-        """Load of each node in the last ten seconds: fullness, busy time, latencies, batches, costliest producers."""
+        """Load of each broker in the last ten seconds: utilization, latencies, batches and top producers."""
         cluster = self._cluster.of(call.caller)
         loads = await cluster.loads()
         call.silent.update(cluster.missed)
@@ -23,7 +23,7 @@ class LoadRoutes(HttpRoutes):
 
     @route("GET", "/v1/gossip")
     async def list_gossip_findings(self, call: ApiCall) -> list[GossipFinding]:
-        """Nodes that gossip has found, suspected or declared dead, oldest first. Each node keeps its last 100."""
+        """Membership changes that gossip has detected, oldest first. Each broker keeps its last 100."""
         answers = await self._cluster.calls.ask(GOSSIP_FINDINGS, NoQuery(), call.caller)
         call.silent.update(answers.silent)
         return joined_findings(answers.rows())
@@ -32,9 +32,9 @@ class LoadRoutes(HttpRoutes):
 class DiskRoutes(HttpRoutes):
     @route("GET", "/v1/disks")
     async def list_disks(self, call: ApiCall) -> list[DiskRow]:
-        """Disk of each node: used and free space, days until it is full, and the time of a sync."""
+        """Disk of each broker: used and free space, days until it is full, and fsync latency."""
         cluster = self._cluster.of(call.caller)
-        disks = await cluster.of_each_node(DISK, "did not describe its disk", since="0.3.0")
+        disks = await cluster.of_each_node(DISK, "did not report its disk usage", since="0.3.0")
         call.silent.update(cluster.missed)
         aside = stepped_aside(self._cluster.services.image())
         return [

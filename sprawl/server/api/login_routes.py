@@ -25,7 +25,7 @@ class LoginRoutes(HttpRoutes):
 
     @route("GET", "/v1/session")
     async def describe_session(self, call: ApiCall) -> CallerSession:
-        """The caller, as this node sees it."""
+        """The caller's identity."""
         return CallerSession(
             principal=str(call.caller.principal),
             groups=sorted(call.caller.principal.groups),
@@ -50,12 +50,12 @@ class LoginRoutes(HttpRoutes):
     async def end_openid_login(
         self,
         call: ApiCall,
-        code: Annotated[_FromProvider, "Proof that the login has succeeded."] = "",
-        state: Annotated[_FromProvider, "Value that began the login."] = "",
-        error: Annotated[_FromProvider, "Reason for which it failed."] = "",
-        iss: Annotated[_FromProvider, "Issuer that answers."] = "",
+        code: Annotated[_FromProvider, "Authorization code from the identity provider."] = "",
+        state: Annotated[_FromProvider, "The `state` value of the authorization request."] = "",
+        error: Annotated[_FromProvider, "Error code from the identity provider."] = "",
+        iss: Annotated[_FromProvider, "Issuer of the authorization response."] = "",
     ) -> None:
-        """Take the answer of the identity provider, and send the browser to the console."""
+        """Receive the identity provider's response, and redirect the browser to the console."""
         answer = ProviderAnswer(code, state, error, iss)
         call.answer_headers.extend(await self._provider().end(call.headers, answer, call.caller.client_host))
 
@@ -66,7 +66,7 @@ class LoginRoutes(HttpRoutes):
 
     @route("POST", "/v1/session", needs_login=False, problems=(401,))
     async def log_in(self, call: ApiCall, body: PasswordLogin) -> None:
-        """Log in as a Kafka user. The answer sets a cookie for all nodes of the cluster."""
+        """Log in as a Kafka user. The response sets a cookie that all brokers accept."""
         cookie = await self._logins.open_session(body.user, body.password, call.headers, call.caller.client_host)
         call.answer_headers.append(("Set-Cookie", cookie))
 

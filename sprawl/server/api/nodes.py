@@ -16,7 +16,7 @@ from sprawl.base.security.access import Operation
 class NodeRoutes(HttpRoutes):
     @route("GET", "/v1/node")
     async def describe_node(self, call: ApiCall) -> NodeDescription:
-        """The node that answers."""
+        """The responding broker."""
         self._cluster.require(call.caller, Operation.DESCRIBE)
         system = platform.uname()
         return NodeDescription(
@@ -29,16 +29,16 @@ class NodeRoutes(HttpRoutes):
 
     @route("GET", "/v1/node/log")
     async def read_log(self, call: ApiCall) -> list[str]:
-        """The newest log entries of the node that answers, the oldest first, without secrets."""
+        """The newest log entries of the responding broker, oldest first, without secrets."""
         self._cluster.require(call.caller, Operation.DESCRIBE_CONFIGS)
         lines = newest_lines()
         return await self._cluster.runtime.in_thread(lambda: [redacted(line) for line in lines])
 
     @route("GET", "/v1/node/store", problems=(404,))
     async def describe_store_use(self, call: ApiCall) -> StoreUse:
-        """What the node that answers has waiting for the object store, and its requests per month."""
+        """The responding broker's backlog for the object store, and its requests per month."""
         self._cluster.require(call.caller, Operation.DESCRIBE)
         tiering = self._cluster.services.tiers.service
         if tiering is None:
-            raise Problem(404, "this node has no cloud tier: remote.log.storage.system.enable is false", "NOT_FOUND")
+            raise Problem(404, "this broker has no cloud tier: remote.log.storage.system.enable is false", "NOT_FOUND")
         return tiering.store_use()

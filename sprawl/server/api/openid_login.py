@@ -84,12 +84,12 @@ class OpenIdLogin:
             log.warning("login with %s failed: %s", self._provider.rules.issuer, problem)
             return self._back(headers, "unavailable")
         except CodeRefused as problem:
-            log.warning("login with %s refused for %s: %s", self._provider.rules.issuer, client_host, problem)
+            log.warning("login with %s rejected for %s: %s", self._provider.rules.issuer, client_host, problem)
             return self._back(headers, "refused")
         try:
             session = self._logins.open_session_of(person, headers)
         except NotAdmitted as problem:
-            log.warning("console login of %r with groups %s refused: %s", str(person), sorted(person.groups), problem)
+            log.warning("console login of %r with groups %s rejected: %s", str(person), sorted(person.groups), problem)
             return self._back(headers, "unwanted")
         log.info("console login of %r with groups %s from %s", str(person), sorted(person.groups), client_host)
         return ("Set-Cookie", session), *self._back(headers)

@@ -135,7 +135,7 @@ class QueueLeaders:
         if broker is None:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "the partition has no leader")
         if clock.monotonic() < self._silent_until.get(node, 0.0):
-            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"broker {node} does not answer")
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"broker {node} does not respond")
         context = RequestContext(
             request.MAX_VERSION,
             HTTP_CLIENT_ID,
@@ -156,7 +156,7 @@ class QueueLeaders:
             self._silent_until[node] = clock.monotonic() + _SILENT_SECONDS
             raise
         if answer.error_code:
-            raise ApiError(ErrorCode(answer.error_code), answer.error_message or f"broker {node} refuses")
+            raise ApiError(ErrorCode(answer.error_code), answer.error_message or f"broker {node} rejected the request")
         return answer
 
     async def _add(
@@ -231,7 +231,7 @@ class QueueLeaders:
         except ClientError as problem:
             code = ErrorCode.LEADER_NOT_AVAILABLE if problem.not_done else ErrorCode.REQUEST_TIMED_OUT
             return dict.fromkeys(
-                itertools.chain(*deliveries), ApiError(code, f"broker {node} does not answer: {problem}")
+                itertools.chain(*deliveries), ApiError(code, f"broker {node} does not respond: {problem}")
             )
         return {
             receipts[0]._replace(offset=refusal.offset): ApiError(ErrorCode(refusal.code), refusal.message)

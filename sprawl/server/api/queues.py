@@ -58,7 +58,9 @@ _STARTING_SECONDS: Final = 10.0
 """Time for which the first requests wait for partitions whose states are being created."""
 _MASKED_BYTES: Final = 2 * LARGEST_RECORD
 """Records of an answer. A mask turns Avro and Protobuf into JSON, which may be much larger than the leaders know."""
-_LATE: Final = "A receipt ends with its lock, with an acknowledgement, and with a new leader of its partition"
+_LATE: Final = (
+    "A receipt becomes invalid when its lock expires, its record is acknowledged, or the partition's leader changes"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,7 +184,7 @@ class QueueRoutes(HttpRoutes):
 
     @route("POST", "/v1/groups/{group}/acknowledge", any_content_type=True, problems=(404, 409))
     async def acknowledge(self, call: ApiCall, group: str, body: ReceiptLists) -> AcknowledgedCount:
-        """Accept, release, reject or renew received records. An error lists the refused receipts; all others count."""
+        """Accept, release, reject or renew received records. An error lists invalid receipts; the rest apply."""
         quota = self._cluster.readers.quota(call.caller, 0)
         try:
             return await self._charged(quota, self._acknowledge(call, group, body))
@@ -237,7 +239,7 @@ def _types_of(lists: ReceiptLists) -> dict[str, AcknowledgeType]:
         for signed in receipts:
             if (other := types.setdefault(signed, kind)) is not kind:
                 both = f"in {other.name.lower()} and in {kind.name.lower()}"
-                raise Problem(400, f"a receipt is both {both}: {signed[:100]}")
+                raise Problem(400, f"a receipt is listed both {both}: {signed[:100]}")
     if len(types) > MAX_RECORDS:
         raise Problem(400, f"the request has {len(types)} receipts, but at most {MAX_RECORDS} are allowed")
     return types
@@ -246,7 +248,9 @@ def _types_of(lists: ReceiptLists) -> dict[str, AcknowledgeType]:
 def _problem_with(group_id: str, refusal: ApiError | None) -> Problem:
     """`refusal`: that of the leader, or None for a text that is no receipt."""
     if refusal is None:
-        return Problem(400, f"this is no receipt of this cluster for group {group_id}", ErrorCode.INVALID_REQUEST.name)
+        return Problem(
+            400, f"the receipt was not issued by this cluster for group {group_id}", ErrorCode.INVALID_REQUEST.name
+        )
     if refusal.code in (ErrorCode.INVALID_RECORD_STATE, ErrorCode.INVALID_REQUEST, ErrorCode.FENCED_STATE_EPOCH):
         return Problem(409, f"{refusal.message}. {_LATE}", ErrorCode.INVALID_RECORD_STATE.name)
     if refusal.code is ErrorCode.FENCED_LEADER_EPOCH:
@@ -257,10 +261,10 @@ def _problem_with(group_id: str, refusal: ApiError | None) -> Problem:
 def _refusal(problems: Mapping[str, Problem], total: int) -> Problem:
     """Returns the answer for refused receipts. Its status tells whether some may succeed if they are sent again."""
     worst = max(problems.values(), key=lambda problem: problem.status)
-    others = "" if len(problems) == total else ", and the others count"
+    others = "" if len(problems) == total else ", but the others were applied"
     refusal = Problem(
         worst.status,
-        f"{len(problems)} of {total} receipts are refused{others}: {worst.detail}",
+        f"{len(problems)} of {total} receipts were rejected{others}: {worst.detail}",
         worst.error,
         **worst.headers,
     )

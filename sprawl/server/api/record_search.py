@@ -186,7 +186,7 @@ def slice_of(
             last = record.timestamp
             first = last if first is None else first
     except ProtocolError as problem:
-        raise Problem(500, f"a record batch behind offset {batches.start} cannot be read: {problem}") from problem
+        raise Problem(500, f"a record batch after offset {batches.start} cannot be read: {problem}") from problem
     return RecordSlice(list(matches), scanned, begin, batches.next_offset, first, last)
 
 

@@ -79,7 +79,7 @@ class RecordRoutes(HttpRoutes):
         if body.validate_only:
             resource = Resource(ResourceType.TOPIC, topic)
             if not self._cluster.authorizer.authorize(call.caller, Operation.WRITE, resource, quiet=True):
-                message = f"{call.caller.principal} may not write to {topic}"
+                message = f"{call.caller.principal} is not authorized to write to {topic}"
                 raise Problem(403, message, "TOPIC_AUTHORIZATION_FAILED")
             return []
         writer = Writer(self._cluster.of(call.caller), topic, Codec.NONE, leaders, self._cluster.runtime.in_thread)
@@ -109,7 +109,7 @@ class RecordRoutes(HttpRoutes):
             except RegistryError as problem:
                 raise Problem(503, str(problem), Retry_After="1") from None
             if not is_admitted:
-                message = f"{call.caller.principal} may not describe a subject that has schema {schema}"
+                message = f"{call.caller.principal} is not authorized to describe any subject with schema {schema}"
                 raise Problem(403, message, "TOPIC_AUTHORIZATION_FAILED")
 
     @route(
@@ -124,8 +124,8 @@ class RecordRoutes(HttpRoutes):
         topic: str,
         partition: PathNumber,
         offset: Annotated[str, "First offset: a number, `earliest` or `latest`.", _OFFSET] = "earliest",
-        limit: Annotated[int, "Most records per response.", Spec(1, MAX_RECORDS)] = 100,
-        wait_ms: Annotated[int, "Longest wait for the first record.", Spec(0, 30_000)] = 0,
+        limit: Annotated[int, "Maximum number of records per response.", Spec(1, MAX_RECORDS)] = 100,
+        wait_ms: Annotated[int, "Maximum time to wait for the first record.", Spec(0, 30_000)] = 0,
     ) -> EncodedAnswer[RecordPage]:
         """Read records from an offset, without a consumer group."""
         leaders = self._cluster.leaders(call.caller, topic)
@@ -135,7 +135,7 @@ class RecordRoutes(HttpRoutes):
         if offset in _ENDS:
             offsets = await self._cluster.offsets(call.caller, {part: leaders[part]}, _ENDS[offset])
             if partition not in offsets:
-                raise Problem(503, f"{topic}-{partition}: the leader does not answer", Retry_After="1")
+                raise Problem(503, f"{topic}-{partition}: the leader does not respond", Retry_After="1")
             first = offsets[partition]
         else:
             first = min(int(offset), INT64)
@@ -178,7 +178,7 @@ async def read_partition(
     `ClusterRefusedError`, `QuotaUsedUp`."""
     name = f"{reader.topic}-{partition}"
     if leader < 0:
-        raise problem_of(ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name} has no leader now"))
+        raise problem_of(ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name} currently has no leader"))
     data = await reader.fetch(cluster, partition, leader, offset, wait_ms=wait_ms, max_bytes=max_bytes)
     if code := ErrorCode(data.error_code):
         raise problem_of(ApiError(code, f"{name} at offset {offset}: {code.name}"))
@@ -237,10 +237,10 @@ def _bytes(content: NewContent, position: str) -> bytes | None:
             return plain.encode(errors="backslashreplace")  # half a surrogate pair can only be written as an escape
         return bytes_of_json(to_builtins(content))
     except UnicodeEncodeError:
-        reason = "contains half a surrogate pair, which is invalid text"
+        reason = "contains an unpaired surrogate, which is not valid Unicode"
     except RecursionError:
         reason = "is nested too deeply"
     except ValueError as problem:
         is_json = isinstance(content, PlainJson)
-        reason = "contains a number that JSON does not have: NaN or infinity" if is_json else f"is {problem}"
+        reason = "contains NaN or infinity, which JSON does not support" if is_json else f"is {problem}"
     raise Problem(400, f"{position} {reason}")

@@ -17,8 +17,8 @@ class RightsRoutes(HttpRoutes):
     async def describe_rights(
         self,
         call: ApiCall,
-        topic: Annotated[str, "Also the operations on this topic.", Spec(maximum=249)] = "",
-        group: Annotated[str, "Also the operations on this group.", Spec(maximum=32_767)] = "",
+        topic: Annotated[str, "Also list the allowed operations on this topic.", Spec(maximum=249)] = "",
+        group: Annotated[str, "Also list the allowed operations on this group.", Spec(maximum=32_767)] = "",
     ) -> CallerRights:
         """Permissions of the caller. Denials are not audited."""
         authorizer, caller = self._cluster.authorizer, call.caller

@@ -97,7 +97,7 @@ class ApiService:
         async with self._making:
             if self._operations is None:
                 if self._make_operations is None:
-                    raise Problem(503, "this node is still starting", Retry_After="1")
+                    raise Problem(503, "this broker is still starting", Retry_After="1")
                 self.set_operations(await self._make_operations())
         assert self._operations is not None, "they were just made"
         return self._operations

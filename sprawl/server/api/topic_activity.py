@@ -88,10 +88,10 @@ class TopicActivityRoutes(HttpRoutes):
         search: Search = "",
         only: Only = "all",
         name: Annotated[str, "Lists only the topic with this name.", Spec(maximum=249)] = "",
-        sort: Annotated[str, "Column that decides the order.", Spec(choices=tuple(_SORTS))] = "name",
-        order: Annotated[Literal["up", "down"], "`down`: the largest first."] = "up",
-        first: Annotated[int, "Number of topics to leave out, to continue a list.", Spec(0)] = 0,
-        limit: Annotated[int, "Number of topics.", Spec(1, 1000)] = 100,
+        sort: Annotated[str, "Column to sort by.", Spec(choices=tuple(_SORTS))] = "name",
+        order: Annotated[Literal["up", "down"], "`down` sorts in descending order."] = "up",
+        first: Annotated[int, "Number of topics to skip, for pagination.", Spec(0)] = 0,
+        limit: Annotated[int, "Maximum number of topics.", Spec(1, 1000)] = 100,
     ) -> list[ActiveTopic]:
         """Topics with their size, records, traffic and groups."""
         is_down = order == "down"

@@ -57,8 +57,11 @@ _MARKS: Final[Mapping[TopicMark, Callable[[TopicConfig], object]]] = {
 
 
 _ALL: Final = 1_000_000
-Search = Annotated[str, "Part of the name, in any case.", Spec(maximum=249)]
-Only = Annotated[TopicSelection, "`own`: without internal topics. `unhealthy`: lacking a leader or replicas."]
+Search = Annotated[str, "Case-insensitive substring of the name.", Spec(maximum=249)]
+Only = Annotated[
+    TopicSelection,
+    "`own` excludes internal topics. `unhealthy` lists topics with offline or under-replicated partitions.",
+]
 
 
 class TopicRoutes(HttpRoutes):
@@ -67,8 +70,8 @@ class TopicRoutes(HttpRoutes):
         self,
         call: ApiCall,
         search: Search = "",
-        after: Annotated[str, "Lists only topics behind this name, to continue a list.", Spec(maximum=249)] = "",
-        limit: Annotated[int, "Number of topics.", Spec(1, _ALL)] = _ALL,
+        after: Annotated[str, "List only topics that sort after this name, for pagination.", Spec(maximum=249)] = "",
+        limit: Annotated[int, "Maximum number of topics.", Spec(1, _ALL)] = _ALL,
         only: Only = "all",
     ) -> list[TopicSummary]:
         """All topics, by name."""
@@ -86,13 +89,13 @@ class TopicRoutes(HttpRoutes):
         if body.replicas < 0:
             body.replicas = body.replication_factor
         if body.replication_factor not in (-1, body.replicas):
-            raise Problem(400, "`replicas` and `replication_factor` differ: give only `replicas`")
+            raise Problem(400, "`replicas` conflicts with `replication_factor`: specify only `replicas`")
         created = await create_topic(self._cluster.of(call.caller), body, only_check=body.validate_only)
         return TopicSummary(**structs.asdict(created), internal=False, replication_factor=created.replicas)
 
     @route("POST", "/v1/topic-growth", problems=(404, 422, 501))
     async def grow_topics(self, call: ApiCall, body: GrowthOrder) -> list[GrowingTopic]:
-        """Give topics a replica on each machine, up to `replicas`, now and as machines join."""
+        """Give topics a replica on each host, up to `replicas`, now and as hosts join."""
         return await self._cluster.calls.ask_controller(GROW_TOPICS, body, call.caller)
 
     @route("GET", "/v1/topics/{topic}", problems=(404,))

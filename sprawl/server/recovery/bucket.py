@@ -135,13 +135,13 @@ class SurvivingBucket:
         contents = self.contents
         if self.other_recovery(image):
             yield (
-                f"the cluster of another recovery ({self.marker.recovery}) has used the bucket. If that cluster still "
-                "exists, let this machine join it"
+                f"the cluster of another recovery ({self.marker.recovery}) has used the bucket. If that cluster "
+                "still exists, join this host to it"
             )
         if self.is_newer_than(image, heard_ms):
             yield from _differences(self.backup.cluster, cluster_body(image))
         if unknown := sorted(set(contents.new_topics) - image.topics.keys()):
-            yield f"the bucket has records of topics that this machine does not know: {some_names(unknown)}"
+            yield f"the bucket has records of topics that are missing from this host's metadata: {some_names(unknown)}"
         damages = [*contents.unreadable.values(), *(damage.what for damage in contents.plan.damages)]
         if damages := damages + [f"{gap.name}, offsets {gap.loss}" for gap in contents.gaps if gap.diskless]:
             yield f"the bucket is damaged: {some_names(damages)}"
@@ -249,7 +249,10 @@ def _differences(newer: ClusterBody, own: ClusterBody) -> Iterator[str]:
     theirs, mine = topics(newer), topics(own)
     changed = sorted(name for name in {*theirs, *mine} - _NOT_IN_BUCKET if theirs.get(name) != mine.get(name))
     if names := [name for name in changed if name not in mine]:
-        yield f"the recovery loses these topics with all their records, because they are newer: {some_names(names)}"
+        yield (
+            "the recovery loses these topics with all their records, because they are newer than this host's "
+            f"metadata: {some_names(names)}"
+        )
     if names := [name for name in changed if name in mine]:
         yield f"the bucket shows that these topics were changed or deleted later: {some_names(names)}"
     if newer.configs != own.configs or (newer.records is not None and set(newer.records) != set(own.records or ())):

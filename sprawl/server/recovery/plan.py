@@ -52,7 +52,7 @@ from sprawl.storage.files.damage_markers import lost_records, was_damage_found
 from sprawl.storage.files.directories import partition_directories
 from sprawl_protocol.identifiers import text_of
 
-_NO_URL: Final = "the bucket may have more than this machine, but its URL is unknown: add --set sprawl.tier.url=URL"
+_NO_URL: Final = "the bucket may have newer data than this host, but its URL is unknown: add --set sprawl.tier.url=URL"
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,14 +106,14 @@ async def plan_recovery(
     known = [(node, node.metadata) for node in stopped if node.metadata is not None]
     if not known:
         raise RecoveryRefusedError(
-            "no node here has an intact metadata log: run the command on another surviving machine, or restore the "
+            "no broker here has an intact metadata log: run the command on another surviving host, or restore the "
             "cluster from its bucket (docs/tiers.md)"
         )
     source, newest = max(known, key=lambda pair: (pair[1].image.epoch, pair[1].image.offset, -pair[0].key.node_id))
     image, voters = newest.image, newest.voters
     if unknown := sorted(set(kept) - image.brokers.keys()):
         registered = ", ".join(map(str, sorted(image.brokers)))
-        raise RecoveryRefusedError(f"--keep {unknown[0]}: the cluster has no such node, only {registered}")
+        raise RecoveryRefusedError(f"--keep {unknown[0]}: no such broker; registered brokers: {registered}")
     registered_keys = {ReplicaKey(broker.id, image.only_directory(broker.id)) for broker in image.brokers.values()}
     nodes = {node.key.node_id: node for node in stopped if node.key in registered_keys or node is source}
     elsewhere = set(kept) - {node.key.node_id for node in stopped}
@@ -132,7 +132,9 @@ async def plan_recovery(
         logs = RecoveredLogs(runtime, image, source.key.node_id, bucket)
         await logs.plan(nodes, survivors)
         if logs.unchecked and bucket is not None and bucket.is_newer_than(image, heard_ms):
-            obstacles.append(f"the bucket may have more than the kept nodes of {some_names(logs.unchecked)}")
+            obstacles.append(
+                f"the bucket may have newer records than the kept brokers for {some_names(logs.unchecked)}"
+            )
         return RecoveryPlan(image, voters, source, nodes, sorted(elsewhere), lost, heard_ms, logs, bucket, obstacles)
 
     if open_bucket is None:
@@ -144,7 +146,7 @@ async def plan_recovery(
         return await plan_with(completed, bucket, list(bucket.obstacles(completed, heard_ms)))
     except (StoreError, BadUrl, BadBackup, BadSegment) as problem:
         return await plan_with(
-            image, None, [f"the bucket cannot be read, and may have more than this machine: {problem}"]
+            image, None, [f"the bucket cannot be read, and may have newer data than this host: {problem}"]
         )
 
 

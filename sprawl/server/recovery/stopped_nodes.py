@@ -174,13 +174,13 @@ async def stopped_nodes(runtime: Runtime, directories: Iterable[str]) -> AsyncIt
             try:
                 held.callback(runtime.files.lock(f"{directory}/{LOCK_FILE}"))
             except BlockingIOError:
-                raise RecoveryRefusedError(f"a running node is using {directory}: stop it first") from None
+                raise RecoveryRefusedError(f"a running broker is using {directory}: stop it first") from None
             state = held.enter_context(closing(open_kept_twice(runtime, directory)))
             if (identity := identity_in(state)) is not None:
                 nodes.append(StoppedNode(runtime, directory, state, identity))
         if len({node.identity.cluster_id for node in nodes}) > 1:
             clusters = ", ".join(f"{node.directory} to {node.identity.cluster_id}" for node in nodes)
-            raise RecoveryRefusedError(f"the nodes belong to several clusters ({clusters}): move the others away")
+            raise RecoveryRefusedError(f"the brokers belong to several clusters ({clusters}): move the others away")
         for node in nodes:
             await node.read_metadata()
         for node in nodes:

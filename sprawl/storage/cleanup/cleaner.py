@@ -263,7 +263,7 @@ class Cleaner:
             self._failures[log] = self._failures.get(log, 0) + 1
             pause = retry_seconds(self._failures[log])
             self._set_aside[log.topic_id, log.partition] = self._clock.monotonic() + pause
-            log_.error("%s: not compacted, retrying in %d s: %s", log, pause, error)
+            log_.error("%s: compaction failed, retrying in %d s: %s", log, pause, error)
             return False
         self._failures.pop(log, None)
         self.counters.runs += 1

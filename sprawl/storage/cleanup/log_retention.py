@@ -138,7 +138,7 @@ class LogRetention:
             return
         if tiered:
             log_.info(
-                "%s: %d uploaded segments deleted from the disk, which has offsets from %d on",
+                "%s: deleted %d uploaded segments from the disk; the local log starts at offset %d",
                 log,
                 len(taken),
                 log.local_start_offset,

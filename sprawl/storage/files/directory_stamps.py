@@ -42,7 +42,7 @@ def _read(runtime: Runtime, path: str) -> _StampsFile:
     body = raw[_CHECKSUM_DIGITS:]
     if body and raw[:_CHECKSUM_DIGITS] == b"%08x" % crc32c(body):
         return msgspec.json.decode(body, type=_StampsFile)
-    log.error("%s is damaged, so this start cannot tell whether the directory is an old copy. Check the disk", path)
+    log.error("%s is damaged, so this start cannot detect whether the directory is an old copy. Check the disk", path)
     return _without_past(runtime, DirectoryPast())
 
 
@@ -85,7 +85,7 @@ class DirectoryStamps:
         if stamp is None or self.past.has(stamp):
             return True
         own = f"is from {moment_text(self.past.stamps[-1].time_ms)}" if self.past.stamps else "is older"
-        self.on_stale(f"{witness} knows its state of {moment_text(stamp.time_ms)}, and this copy {own}")
+        self.on_stale(f"{witness} has recorded its state as of {moment_text(stamp.time_ms)}, but this copy {own}")
         return False
 
     def witness(self, shown: ShownPast) -> DirectoryStamp | None:
@@ -135,7 +135,7 @@ class DirectoryStamps:
         except OSError as problem:
             log.log(
                 logging.DEBUG if self._is_failing else logging.WARNING,
-                "%s not written, retrying: %s",
+                "cannot write %s, retrying: %s",
                 self._path,
                 problem,
             )

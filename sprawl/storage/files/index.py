@@ -179,11 +179,11 @@ class IndexStore:
         try:
             self._store.close()
         except OSError as error:
-            log_.warning("index of the logs: last changes not written, the next start takes longer: %s", error)
+            log_.warning("log index: cannot write the last changes, so the next start takes longer: %s", error)
 
     def _observe(self, error: OSError) -> None:
         if self.broken is None:
-            log_.error("index of the logs: not written, lookups take longer until it is open again: %s", error)
+            log_.error("log index: write failed, so lookups take longer until it is reopened: %s", error)
         self.broken = str(error)
 
 

@@ -25,7 +25,7 @@ _RESET_FILE: Final = "reset-to"
 
 def saved_start(files: FileSystem, directory: str) -> int:
     """Returns the stored log start offset, or 0. Raises `OSError`."""
-    return _offset_in(files, f"{directory}/{_START_FILE}", "remove it to see all records again") or 0
+    return _offset_in(files, f"{directory}/{_START_FILE}", "remove it to make all records visible again") or 0
 
 
 def record_start(files: FileSystem, directory: str, offset: int) -> None:
@@ -35,7 +35,7 @@ def record_start(files: FileSystem, directory: str, offset: int) -> None:
 
 def saved_tier_start(files: FileSystem, directory: str) -> int | None:
     """Returns the start offset in the tier, or None if the log starts at its first segment. Raises `OSError`."""
-    return _offset_in(files, f"{directory}/{_TIER_FILE}", "remove it to have the log without its part in the tier")
+    return _offset_in(files, f"{directory}/{_TIER_FILE}", "remove it to open the log without its tiered part")
 
 
 def save_tier_start(files: FileSystem, directory: str, offset: int) -> None:
@@ -62,7 +62,7 @@ def has_reset(files: FileSystem, directory: str) -> bool:
 
 def finish_reset(files: FileSystem, directory: str) -> None:
     """Completes any pending reset, leaving one empty segment. Raises `OSError`."""
-    offset = _offset_in(files, f"{directory}/{_RESET_FILE}", "remove it to have the log as it was")
+    offset = _offset_in(files, f"{directory}/{_RESET_FILE}", "remove it to open the log in its previous state")
     if offset is None:
         return
     for name in files.list(directory):

@@ -121,13 +121,13 @@ class ProducerStates:
     def _check_sequence(self, header: BatchHeader, known: Producer) -> Batch | None:
         if header.producer_epoch > known.epoch:
             if header.base_sequence != 0:
-                raise _out_of_order(header, "a new epoch begins with sequence 0")
+                raise _out_of_order(header, "a new epoch must begin with sequence 0")
             return None
         expected = known.next_sequence
         if header.base_sequence == expected:
             return None
         if not known.batch_count:
-            raise _out_of_order(header, "after a transaction marker that raised the epoch the next one is 0")
+            raise _out_of_order(header, "expected 0 after a transaction marker that raised the epoch")
         if header.attributes & TRANSACTIONAL and known.sent_before_abort(header.base_sequence):
             raise ApiError(
                 ErrorCode.UNKNOWN_PRODUCER_ID,
@@ -136,7 +136,7 @@ class ProducerStates:
             )
         if (batch := known.batch_with(header.base_sequence, header.last_offset_delta)) is not None:
             return batch
-        raise _out_of_order(header, f"the next one is {expected}")
+        raise _out_of_order(header, f"expected {expected}")
 
     def check_marker(
         self, producer_id: int, producer_epoch: int, coordinator_epoch: int, transaction_version: int
@@ -158,8 +158,8 @@ class ProducerStates:
         if coordinator_epoch < known.coordinator_epoch:
             raise ApiError(
                 ErrorCode.TRANSACTION_COORDINATOR_FENCED,
-                f"the marker for producer {producer_id} is of coordinator epoch {coordinator_epoch}, but there is one "
-                f"of epoch {known.coordinator_epoch}",
+                f"the marker for producer {producer_id} has coordinator epoch {coordinator_epoch}, but a marker with "
+                f"epoch {known.coordinator_epoch} was already written",
             )
 
     # -- noting ---------------------------------------------------------------------------------------------
@@ -344,7 +344,7 @@ class ProducerStates:
     def load(cls, data: bytes) -> ProducerStates:
         """Deserializes the output of `dump`. Raises `ValueError` for anything else."""
         if data and data[:1] not in (_VERSION, _WITH_TRANSACTIONS):
-            raise ValueError("producer states of another version")
+            raise ValueError("the producer state has an unsupported version")
         states = cls()
         pos = len(_VERSION)
         transactions: dict[int, tuple[int, int]] = {}
@@ -369,14 +369,15 @@ class ProducerStates:
                 producer.coordinator_epoch, producer.transaction_start = transactions.get(producer_id, (_NONE, _NONE))
                 states._producers[producer_id] = producer
         except struct.error:
-            raise ValueError("producer states end within an entry") from None
+            raise ValueError("the producer state is truncated") from None
         states.unstable = UnstableTransactions(states._open_transactions(), ended)
         return states
 
 
 def _stale_epoch(producer_id: int, epoch: int, known: int) -> ApiError:
     return ApiError(
-        ErrorCode.INVALID_PRODUCER_EPOCH, f"producer {producer_id} is at epoch {known}, this has the epoch {epoch}"
+        ErrorCode.INVALID_PRODUCER_EPOCH,
+        f"producer {producer_id} is at epoch {known}, but the request has epoch {epoch}",
     )
 
 

@@ -127,7 +127,7 @@ def test_findings_go_below_the_finding_that_explains_them(known, expected) -> No
     assert {root.kind: {effect.kind for effect in effects} for root, _, effects in outline(known)} == expected
 
 
-@pytest.mark.parametrize("words", ["x", "start broker 2", "does not answer: start broker 3; and check again"])
+@pytest.mark.parametrize("words", ["x", "start broker 2", "does not respond: start broker 3; and check again"])
 @pytest.mark.parametrize("case", CASES)
 def test_rewording_every_cause_and_step_changes_no_incident(case, words, monkeypatch) -> None:
     known, _ = CASES[case]

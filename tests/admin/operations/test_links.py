@@ -68,7 +68,7 @@ def test_an_unknown_lag_is_not_zero() -> None:
     assert lag() is None
     assert lag(partition(5, 9), partition(3, None)) is None
     assert lag(partition(5, 5), silent=(2,)) is None
-    assert lag(partition(5, 5, problem="the source does not answer")) is None
+    assert lag(partition(5, 5, problem="the source does not respond")) is None
 
 
 def test_the_next_step_leads_through_a_move() -> None:
@@ -149,13 +149,15 @@ def test_a_step_is_refused_only_for_the_topics_that_it_changes() -> None:
 
 
 def test_only_a_group_that_is_known_to_read_a_topic_stops_its_promotion() -> None:
-    reader = LinkFinding.of(FindingKind.GROUP_NOT_COPIED, "group shipping", "has no position here", "", ("orders",))
+    reader = LinkFinding.of(
+        FindingKind.GROUP_NOT_COPIED, "group shipping", "has no committed offset here", "", ("orders",)
+    )
     verification = LinkVerification([refusal_finding("foreign", ErrorCode.GROUP_AUTHORIZATION_FAILED), reader])
     verification.mirrors = ["orders", "other"]
     assert obstacles_of(verification, MoveStep.PROMOTE, ["orders"]) == [reader]
     assert not obstacles_of(verification, MoveStep.PROMOTE, ["other"])
     (row,) = with_findings([TopicOutcome("other", "", "")], verification, [])
-    assert row.note.startswith("group foreign: its positions are not copied")
+    assert row.note.startswith("group foreign: its offsets are not copied")
 
 
 def test_a_forced_step_still_shows_the_findings() -> None:
@@ -171,7 +173,7 @@ def test_the_plan_of_a_failover_tells_the_loss_as_far_as_it_is_known() -> None:
 
     assert "unknown" in note()
     assert "`link promote` would lose none" in note(partition(5, 9))
-    assert note(partition(5, 9, problem="no answer", seconds=70)).startswith("loses 4 records, and all that")
+    assert note(partition(5, 9, problem="no answer", seconds=70)).startswith("loses 4 records, plus all that")
 
 
 def test_groups_are_told_with_the_side_on_which_they_read() -> None:

@@ -47,7 +47,7 @@ async def test_present_replicas_stay_as_far_as_possible(count: int, targets: dic
 
 
 async def test_more_replicas_than_active_brokers_are_refused() -> None:
-    with pytest.raises(ClusterRefusedError, match="there are 3"):
+    with pytest.raises(ClusterRefusedError, match=r"active brokers \(3\)"):
         await plan_replicas(None, "t", 4)  # type: ignore[arg-type]
-    with pytest.raises(ClusterRefusedError, match="no topic nothing"):
+    with pytest.raises(ClusterRefusedError, match="topic nothing does not exist"):
         await plan_replicas(None, "nothing", 1)  # type: ignore[arg-type]

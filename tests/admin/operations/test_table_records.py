@@ -75,12 +75,12 @@ def test_a_table_without_a_column_for_values_has_their_fields() -> None:
     [
         ("value,value\n1,2\n", "two columns"),
         ("value,key\n1,2,3\n", "3 cells"),
-        ('value,key\n"1,2\n3,4\n', 'its " is missing'),
+        ('value,key\n"1,2\n3,4\n', 'the closing " is missing'),
         ("value,time\n1,31/01/2026\n", "YYYY-MM-DD"),
-        ('value,record\n1,"{""value"": ""cut"\n', "no JSON object"),
-        ("value,partition\n1,x\n", "whole number"),
+        ('value,record\n1,"{""value"": ""cut"\n', "not a JSON object"),
+        ("value,partition\n1,x\n", "must be a 64-bit integer"),
         ("value,value.a\n1,2\n", "both a value and fields"),
-        ("key,,value\n1,2,3\n", "column 2, which has no title"),
+        ("key,,value\n1,2,3\n", "column 2, which has no header"),
         ("value,timestamp\n1,1790000000\n", "would be in 1970"),
         ("value,time\n1,46053\n", "would be in 1970"),
     ],
@@ -116,16 +116,16 @@ def test_every_cell_is_kept(text: str, values: list[object]) -> None:
 @pytest.mark.parametrize(
     ("text", "count", "warning"),
     [
-        ("key,value,comment\na,1,x\n", 1, "left out: 'comment'"),
-        ("key,value,time,timestamp\na,1,5,6\n", 1, "left out: 'timestamp'"),
-        ("Orders, January\nid;name\n1;Ada\n2;Bo\n", 2, "line 1 is left out as a heading above the table: 'Orders, Jan"),
-        ("Orders,,\n,,\nid,name,zip\n1,Ada,3\n", 1, "line 1 is left out as a heading"),
-        ("1,Ada\n2,Bo\n", 1, "line 1 is taken for the titles"),
-        ("ada@example.org\nbo@example.org\n", 1, "line 1 is taken for the titles"),
-        ("id,name\n1,Ada\nid,name\n2,Bo\n", 2, "line 3 is left out, because it repeats the titles"),
+        ("key,value,comment\na,1,x\n", 1, "are ignored: 'comment'"),
+        ("key,value,time,timestamp\na,1,5,6\n", 1, "are ignored: 'timestamp'"),
+        ("Orders, January\nid;name\n1;Ada\n2;Bo\n", 2, "line 1 was skipped as a title above the table: 'Orders, Jan"),
+        ("Orders,,\n,,\nid,name,zip\n1,Ada,3\n", 1, "line 1 was skipped as a title"),
+        ("1,Ada\n2,Bo\n", 1, "line 1 is treated as the header"),
+        ("ada@example.org\nbo@example.org\n", 1, "line 1 is treated as the header"),
+        ("id,name\n1,Ada\nid,name\n2,Bo\n", 2, "line 3 was skipped, because it repeats the header"),
         (",name\n0,Ada\n1,Bo\n", 2, "becomes the field column1"),
-        ("Our customers\n\nemail\nada@example.org\n", 2, "line 1 is taken for the titles"),
-        ("Ada,Bo\n", 0, "no rows below its titles"),
+        ("Our customers\n\nemail\nada@example.org\n", 2, "line 1 is treated as the header"),
+        ("Ada,Bo\n", 0, "no rows after its header"),
     ],
 )
 def test_what_is_left_out_is_named(text: str, count: int, warning: str) -> None:
@@ -144,7 +144,7 @@ def test_fields_of_json_beside_the_value_are_named_once() -> None:
     warnings: list[str] = []
     line = b'{"sensor": "boiler", "value": 21.5, "offset": 3}'
     assert len(list(JsonRecords(warnings.append).read(line + line))) == 2
-    assert ["left out: 'sensor'." in text for text in warnings] == [True]
+    assert ["are ignored: 'sensor'." in text for text in warnings] == [True]
 
 
 @pytest.mark.parametrize(
@@ -170,7 +170,7 @@ def test_all_rows_decide_between_two_separators(text: str, last: dict[str, objec
 
 @pytest.mark.parametrize("rows", [1, 12_000])
 def test_a_table_that_fits_two_separators_needs_its_separator_named(rows: int) -> None:
-    with pytest.raises(LineError, match="both ',' and ';' may separate the cells.*--separator ';'"):
+    with pytest.raises(LineError, match="the delimiter is ambiguous, because both ',' and ';' match.*--separator ';'"):
         records("Name;Price,EUR\n" + "Ada;5,50\n" * rows)
     source = TableRecords(lambda _: None, separator=";")
     [record] = [*source.read(b"Name;Price,EUR"), *source.read(b"Ada;5,50")]
@@ -182,7 +182,9 @@ def test_a_decimal_comma_makes_a_number_by_a_schema_and_a_warning_without() -> N
     assert cells == [{"a": "1,5", "b": "2,5"}, {"a": "3,5", "b": "4,5"}]
     warnings: list[str] = []
     assert records("Name;Price\nAda;5,50\nBo;7,25", warnings.append)[0].value == b'{"Name":"Ada","Price":"5,50"}'
-    assert [warning.partition(":")[0] for warning in warnings] == ["cells such as '5,50' in 'Price' stay text"]
+    assert [warning.partition(":")[0] for warning in warnings] == [
+        "cells such as '5,50' in 'Price' are kept as strings"
+    ]
     source = TableRecords(pytest.fail, [SchemaField("Price", FieldKind.NUMBER, False)])
     values = [record.value for line in (b"Name;Price", b"Ada;5,50", b"Bo;1,234") for record in source.read(line)]
     assert values == [b'{"Name":"Ada","Price":5.50}', b'{"Name":"Bo","Price":"1,234"}'], "the schema refuses the text"

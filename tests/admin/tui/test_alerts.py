@@ -53,5 +53,5 @@ async def test_an_alert_can_be_silenced() -> None:
 
 
 async def test_a_cluster_without_http_says_how_to_get_alerts() -> None:
-    with pytest.raises(ClusterRefusedError, match="start them with --http"):
+    with pytest.raises(ClusterRefusedError, match="start the brokers with --http"):
         await AlertsView().fetch(access(None))

@@ -13,7 +13,7 @@ from sprawl.admin.operations.errors import USAGE
 def test_web_terminal_refuses_address_beyond_loopback(address: str) -> None:
     done = CliRunner().invoke(cli.app, ["tui", "--web", address])
     assert done.exit_code == USAGE
-    assert "because the page has no login" in done.stderr
+    assert "because the page has no authentication" in done.stderr
 
 
 @pytest.mark.parametrize(("words", "first"), [((), "pulse"), (("messages", "hello"), "messages hello")])

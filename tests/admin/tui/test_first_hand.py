@@ -46,7 +46,7 @@ def test_a_group_that_rebalances_stands_still_until_now() -> None:
     assert stood_still([structs.replace(CALM, began_ms=NOW - 61 * MINUTE)], NOW) == [0.0] * len(still), (
         "longer ago than an hour"
     )
-    assert summary([CALM, OPEN], NOW).startswith("2 in the last hour; under way since")
+    assert summary([CALM, OPEN], NOW).startswith("2 in the last hour; in progress since")
 
 
 async def test_the_timeline_shows_when_and_for_how_long() -> None:

@@ -72,7 +72,7 @@ async def test_a_group_is_paused_with_its_length_and_reason_and_resumed():
     access = SimpleNamespace(session=SimpleNamespace(http=http, now_ms=lambda: 0))
     changes = {change.key: change for change in groups.GroupsView().changes()}
     row = SimpleNamespace(key="a/b")
-    with pytest.raises(ValueError, match="no duration"):
+    with pytest.raises(ValueError, match="not a positive duration"):
         await changes["P"].plan(access, row, "30")
     await (await changes["P"].plan(access, row, "1h30m no database")).do(access)
     assert http.call_args.args == ("POST", "/v1/groups/a%2Fb/pause", PauseOptions(5400, "no database"))

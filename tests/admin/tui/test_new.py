@@ -66,13 +66,13 @@ async def test_a_topic_is_made_gets_partitions_and_a_record(cluster: Cluster) ->
         await hands.press("end", "backspace", "5", "enter")
         assert (await plan(hands)).plan.lines[0].startswith("2 → 5 partitions")
         await hands.press("y")
-        await hands.until(lambda: hands.screen.listing.current.cells[1] == 5, "they are there")  # type: ignore[union-attr]
+        await hands.until(lambda: hands.screen.listing.current.cells[1] == 5, ("they are there"))  # type: ignore[union-attr]
 
         await fill(hands, "P", key="k", value="a b", headers="source=shell 'note=x y'", partition="4")
         written = "topic produce mails --key k --value 'a b' --header source=shell --header 'note=x y' --partition 4"
         assert (await plan(hands)).plan.command == written
         await hands.press("y")
-        await hands.until(lambda: hands.screen.listing.current.cells[3] == 1, "it is counted")  # type: ignore[union-attr]
+        await hands.until(lambda: hands.screen.listing.current.cells[3] == 1, ("it is counted"))  # type: ignore[union-attr]
         await hands.press("m")
         await hands.until(lambda: hands.keys == ["mails-4@0"], "it can be read")
 
@@ -98,7 +98,10 @@ async def test_invalid_change_shows_error_instead_of_plan(cluster: Cluster) -> N
         await hands.press("escape")
         await hands.say("brokers")
         await hands.until(lambda: hands.keys == ["1"], "brokers are listed")
-        for key, words in (("D", "without broker 1 there are 0 active brokers"), ("R", "Broker 1 is not drained")):
+        for key, words in (
+            ("D", "but only 0 active brokers remain without broker 1"),
+            ("R", "Broker 1 is not drained"),
+        ):
             await hands.press(key)
             await hands.until(lambda words=words: words in hands.notifications, words)  # type: ignore[misc]
         await hands.say("partitions orders")
@@ -123,7 +126,7 @@ async def test_the_screens_change_to_another_cluster_also_from_one_that_is_gone(
         assert hands.text.startswith(" Sprawl here ")
         await hands.say("profile nowhere")
         await hands.until(
-            lambda: "there is no profile nowhere; there are: gone, here" in hands.notifications, "it is said"
+            lambda: "profile nowhere does not exist; available: gone, here" in hands.notifications, "it is said"
         )
         await hands.say("profile gone")
         await hands.until(lambda: "no broker could be reached" in hands.text, "it changes by command")
@@ -153,7 +156,7 @@ async def test_records_are_shown_and_written_by_schema(cluster: Cluster) -> None
         async with screens(cluster.bootstrap_servers, first="messages typed", registry=registry) as hands:
             await hands.until(lambda: hands.screen.is_loaded, "the topic is read")
             await fill(hands, "P", value='{"id": "x"}', value_schema="topic")
-            await hands.until(lambda: getattr(hands.app.screen, "problem", ""), "it does not fit")
+            await hands.until(lambda: getattr(hands.app.screen, "problem", ""), "it does not match")
             await refill(hands, value='{"id": 5}')
             assert (
                 await plan(hands)
@@ -165,7 +168,7 @@ async def test_records_are_shown_and_written_by_schema(cluster: Cluster) -> None
             await plan(hands)
             await hands.press("y")
             await hands.until(lambda: len(hands.keys) == 2, "it is there, too")
-            await hands.shows("typed-0@1 is not decoded: it names no schema")
+            await hands.shows("typed-0@1 is not decoded: it has no schema reference")
             hands.screen.listing.go(0)
             await hands.press("enter")
             await hands.until(lambda: hands.screen.view.name == "message" and hands.screen.is_loaded, "it is opened")

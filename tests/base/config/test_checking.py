@@ -62,7 +62,7 @@ def test_a_listener_that_is_left_out_makes_no_further_errors() -> None:
 def test_a_file_of_a_controller_says_that_there_are_none() -> None:
     for name in ("CONTROLLER", "PLAINTEXT"):
         found = check_file("c", f"listeners={name}://:9093\ncontroller.listener.names={name}\n")
-        assert ["every node is a broker" in error.problem for error in found.errors] == [True]
+        assert ["no dedicated controllers" in error.problem for error in found.errors] == [True]
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ def test_a_file_of_a_controller_says_that_there_are_none() -> None:
         ("confluent.license", "Confluent Server"),
         (
             "listener.name.internal.num.network.threads",
-            "only TLS, SASL, limits of connections, proxies and sprawl.routing can differ",
+            "only TLS, SASL, connection limits, proxies and sprawl.routing can differ",
         ),
         ("log.retenton.ms", "did you mean log.retention.ms?"),
     ],
@@ -94,13 +94,13 @@ def test_settings_for_a_listener_that_is_not_there_are_named() -> None:
     )
     assert found == {
         "listener.name.OUT.ssl.client.auth": "no listener has this name; write one of in, out, in lower case",
-        "inter.broker.listener.name": "no listener has this name; nodes connect to IN",
+        "inter.broker.listener.name": "no listener has this name; brokers connect to IN",
     }
 
 
 def test_a_key_that_is_there_twice_is_named() -> None:
     assert reasons("num.partitions=1\nnode.id=1\nnum.partitions=2\n") == {
-        "num.partitions": "server.properties:3 sets it again and has priority"
+        "num.partitions": "server.properties:3 overrides it"
     }
 
 

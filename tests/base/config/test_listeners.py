@@ -59,7 +59,7 @@ def test_controller_listener_is_no_listener_for_clients() -> None:
 @pytest.mark.parametrize(
     ("given", "problem"),
     [
-        ({"at": "CONTROLLER://:9093"}, "can be reached from other machines"),
+        ({"at": "CONTROLLER://:9093"}, "can be reached from other hosts"),
         ({"listener_security_protocol_map": "A:SSL"}, "no security protocol"),
         (
             {
@@ -67,9 +67,9 @@ def test_controller_listener_is_no_listener_for_clients() -> None:
                 "sasl_enabled_mechanisms": "SCRAM-SHA-256",
                 "listener_security_protocol_map": "CONTROLLER:PLAINTEXT",
             },
-            "needs no login, but the listeners for clients do",
+            "does not require authentication, but the client listeners do",
         ),
-        ({"listener_security_protocol_map": "CONTROLLER:SASL_PLAINTEXT"}, "needs mechanisms"),
+        ({"listener_security_protocol_map": "CONTROLLER:SASL_PLAINTEXT"}, "needs at least one of the mechanisms"),
         ({"listener_name_controller_max_connections": "many"}, "must be"),
     ],
 )
@@ -103,8 +103,8 @@ def test_wildcard_address_is_refused_as_advertised_listener() -> None:
 
 def test_other_machines_reach_only_listeners_that_encrypt_and_know_their_clients() -> None:
     away = "SSL://broker.example:9093"
-    assert "without a login" in refusal(listeners=away)
-    assert "without a login" in refusal(listeners=away, ssl_client_auth="requested")
+    assert "without authentication" in refusal(listeners=away)
+    assert "without authentication" in refusal(listeners=away, ssl_client_auth="requested")
     assert endpoints(listeners=away, ssl_client_auth="required")[0].encrypted
     own = BrokerConfig.of({"listeners": away, "listener.name.ssl.ssl.client.auth": "required"})
     assert own.endpoints[0].encrypted
@@ -144,7 +144,7 @@ def test_a_setting_of_one_listener_wins_there_and_only_there() -> None:
             },
             "twice",
         ),
-        ({"advertised_listeners": "OTHER://a:1"}, "no such name"),
+        ({"advertised_listeners": "OTHER://a:1"}, "this listener name is not in listeners"),
         ({"listener_security_protocol_map": "A:TELNET"}, "NAME:PROTOCOL"),
     ],
 )

@@ -73,13 +73,13 @@ def test_kafkas_own_sample_file_starts_a_node() -> None:
 
 def test_closed_controller_listener_is_named() -> None:
     loaded = file(KAFKAS_SAMPLE.replace("CONTROLLER://localhost", "CONTROLLER://", 1))
-    assert reasons(loaded)["listeners"].startswith("CONTROLLER://:9093 stays closed: ")
+    assert reasons(loaded)["listeners"].startswith("CONTROLLER://:9093 is not opened: ")
 
 
 def test_keys_without_effect_are_named_in_one_warning_with_reason_and_place() -> None:
     loaded = file("num.io.threads=8\nlog.retenton.ms=5\nretention.ms=5\nxyzzy=1\n")
     assert loaded.warning.startswith(
-        "4 settings have no effect: num.io.threads (server.properties:1): each node has one event loop"
+        "4 settings have no effect: num.io.threads (server.properties:1): each broker has one event loop"
     )
     found = reasons(loaded)
     assert found["log.retenton.ms"] == "unknown; did you mean log.retention.ms?"
@@ -93,7 +93,7 @@ def test_no_warning_where_everything_acts() -> None:
 
 def test_a_coarser_unit_that_is_overruled_is_named() -> None:
     assert reasons(file("log.retention.hours=1\nlog.retention.ms=5")) == {
-        "log.retention.hours": "log.retention.ms is set too and has priority"
+        "log.retention.hours": "log.retention.ms is also set and takes precedence"
     }
 
 
@@ -201,7 +201,7 @@ def test_blanks_around_a_value_do_not_count() -> None:
     assert (config.compression_type, config.broker_rack, config.sprawl_host) == ("gzip", "a", "h")
     assert config.asks_for_certificate(config.endpoints[0]) == "required"
     assert TopicConfig.of({"compression.type": " zstd "}).compression_type == "zstd"
-    with pytest.raises(ConfigError, match="leave them out"):
+    with pytest.raises(ConfigError, match="remove them"):
         file('broker.rack="a" ')
 
 

@@ -112,11 +112,15 @@ def test_one_node_may_have_any_free_port() -> None:
     ("nodes", "changes", "words"),
     [
         (0, {}, "at least 1"),
-        (2, {"listeners": "PLAINTEXT://127.0.0.1:0"}, "listeners=PLAINTEXT://127.0.0.1:0: several nodes need ports"),
-        (2, {"sprawl_http_listener": "127.0.0.1:0"}, "sprawl.http.listener=127.0.0.1:0: several nodes"),
-        (2, {"listeners": "PLAINTEXT://127.0.0.1:65535"}, "node 2 of 2 would have port 65536"),
-        (2, {"advertised_listeners": "PLAINTEXT://a:65535"}, "advertised.listeners=PLAINTEXT://a:65535: node 2"),
-        (3, {"sprawl_http_listener": "127.0.0.1:9094"}, "two nodes would have 127.0.0.1:9094"),
+        (
+            2,
+            {"listeners": "PLAINTEXT://127.0.0.1:0"},
+            "listeners=PLAINTEXT://127.0.0.1:0: multiple brokers need fixed ports",
+        ),
+        (2, {"sprawl_http_listener": "127.0.0.1:0"}, "sprawl.http.listener=127.0.0.1:0: multiple brokers"),
+        (2, {"listeners": "PLAINTEXT://127.0.0.1:65535"}, "broker 2 of 2 would have port 65536"),
+        (2, {"advertised_listeners": "PLAINTEXT://a:65535"}, "advertised.listeners=PLAINTEXT://a:65535: broker 2"),
+        (3, {"sprawl_http_listener": "127.0.0.1:9094"}, "two brokers would use 127.0.0.1:9094"),
     ],
 )
 def test_invalid_settings_for_several_nodes_are_refused_by_name(

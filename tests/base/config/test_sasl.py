@@ -92,7 +92,7 @@ def test_plain_without_encryption_needs_insecure() -> None:
     [
         ({}, "SCRAM-SHA-512"),
         ({"sasl.enabled.mechanisms": "SCRAM-SHA-512,GSSAPI"}, "GSSAPI"),
-        ({"sasl.enabled.mechanisms": ""}, "needs mechanisms"),
+        ({"sasl.enabled.mechanisms": ""}, "needs at least one of the mechanisms"),
         (
             {"sasl.enabled.mechanisms": "PLAIN", "sprawl.insecure": "true"},
             "listener.name.sasl_plaintext.plain.sasl.jaas.config",

@@ -45,14 +45,14 @@ def test_types_of_columns_have_their_names_in_sql() -> None:
 @pytest.mark.parametrize(
     ("wrong", "reason"),
     [
-        ("amount number", "Types are boolean, int"),
-        ("amount", "no NAME TYPE"),
-        ("amount: double", "leave out the :"),
-        ('"amount" double', 'leave out the "'),
-        ("amount double; made date", "leave out the ;"),
+        ("amount number", "types are boolean, int"),
+        ("amount", "must be NAME TYPE"),
+        ("amount: double", "remove the :"),
+        ('"amount" double', 'remove the "'),
+        ("amount double; made date", "remove the ;"),
         ("amount double made date", "by commas"),
-        ("amount decimal(2,3)", "behind the point"),
-        ("amount decimal(99,3)", "no NAME TYPE"),
+        ("amount decimal(2,3)", "the scale exceeds the precision"),
+        ("amount decimal(99,3)", "must be NAME TYPE"),
         ("amount double, amount string", "two types"),
     ],
 )

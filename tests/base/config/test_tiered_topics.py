@@ -65,7 +65,7 @@ def test_the_disk_may_keep_what_the_topic_has(words: str) -> None:
 )
 def test_the_disk_cannot_keep_more_than_the_topic_or_less_than_waits_for_its_upload(words: str) -> None:
     name, value = words.split()[0].split("=")
-    with pytest.raises(ApiError, match=rf"{name} \({value}.*must not be above") as refused:
+    with pytest.raises(ApiError, match=rf"{name} \({value}.*must not exceed") as refused:
         judge(told(words), WITH_TIER)
     assert refused.value.code is ErrorCode.INVALID_CONFIG
 

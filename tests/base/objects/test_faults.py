@@ -243,7 +243,7 @@ def test_an_upload_that_cannot_be_finished_says_so_and_the_next_ones_go_on() -> 
         store = ObjectStore(Faulty(InMemory(bucket, runtime), faults, runtime), runtime, policy)
         for _ in range(4):
             faults.unavailable, faults.calm = 1.0, frozenset({"begin_upload", "abort_upload"})
-            with pytest.raises(StoreUnavailable, match="putting part"):
+            with pytest.raises(StoreUnavailable, match="uploading part"):
                 await store.put_stream("large", pieces(pattern(5000), 333))
             assert not bucket.uploads
         faults.heal()

@@ -98,7 +98,7 @@ def test_a_store_that_lists_in_no_order_is_refused() -> None:
             return replace(found, objects=found.objects[::-1])
 
     async def story(runtime: Runtime) -> None:
-        with pytest.raises(Unsupported, match="lists its objects in no order"):
+        with pytest.raises(Unsupported, match="does not list its objects in order"):
             await probe(ObjectStore(NoOrder(Bucket(), runtime), runtime), "x")
 
     with Simulation(1) as world:

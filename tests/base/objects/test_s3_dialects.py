@@ -146,7 +146,7 @@ def test_a_web_page_is_no_store(real: RealPlace, monkeypatch: pytest.MonkeyPatch
             server.page = "<!doctype html><html><head><meta charset=utf-8><title>Console</title></head></html>"
             backend = S3("bucket", "", runtime)
             try:
-                with pytest.raises(StoreUnavailable, match="answers with a web page.*Check AWS_ENDPOINT_URL"):
+                with pytest.raises(StoreUnavailable, match="returned an HTML page.*Check AWS_ENDPOINT_URL"):
                     await backend.list("", None, 1)
             finally:
                 await backend.close()

@@ -39,7 +39,7 @@ def test_a_producer_for_each_record_is_named_although_its_client_id_counts_up() 
         harm.new_producer(client("innocent"))
         named = texts(harm, poll * 10)
     assert [text.split(" in 5 minutes")[0] for text in named] == [
-        "client producer-N (User:ann on 10.0.0.1) has taken 804 new producer ids"
+        "client producer-N (User:ann on 10.0.0.1) has allocated 804 new producer IDs"
     ]
     assert not texts(harm, 400)
 
@@ -89,7 +89,7 @@ def test_one_refusal_is_named_if_the_library_then_stops_sending() -> None:
     harm.refused(client(), "photos", ApiError(ErrorCode.MESSAGE_TOO_LARGE, ""), "kafka-python")
     harm.refused(client(), "videos", ApiError(ErrorCode.MESSAGE_TOO_LARGE, ""), "apache-kafka-java")
     (text,) = texts(harm, 0)
-    assert text.startswith("photos has refused 1 batch of client shop")
+    assert text.startswith("photos has rejected 1 batch of client shop")
     assert "sends nothing until it is restarted" in text
     assert not texts(harm, 301)
 

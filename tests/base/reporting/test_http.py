@@ -85,11 +85,11 @@ async def test_a_node_that_is_not_ready_says_why_but_lives() -> None:
 
 async def test_a_ready_node_says_that_it_refuses_writes() -> None:
     node = Node()
-    node.warning = "writes are refused"
+    node.warning = "writes are rejected"
     async with served(node) as (_, port):
-        assert await get(port, "/readyz") == (200, b"ok; writes are refused\n")
+        assert await get(port, "/readyz") == (200, b"ok; writes are rejected\n")
         answer = json.loads((await get(port, "/v1/status/ready"))[1])
-        assert answer == {"status": "ready", "warning": "writes are refused"}
+        assert answer == {"status": "ready", "warning": "writes are rejected"}
 
 
 async def test_metrics_are_served_as_prometheus_reads_them() -> None:

@@ -111,7 +111,7 @@ async def test_log_names_a_time_out_of_the_receiver(
     monkeypatch.setattr(webhook, "_PAUSE", 0.0)
     monkeypatch.setattr(webhook, "post", slow)
     await told(Receiver(), 2)
-    assert caplog.messages == ["alert webhook 127.0.0.1: request failed, trying again in 0 s: TimeoutError()"]
+    assert caplog.messages == ["alert webhook 127.0.0.1: request failed, retrying in 0 s: TimeoutError()"]
 
 
 async def test_an_alert_outlasts_a_long_failure_of_its_receiver(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -37,7 +37,7 @@ def test_failed_write_is_never_taken_for_stored():
         disk.failing_syncs = 1
         for vote in (1, 2):
             state["vote"] = vote
-            with pytest.raises(OSError, match="cannot store the node's state"):
+            with pytest.raises(OSError, match="cannot store the broker's state"):
                 await state.until_stored()
         assert "vote" in state.failed.result()
 

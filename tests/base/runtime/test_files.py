@@ -67,7 +67,7 @@ def test_truncated_file_goes_on_at_its_new_end(place: Place) -> None:
         file.truncate(4)
         file.append([b"abc"])
         assert await file.read(0, 100) == b"0123abc"
-        with pytest.raises(ValueError, match="cannot be cut"):
+        with pytest.raises(ValueError, match="cannot be truncated"):
             file.truncate(8)
         file.close()
         again = runtime.files.open(f"{place.directory}/log")

@@ -56,7 +56,7 @@ async def test_it_is_killed_beyond_its_resident_memory_and_before_its_node() -> 
     try:
         assert await worker.ask(b"ab") == b"ba"
         assert await asyncio.to_thread(Path(f"/proc/{worker.pid}/oom_score_adj").read_text) == "1000\n"
-        with pytest.raises(OSError, match="ended by signal 9"):
+        with pytest.raises(OSError, match="killed by signal 9"):
             await worker.ask(b"many objects")
     finally:
         await worker.stop()
@@ -69,7 +69,7 @@ def test_it_answers_at_its_priority_and_within_its_memory() -> None:
         big = bytes(range(256)) * 20_000
         assert await worker.ask(big) == big[::-1]
         assert await worker.ask(b"print") == b"tnirp"
-        with pytest.raises(OSError, match="ended with code 1"):
+        with pytest.raises(OSError, match="exited with code 1"):
             await worker.ask(b"too much")
         await worker.stop()
 
@@ -127,9 +127,9 @@ def test_killed_worker_process_fails_pending_and_later_requests() -> None:
         waiting = asyncio.create_task(worker.ask(b"never"))
         await asyncio.sleep(0)
         os.kill(worker.pid, signal.SIGKILL)
-        with pytest.raises(OSError, match="ended by signal 9"):
+        with pytest.raises(OSError, match="killed by signal 9"):
             await waiting
-        with pytest.raises(OSError, match="ended by signal 9"):
+        with pytest.raises(OSError, match="killed by signal 9"):
             await worker.ask(b"who asks later")
         await worker.stop()
 

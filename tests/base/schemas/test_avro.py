@@ -148,14 +148,14 @@ def test_a_nullable_value_may_name_its_type_as_avros_json_does() -> None:
     ("value", "words"),
     [
         ({}, "id: is missing, and has no default"),
-        ({"id": "x"}, "id: 'x' is no whole number of 64 bits"),
+        ({"id": "x"}, "id: 'x' is not a 64-bit integer"),
         ({"id": 1, "idd": 2}, "acme.Order has no field idd; it has id, paid"),
         ({"id": 1, "to": {"town": "Ulm", "next": {"town": 5}}}, "to.next.town: 5 is not a string"),
-        ({"id": 1, "state": "GONE"}, "state: 'GONE' is none of NEW, SENT"),
-        ({"id": 1, "note": 1.5}, "note: 1.5 fits none of null, string, int, acme.State"),
-        ({"id": 1, "note": "NEW"}, "fits several of"),
-        ({"id": 1, "counts": {"a": 1 << 31}}, "counts.a: 2147483648 is no whole number of 32 bits"),
-        ([], "is no object"),
+        ({"id": 1, "state": "GONE"}, "state: 'GONE' must be one of NEW, SENT"),
+        ({"id": 1, "note": 1.5}, "note: 1.5 matches none of null, string, int, acme.State"),
+        ({"id": 1, "note": "NEW"}, "matches several of"),
+        ({"id": 1, "counts": {"a": 1 << 31}}, "counts.a: 2147483648 is not a 32-bit integer"),
+        ([], "is not an object"),
     ],
 )
 def test_a_value_that_does_not_fit_is_refused_with_its_place(value: Any, words: str) -> None:
@@ -167,7 +167,7 @@ def test_a_value_that_does_not_fit_is_refused_with_its_place(value: Any, words: 
 def test_a_decimal_is_not_rounded() -> None:
     money = codec({"type": "bytes", "logicalType": "decimal", "precision": 4, "scale": 2})
     assert money.encode(12.5, "") == money.encode("12.500", "")
-    for value, words in (("1.234", "more than 2 digits behind the point"), ("123.45", "more than 4 digits")):
+    for value, words in (("1.234", "more than 2 digits after the decimal point"), ("123.45", "more than 4 digits")):
         with pytest.raises(SchemaError, match=words):
             money.encode(value, "")
 
@@ -175,16 +175,16 @@ def test_a_decimal_is_not_rounded() -> None:
 @pytest.mark.parametrize(
     ("schema", "data", "words"),
     [
-        ("string", b"\x08ab", "the data end too early"),
+        ("string", b"\x08ab", "the data is truncated"),
         ("string", b"\x04\xff\xff", "not UTF-8"),
         ("string", b"\x02ab", "1 bytes are left over"),
         ("long", b"\xff" * 11, "more than ten bytes"),
         (["null", "int"], b"\x06", "no type number 3"),
-        ({"type": "array", "items": "null"}, b"\x80\x80\x80\x80\x10\x00", "items cannot be in"),
+        ({"type": "array", "items": "null"}, b"\x80\x80\x80\x80\x10\x00", "items does not fit into"),
         (
             {"type": "array", "items": {"type": "array", "items": "null"}},
             b"\x06" + b"\xd0\x0f\x00" * 3,
-            "items cannot be",
+            "items does not fit into",
         ),
         (ADDRESS, b"\x00\x02" * 100_000, "nested too deeply"),
     ],

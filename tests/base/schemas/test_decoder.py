@@ -130,7 +130,7 @@ def test_a_subject_stands_for_its_newest_schema() -> None:
         assert (await codecs.decoder.decode("orders", RecordPart.VALUE, encoded.data)).value == {"id": 1}
         with pytest.raises(SchemaError, match="'id' is a required property"):
             await codecs.encoder.encode("orders", RecordPart.VALUE, {}, SchemaName.parse("orders-value"))
-        with pytest.raises(SchemaError, match="half a surrogate pair"):
+        with pytest.raises(SchemaError, match="an unpaired surrogate"):
             await codecs.encoder.encode("orders", RecordPart.VALUE, {"id": "\ud83d"}, SchemaName.parse("orders-value"))
 
     play(SimulatedRegistry(ANSWERS), story)
@@ -150,9 +150,9 @@ def test_other_records_name_no_schema(data: bytes) -> None:
     ("schema", "words"),
     [
         (5, "schema 5: schema registry http://localhost:8081 does not have it"),
-        (9, "schemas of type XML are not known"),
-        (10, "answers with no schema"),
-        (11, "answers with HTTP status 302"),
+        (9, "schemas of type XML are not supported"),
+        (10, "returned no schema"),
+        (11, "returned HTTP status 302"),
     ],
 )
 def test_a_schema_that_cannot_be_had_is_asked_for_once(schema: int, words: str) -> None:
@@ -176,7 +176,7 @@ def test_a_silent_registry_costs_one_wait_and_is_asked_again_later() -> None:
         codecs = Codecs(runtime)
         begun = runtime.clock.monotonic()
         for schema in (b"\x07", b"\x08", b"\x07"):
-            with pytest.raises(RegistryError, match="does not answer in time"):
+            with pytest.raises(RegistryError, match="does not respond in time"):
                 await codecs.decoder.decode("orders", RecordPart.VALUE, b"\0\0\0\0" + schema + b"{}")
         assert runtime.clock.monotonic() - begun < 6
         registry.answering = True
@@ -192,9 +192,7 @@ def test_a_registry_that_is_overloaded_is_asked_again_soon() -> None:
     async def story(runtime: Runtime) -> None:
         codecs = Codecs(runtime, **{"schema.registry.url": f"{ADDRESS}/a,{ADDRESS}/b"})
         for _ in range(3):
-            with pytest.raises(
-                RegistryError, match=r"/a answers with HTTP status 503; .*/b answers with HTTP status 429"
-            ):
+            with pytest.raises(RegistryError, match=r"/a returned HTTP status 503; .*/b returned HTTP status 429"):
                 await codecs.decoder.decode("orders", RecordPart.VALUE, b"\0\0\0\0\x08{}")
         assert len(registry.asked) == 3, "the topic's associations, and the schema at each address"
         registry.answers["/b/schemas/ids/8"] = ANSWERS["/schemas/ids/8"]
@@ -217,7 +215,7 @@ def test_a_login_goes_with_each_question_and_into_no_message() -> None:
 
     async def story(runtime: Runtime) -> None:
         codecs = Codecs(runtime, **{"schema.registry.url": "http://alice:s3cret@localhost:8081"})
-        with pytest.raises(RegistryError, match="refuses the login") as refused:
+        with pytest.raises(RegistryError, match="rejected the credentials") as refused:
             await codecs.decoder.decode("orders", RecordPart.VALUE, b"\0\0\0\0\x08{}")
         assert "s3cret" not in str(refused.value)
 

@@ -90,7 +90,7 @@ def test_decimals_are_text() -> None:
     indexes, data = codec.encode(value, "")
     assert data.startswith(b"\x0a\x08\x0a\x02\xfb\x32\x10\x09\x18\x02")
     assert codec.decode(Framed(1, indexes + data))[0] == value
-    with pytest.raises(SchemaError, match="more than 2 digits behind the point"):
+    with pytest.raises(SchemaError, match="more than 2 digits after the decimal point"):
         codec.encode({"sum": {"value": "1.234", "scale": 2}}, "")
 
 

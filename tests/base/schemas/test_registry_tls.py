@@ -29,5 +29,7 @@ async def test_a_private_authority_is_trusted_once_it_is_named(name: str, tmp_pa
             if trusted:
                 assert (await registry.by_id(1, "orders-value")).text == '"string"'
             else:
-                with pytest.raises(RegistryError, match=r"name its CA by schema\.registry\.ssl\.truststore\.location"):
+                with pytest.raises(
+                    RegistryError, match=r"specify its CA with schema\.registry\.ssl\.truststore\.location"
+                ):
                     await registry.by_id(1, "orders-value")

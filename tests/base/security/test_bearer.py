@@ -52,7 +52,7 @@ def test_keys_of_unknown_kinds_do_not_keep_others_from_being_used() -> None:
     known = json.loads(jwks("one"))["keys"]
     odd = [{"kty": "EC", "crv": "BP-256", "x": "AA", "y": "AA"}, {**known[0], "kid": "odd", "use": None}, 7]
     assert [each.kid for each in keys_in(json.dumps({"keys": [*odd, *known]}).encode())] == ["one"]
-    with pytest.raises(ValueError, match="no set of keys"):
+    with pytest.raises(ValueError, match="invalid JWKS"):
         keys_in(json.dumps({"keys": odd}).encode())
 
 
@@ -239,7 +239,7 @@ def test_keys_may_stand_in_a_file() -> None:
 
 def test_oauth_client_cannot_act_as_another_user() -> None:
     async def story(world: World) -> None:
-        with pytest.raises(LoginRefused, match="only act as"):
+        with pytest.raises(LoginRefused, match="the authorization ID must match"):
             await world.log_in(world.token(), "n,a=admin,")
 
     play(story)

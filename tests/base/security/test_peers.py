@@ -59,14 +59,18 @@ def test_peer_handshake_identifies_both_nodes() -> None:
 
 def test_both_sides_of_a_wrong_secret_are_told() -> None:
     at_client, at_server = refusals(*sides(client_secret=OTHER_SECRET))
-    assert at_client == "node 2 and node 1 have different cluster secrets: copy the cluster.secret file of one"
-    assert at_server == "node 1 and node 2 have different cluster secrets: copy the cluster.secret file of one"
+    assert (
+        at_client == "broker 2 and broker 1 have different cluster secrets: copy cluster.secret from one to the other"
+    )
+    assert (
+        at_server == "broker 1 and broker 2 have different cluster secrets: copy cluster.secret from one to the other"
+    )
 
 
 def test_both_sides_of_two_clusters_with_one_secret_are_told() -> None:
     at_client, at_server = refusals(*sides(client=replace(ONE, cluster_id="another")))
-    assert at_client == f"node 2 belongs to cluster {CLUSTER}, node 1 to cluster another"
-    assert at_server == f"node 1 belongs to cluster another, node 2 to cluster {CLUSTER}"
+    assert at_client == f"broker 2 belongs to cluster {CLUSTER}, broker 1 to cluster another"
+    assert at_server == f"broker 1 belongs to cluster another, broker 2 to cluster {CLUSTER}"
 
 
 def test_peer_without_cluster_secret_learns_no_other_mismatch() -> None:
@@ -88,7 +92,7 @@ def test_a_node_that_does_not_know_its_cluster_still_needs_the_secret() -> None:
 
 
 def test_a_node_that_connects_to_itself_is_told_so() -> None:
-    assert set(refusals(*sides(client=TWO))) == {"node 2 connected to itself"}
+    assert set(refusals(*sides(client=TWO))) == {"broker 2 connected to itself"}
     client, server = sides(client=TWO)
     client.answer(server.challenge(client.hello()))
     with pytest.raises(ConnectedToItself):
@@ -97,7 +101,7 @@ def test_a_node_that_connects_to_itself_is_told_so() -> None:
 
 def test_two_nodes_with_one_id_are_told_apart_by_their_directories() -> None:
     reasons = refusals(*sides(client=replace(TWO, directory_id=ONE.directory_id)))
-    assert set(reasons) == {"two nodes have id 2: give one of them another node.id"}
+    assert set(reasons) == {"two brokers have node.id 2: change it on one of them"}
 
 
 def test_an_answer_recorded_from_another_handshake_proves_nothing() -> None:
@@ -136,7 +140,7 @@ def test_a_hello_that_was_changed_on_its_way_does_not_make_another_node_of_the_c
     hello = bytearray(client.hello())
     hello[3] = 7  # the node id's last byte
     proof = client.answer(server.challenge(bytes(hello)))
-    with pytest.raises(PeerRefused, match="node 7 and node"):
+    with pytest.raises(PeerRefused, match="broker 7 and broker"):
         server.accept(proof)
 
 

@@ -22,7 +22,7 @@ async def test_the_right_password_logs_in(message: str) -> None:
 
 async def test_plain_client_cannot_log_in_as_another_user() -> None:
     """CVE-2017-12610."""
-    with pytest.raises(LoginRefused, match="only act as"):
+    with pytest.raises(LoginRefused, match="the authorization ID must match"):
         await PlainExchange(USERS, b"key").reply(b"bob\0alice\0secret")
 
 
@@ -30,7 +30,7 @@ async def test_plain_client_cannot_log_in_as_another_user() -> None:
 async def test_a_refusal_does_not_tell_whether_the_user_exists(message: str) -> None:
     with pytest.raises(LoginRefused) as caught:
         await PlainExchange(USERS, b"key").reply(message.encode())
-    assert str(caught.value) == "Login refused: wrong user name or password."
+    assert str(caught.value) == "Authentication failed: wrong user name or password."
 
 
 @pytest.mark.parametrize(

@@ -103,7 +103,7 @@ def test_a_recorded_login_cannot_be_repeated() -> None:
 
 def test_scram_client_cannot_log_in_as_another_user() -> None:
     """CVE-2017-12610: the authorization id is the user's own, or none."""
-    with pytest.raises(LoginRefused, match="only act as"):
+    with pytest.raises(LoginRefused, match="the authorization ID must match"):
         ScramServer(SHA_256, "nonce").begin(b"n,a=admin,n=alice,r=abc")
     assert ScramServer(SHA_256, "nonce").begin(b"n,a=alice,n=alice,r=abc").name == "alice"
 

@@ -65,13 +65,13 @@ async def test_a_full_listener_lets_clients_wait_and_others_in() -> None:
 
 async def test_the_reason_why_clients_wait_is_told_while_they_do(caplog: pytest.LogCaptureFixture) -> None:
     rules = Rules(total=1)
-    rules.total_source = "half of the open files"
+    rules.total_source = "half of the open file limit"
     admission = Admission(lambda: rules)
     first, second = Client(), Client()
     admission.enter(first)
     assert not admission.full
     admission.enter(second)
-    assert "1 connections are open, which is the limit of this node: half of the open files" in admission.full
+    assert "1 connections are open, which is the broker's limit: half of the open file limit" in admission.full
     assert admission.full in caplog.text
     assert admission.waiting == 1
     admission.leave(first)

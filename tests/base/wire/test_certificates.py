@@ -73,7 +73,7 @@ async def test_a_new_certificate_is_used_without_a_restart(directory: Path, capl
 
     node.file.write_text("half a fi")
     await node.certificates.renew()
-    assert node.shown() == renewed.certificate and "still using the present one" in caplog.text
+    assert node.shown() == renewed.certificate and "still using the current one" in caplog.text
     node.runtime.close()
 
 
@@ -100,7 +100,7 @@ async def test_another_subject_or_fewer_names_need_permission(directory: Path, o
         (lambda: CA.sign("broker", "localhost", "127.0.0.1", days=-0.5), "expired"),
         (lambda: CA.sign("broker", "localhost", "127.0.0.1", age=-1), "is not valid before"),
         (lambda: CA.sign("broker").key_pem() + CA.sign("broker").certificate_pem, "no certificate for its private key"),
-        (lambda: ISSUING.sign("broker", "localhost", "127.0.0.1"), "no certificate of its issuer CN=Issuing CA"),
+        (lambda: ISSUING.sign("broker", "localhost", "127.0.0.1"), "lacks the certificate of its issuer CN=Issuing CA"),
         (lambda: "", "neither PEM nor PKCS12"),
         (lambda: whole_chain()[:-200], "ends in the middle"),
     ],
@@ -121,7 +121,7 @@ async def test_a_good_certificate_is_kept(
     (fault,) = node.certificates.faults()
     assert words in fault
     assert words in node.certificates.refused["SSL"]
-    assert caplog.text.count("still using the present one") == 1
+    assert caplog.text.count("still using the current one") == 1
     node.file.write_text(whole_chain())
     await node.certificates.renew()
     assert node.shown() != present
@@ -196,9 +196,9 @@ async def test_a_trust_store_may_hold_an_authority_without_its_root(directory: P
     ("settings", "words"),
     [
         ({"ssl.keystore.location": "/nowhere.pem"}, "No such file"),
-        ({"ssl.keystore.location": ""}, "must name a file"),
-        ({"ssl.truststore.location": "", "ssl.client.auth": "required"}, "authorities"),
-        ({"ssl.principal.mapping.rules": "RULE:x"}, "is no rule"),
+        ({"ssl.keystore.location": ""}, "must specify a file"),
+        ({"ssl.truststore.location": "", "ssl.client.auth": "required"}, "must specify the CAs"),
+        ({"ssl.principal.mapping.rules": "RULE:x"}, "is not a rule"),
         ({"ssl.cipher.suites": "TLS_NO_WITH_SUCH_CIPHER"}, "ssl.cipher.suites"),
         ({"ssl.cipher.suites": f"{SUITE},TLS_NO_SUCH_CIPHER"}, "ssl.cipher.suites"),
         ({"ssl.cipher.suites": SUITE, "ssl.enabled.protocols": "TLSv1.3"}, "has no suite for a version"),
@@ -257,7 +257,7 @@ FOR_REVOCATIONS = x509.KeyUsage(False, False, False, False, False, False, True, 
     [
         (FOR_CLIENTS, "none", "lacks serverAuth"),
         (FOR_REVOCATIONS, "none", "lacks digitalSignature"),
-        (FOR_SERVERS, "requested", "nodes show it to each other as clients"),
+        (FOR_SERVERS, "requested", "brokers also present it to each other as clients"),
         (FOR_SERVERS, "none", ""),
     ],
 )
@@ -290,10 +290,10 @@ async def test_stores_with_which_nodes_would_refuse_each_other_are_refused(direc
     node = Node(directory, listeners="SSL://127.0.0.1:9093", ssl_client_auth="required")
     namesake = Authority()
     namesake.file(directory / "ca.pem")
-    assert "nodes would refuse each other" in await node.refusal()
+    assert "brokers would reject each other" in await node.refusal()
     CA.file(directory / "ca.pem")
     node.replace(namesake.sign("broker", "localhost", "127.0.0.1"))
-    assert "nodes would refuse each other" in await node.refusal()
+    assert "brokers would reject each other" in await node.refusal()
     namesake.file(directory / "ca.pem")
     assert not await node.refusal()
 
@@ -301,4 +301,4 @@ async def test_stores_with_which_nodes_would_refuse_each_other_are_refused(direc
 async def test_a_chain_with_the_former_key_of_its_issuer_is_refused(directory: Path) -> None:
     node, signed = Node(directory), Authority("Issuing CA", CA).sign("broker", "localhost", "127.0.0.1")
     node.file.write_text(signed.key_pem() + signed.certificate_pem + ISSUING.pem)
-    assert "signed with another key" in await node.refusal()
+    assert "signed with a different key" in await node.refusal()

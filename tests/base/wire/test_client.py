@@ -122,7 +122,7 @@ async def test_what_the_broker_does_not_offer_is_not_sent() -> None:
     del broker.versions[ApiKey.DESCRIBE_CLUSTER]
     broker.versions[ApiKey.HEARTBEAT] = (90, 99)
     async with connected(broker) as client:
-        with pytest.raises(UnsupportedError, match="does not offer DescribeCluster"):
+        with pytest.raises(UnsupportedError, match="does not support DescribeCluster"):
             await client.request(DescribeClusterRequest(), expect=DescribeClusterResponse)
         with pytest.raises(UnsupportedError, match="versions 90 to 99"):
             await client.request(HeartbeatRequest())
@@ -181,7 +181,7 @@ async def test_a_late_answer_costs_the_connection() -> None:
 
     broker.answer = never
     async with connected(broker) as client:
-        with pytest.raises(TimedOutError, match=r"no answer to HeartbeatRequest within 0\.05 s") as caught:
+        with pytest.raises(TimedOutError, match=r"no response to HeartbeatRequest within 0\.05 s") as caught:
             await client.request(HeartbeatRequest(), timeout=0.05)
         assert not caught.value.not_done
         await broker.gone.wait()
@@ -283,7 +283,7 @@ async def test_an_answer_out_of_turn_ends_the_connection(shift: int) -> None:
 
     broker.answer = confuse
     async with connected(broker) as client:
-        with pytest.raises(ConnectionLostError, match="correlation id"):
+        with pytest.raises(ConnectionLostError, match="got correlation ID"):
             await client.request(HeartbeatRequest())
         assert not client.connected
 

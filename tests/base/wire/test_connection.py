@@ -263,6 +263,18 @@ async def test_an_unknown_version_of_api_versions_is_answered_in_version_0() -> 
     assert harness.transport.sent == struct.pack(">iihi", 10, 7, 35, 0)
 
 
+async def test_a_client_that_is_too_old_is_logged_with_its_id_and_the_remedy(caplog: pytest.LogCaptureFixture) -> None:
+    harness = Harness({ApiKey.PRODUCE: lambda context, request: ProduceResponse()}, ConnectionLimits())
+    header = struct.pack(">hhih", int(ApiKey.PRODUCE), 2, 7, len(b"billing")) + b"billing"
+
+    harness.receive(struct.pack(">i", len(header)) + header)
+
+    assert harness.transport.aborted
+    (warning,) = (record.getMessage() for record in caplog.records if record.levelno == logging.WARNING)
+    assert "is too old: client ID 'billing' sent ProduceRequest version 2" in warning
+    assert "supports versions 3 to 13. Upgrade its client library" in warning
+
+
 async def test_a_refusal_of_the_whole_request_is_answered_where_there_is_a_field_for_it() -> None:
     def reject(context: RequestContext, request: Any) -> Response:
         raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "not yet")

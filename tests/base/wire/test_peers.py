@@ -212,10 +212,10 @@ def test_a_joining_node_learns_the_cluster_from_a_seed() -> None:
 @pytest.mark.parametrize(
     ("me", "secret", "reason"),
     [
-        (identity(1), bytes(32), "node 2 and node 1 have different cluster secrets"),
-        (identity(1, "another"), SECRET, f"node 2 belongs to cluster {CLUSTER}, node 1 to cluster another"),
-        (identity(2), SECRET, "node 2 connected to itself"),
-        (PeerIdentity(2, "elsewhere", CLUSTER), SECRET, "two nodes have id 2"),
+        (identity(1), bytes(32), "broker 2 and broker 1 have different cluster secrets"),
+        (identity(1, "another"), SECRET, f"broker 2 belongs to cluster {CLUSTER}, broker 1 to cluster another"),
+        (identity(2), SECRET, "broker 2 connected to itself"),
+        (PeerIdentity(2, "elsewhere", CLUSTER), SECRET, "two brokers have node.id 2"),
     ],
     ids=["secret", "cluster", "itself", "id"],
 )
@@ -232,8 +232,8 @@ def test_both_sides_say_why_a_node_is_refused(
 
     caplog.set_level(logging.WARNING)
     play(story)
-    (line,) = [record.getMessage() for record in caplog.records if "refused" in record.getMessage()]
-    assert "is refused" in line
+    (line,) = [record.getMessage() for record in caplog.records if "authentication from" in record.getMessage()]
+    assert " failed: " in line
 
 
 def test_a_host_that_is_refused_again_and_again_does_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
@@ -258,7 +258,7 @@ def test_another_node_at_the_address_is_not_the_node_that_was_meant() -> None:
         async with world.peers() as peers:
             refused = await failure(beat(peers))
             assert isinstance(refused, PeerRefusedError)
-            assert "belongs to node 3" in str(refused)
+            assert "belongs to broker 3" in str(refused)
             assert server.asked == []
 
     play(story)

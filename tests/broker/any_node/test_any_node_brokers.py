@@ -130,7 +130,7 @@ def test_a_broker_that_does_not_answer_costs_its_own_share_only() -> None:
     asked = Asked(silent={2})
     here, away = describe(asked, (ConfigKind.BROKER, "3"), (ConfigKind.BROKER, "2"))
     assert here == ("3", "by 3", 0)
-    assert away == ("2", "Broker 2 does not answer: gone", ErrorCode.BROKER_NOT_AVAILABLE)
+    assert away == ("2", "Broker 2 does not respond: gone", ErrorCode.BROKER_NOT_AVAILABLE)
 
 
 def test_loggers_are_changed_where_they_are_and_settings_anywhere() -> None:

@@ -182,7 +182,7 @@ def test_a_takeover_that_timed_out_says_so(monkeypatch: pytest.MonkeyPatch, capl
 
     monkeypatch.setattr(JournalCatalog, "claim", slow)
     tell(23, story, settings=SETTINGS)
-    assert "orders-0: not taken over yet, retrying: TimeoutError()" in caplog.text
+    assert "orders-0: takeover failed, retrying: TimeoutError()" in caplog.text
 
 
 @pytest.mark.long

@@ -165,7 +165,7 @@ def test_the_former_node_stops_when_another_takes_over_its_state() -> None:
         await it.until(lambda: second.node is not None and second.node.ready)
         async with asyncio.timeout(30):
             await it.until(lambda: bool(first.successor))
-        assert "another node has taken over" in first.successor
+        assert "another broker has taken over" in first.successor
         assert second.node is not None
         assert not second.node.successor
 
@@ -384,7 +384,7 @@ def test_a_node_without_a_volume_stays_alone() -> None:
         other.config["sprawl.diskless.node"] = "false"
         other.start()
         await it.until(lambda: bool(other.endings))
-        assert "which is for a single node" in other.endings[0]
+        assert "which requires a single-broker cluster" in other.endings[0]
         it.cluster.members[1].kill()
         it.cluster.members[1].config["sprawl.diskless.node"] = "false"
         assert "only a cache of an object store" in await refused(it)

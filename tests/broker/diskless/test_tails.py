@@ -235,7 +235,7 @@ def test_objects_of_users_among_the_journals_stop_no_node() -> None:
         assert await sweep(store, await list_journals(store), (), no_owner, later, 3_600_000, without_history) == 1
         assert set(theirs) < set(bucket.names())
         _found, damages = await find_left_records(store)
-        assert ["2-8-bb/start in memory://bucket is no number" in each for each in damages.values()] == [True]
+        assert ["2-8-bb/start in memory://bucket is not a number" in each for each in damages.values()] == [True]
 
     tell(story)
 

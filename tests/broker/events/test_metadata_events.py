@@ -52,7 +52,7 @@ def test_a_death_is_told_with_the_leaders_that_it_made() -> None:
     found, _ = told(image, brokers.fence(image, 1, rules_of))
     assert kinds(found) == [("fenced", "node 1"), ("leader", "2 partitions"), ("leader", "t-2")]
     assert found[0].reason == "session expired: no heartbeat in time"
-    assert found[1].reason == "leader node 1: fenced"
+    assert found[1].reason == "leader broker 1: fenced"
     assert dict(found[1].more) == {"before": 1, "after": 2, "partitions": {"t": [0, 1]}}
     assert (found[2].more["before"], found[2].more["after"]) == (1, 3)
 
@@ -60,18 +60,18 @@ def test_a_death_is_told_with_the_leaders_that_it_made() -> None:
 def test_a_leader_without_successor_is_told_and_so_is_its_return() -> None:
     image = placed(at([1], 1, [1]))
     found, image = told(image, brokers.fence(image, 1, rules_of))
-    assert found[1].reason == "leader node 1: fenced; no other replica can lead"
+    assert found[1].reason == "leader broker 1: fenced; no other replica can lead"
     assert found[1].more["after"] == -1
     found, _ = told(image, brokers.unfence(image, 1, image.brokers[1].epoch, rules_of))
     assert kinds(found) == [("unfenced", "node 1"), ("leader", "t-0")]
-    assert found[1].reason == "node 1 returned with all acknowledged records"
+    assert found[1].reason == "broker 1 rejoined with all acknowledged records"
 
 
 def test_controlled_shutdown_logs_leaving_and_fenced_events() -> None:
     image = whole()
     found, image = told(image, brokers.begin_shutdown(image, 1, 1, rules_of))
     assert [each.kind for each in found] == ["leaving", "leader", "leader"]
-    assert found[1].reason == "leader node 1: shutting down"
+    assert found[1].reason == "leader broker 1: shutting down"
     found, _ = told(image, brokers.fence(image, 1, rules_of))
     assert [(each.kind, each.reason) for each in found] == [("fenced", "controlled shutdown")]
 
@@ -84,7 +84,7 @@ def test_registration_of_unfenced_broker_logs_restarted_event(disk: int, reason:
     again = BrokerRegistration(1, "cluster", UUID(int=999), (), (directory(disk),), features={})
     found, _ = told(image, brokers.register(image, again, rules_of))
     assert (found[0].kind, found[0].reason) == ("restarted", reason)
-    assert found[1].reason == f"leader node 1: {reason}"
+    assert found[1].reason == f"leader broker 1: {reason}"
 
 
 def test_registration_of_new_or_fenced_broker_logs_no_event() -> None:
@@ -100,7 +100,7 @@ def test_a_node_is_unregistered() -> None:
     image = whole()
     found, _ = told(image, brokers.unregister(image, 1, rules_of))
     assert kinds(found)[0] == ("unregistered", "node 1")
-    assert found[1].reason == "leader node 1: no longer registered"
+    assert found[1].reason == "leader broker 1: no longer registered"
 
 
 def test_the_preferred_leader_returns() -> None:
@@ -126,7 +126,7 @@ def test_a_damaged_replica_is_told_and_its_repair_too() -> None:
     image = whole()
     found, image = told(image, isr_changes.assign_directory(image, 1, LOST, TOPIC, 0, rules_of))
     assert kinds(found) == [("leader", "t-0"), ("damaged", "t-0")]
-    assert found[0].reason == "leader node 1: replica damaged"
+    assert found[0].reason == "leader broker 1: replica damaged"
     assert found[1].more["broker"] == 1
     leader = first(image).leader
     found, _ = told(image, alter_partition(image, leader, isr_change(image, [1, 2, 3]), rules_of))
@@ -137,8 +137,8 @@ def test_a_replica_that_does_not_open_is_told_and_its_opening_too() -> None:
     image = whole()
     found, image = told(image, isr_changes.assign_directory(image, 1, OFFLINE, TOPIC, 0, rules_of))
     assert [each.reason for each in found] == [
-        "leader node 1: replica does not open",
-        "node 1 reports that its replica does not open",
+        "leader broker 1: replica cannot be opened",
+        "broker 1 cannot open its replica",
     ]
     found, _ = told(image, isr_changes.assign_directory(image, 1, directory(1), TOPIC, 0, rules_of))
     assert [(each.kind, each.more["broker"]) for each in found] == [("repaired", 1)]
@@ -153,7 +153,7 @@ def test_a_drain_has_a_beginning_and_an_end() -> None:
     found, image = told(image, weigh(2, "0"))
     assert kinds(found) == [("drain-begun", "node 2")]
     assert told(image, weigh(3, "0"))[0][1:] == [
-        MetadataEvent("drained", "node 3", "all its replicas are on other nodes", {"broker": 3})
+        MetadataEvent("drained", "node 3", "all its replicas are on other brokers", {"broker": 3})
     ]
     for index in (0, 1):
         found, image = told(image, elections.reassign(image, Reassignment("t", index, (1, 3)), rules_of))
@@ -180,12 +180,12 @@ def test_voter_change_events_name_reason_for_replacement() -> None:
 
     (added,) = change(three, four := three.with_voter(keys[4], None))
     assert (added.kind, added.subject) == ("voter-added", "node 4")
-    assert added.reason == "replaces node 3: fenced"
+    assert added.reason == "replaces broker 3: fenced"
     (removed,) = change(four, four.without(keys[3]))
     assert (removed.kind, removed.reason, removed.more["voters"]) == ("voter-removed", "fenced", [1, 2, 4])
     (spare,) = change(four, four.without(keys[3]), placed())
     assert spare.reason == "more voters than needed"
-    for machines, shared in (("abac", "a machine"), ("abcd", "a rack")):
+    for machines, shared in (("abac", "a host"), ("abcd", "a rack")):
         nodes = {
             node: replace(placed().brokers[1], id=node, rack=rack, directories=(), listeners=(label,))
             for node, machine, rack in zip(keys, machines, "xyxz", strict=True)
@@ -196,7 +196,7 @@ def test_voter_change_events_name_reason_for_replacement() -> None:
     assert change(Voters({}), three) == [], "a cluster is founded"
     other_disk = Voters.of([keys[1], keys[2], ReplicaKey(3, directory(9))])
     (removed,) = change(other_disk, other_disk.without(ReplicaKey(3, directory(9))), placed())
-    assert removed.reason == "returned with another disk"
+    assert removed.reason == "rejoined with a different disk"
 
 
 def test_a_history_tells_batch_by_batch_however_many_are_committed_at_once() -> None:

@@ -227,15 +227,15 @@ REFUSED: list[tuple[int, str, tuple[str, int, str | None], ErrorCode, str]] = [
     (2, "topic", ("retention.ms", SET, None), ErrorCode.INVALID_REQUEST, "Null value"),
     (2, "topic", ("retention.ms", 9, "1"), ErrorCode.INVALID_REQUEST, "operation 9"),
     (2, "missing", ("retention.ms", SET, "1"), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "missing"),
-    (4, "9", ("log.retention.ms", SET, "1"), ErrorCode.INVALID_REQUEST, "no broker"),
+    (4, "9", ("log.retention.ms", SET, "1"), ErrorCode.INVALID_REQUEST, "Broker '9' does not exist"),
     (4, "", ("num.partitions", SET, "3"), ErrorCode.INVALID_REQUEST, "dynamically: [num.partitions]"),
     (4, "", ("log.retention.ms", SET, "x"), ErrorCode.INVALID_CONFIG, "log.retention.ms"),
     (4, "", ("sprawl.no.such", SET, "x"), ErrorCode.INVALID_CONFIG, "sprawl.no.such"),
     (4, "", ("num.io.threads", SET, "x"), ErrorCode.INVALID_CONFIG, "num.io.threads"),
     (4, "", ("max.connections", SET, "0"), ErrorCode.INVALID_CONFIG, "no client could connect"),
     (4, "", ("listener.name.plaintext.max.connections", SET, "0"), ErrorCode.INVALID_CONFIG, "no client could"),
-    (4, "1", ("max.connections.per.ip", SET, "0"), ErrorCode.INVALID_CONFIG, "lets some clients in"),
-    (4, "", ("ssl.keystore.location", SET, "x"), ErrorCode.INVALID_REQUEST, "where the broker is started"),
+    (4, "1", ("max.connections.per.ip", SET, "0"), ErrorCode.INVALID_CONFIG, "allows some addresses"),
+    (4, "", ("ssl.keystore.location", SET, "x"), ErrorCode.INVALID_REQUEST, "in the broker's startup configuration"),
     (4, "1", ("min.insync.replicas", SET, "2"), ErrorCode.INVALID_CONFIG, "the same on all brokers"),
     (16, "sub", ("no.such", SET, "x"), ErrorCode.INVALID_REQUEST, "no.such"),
     (16, "", ("interval.ms", SET, "1000"), ErrorCode.INVALID_REQUEST, "needs a name"),
@@ -522,7 +522,7 @@ def test_other_tasks_run_while_many_topics_are_described() -> None:
 def test_a_setting_that_another_one_overrules_is_refused() -> None:
     async def run(served: Served) -> None:
         code, told = await change(served, 4, "", ("log.retention.hours", SET, "2"))
-        assert (code, "log.retention.ms is set, too" in told) == (ErrorCode.INVALID_CONFIG, True)
+        assert (code, "log.retention.ms is also set and takes precedence" in told) == (ErrorCode.INVALID_CONFIG, True)
         assert (await change(served, 4, "", ("log.retention.ms", SET, "7200000")))[0] == 0
 
     serve(run, {"log.retention.ms": "1000"})

@@ -44,7 +44,7 @@ async def test_while_memory_is_short_large_batches_are_sent_from_their_file(in_m
 
 
 @pytest.mark.parametrize("takes_files", [None, False, True])
-@pytest.mark.parametrize("state", ["in memory", "in files", "memory is short"])
+@pytest.mark.parametrize("state", ["in memory", "in files", "memory is low"])
 async def test_only_the_first_batch_of_a_response_exceeds_its_limits(takes_files, state: str, tmp_path: Path) -> None:
     async with partition(tmp_path / "a") as first, partition(tmp_path / "b") as second:
         for led in (first, second):
@@ -54,7 +54,7 @@ async def test_only_the_first_batch_of_a_response_exceeds_its_limits(takes_files
                 led.log.tail.clear()
         batch = first.log.size_bytes // 8
         memory = AnswerMemory(100 * LARGE)
-        if state == "memory is short":
+        if state == "memory is low":
             memory.take(80 * LARGE)
         consumer = Consumer(first, second, memory=memory, max_bytes=1 << 30)
         consumer.takes_files = takes_files

@@ -90,7 +90,7 @@ def test_describe_producers_is_answered_by_replicas_and_redirected_by_other_brok
         follower, stranger = sorted(answers.values(), key=lambda each: each.error_code)
         assert sorted(writers(follower)) == [(7, 2, 2, 5_002), (9, 2, 0, 5_000)]
         assert (stranger.error_code, stranger.active_producers) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])
-        assert "is led by node" in (stranger.error_message or "")
+        assert "is led by broker" in (stranger.error_message or "")
 
     tell("direct", 2, story)
 

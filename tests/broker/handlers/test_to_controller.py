@@ -56,7 +56,7 @@ class Nobody:
 
 def answer(request: Request, version: int, problem: Exception | None = None) -> Any:
     def here(context: RequestContext, request: Any) -> Any:
-        raise AssertionError("this node is not the controller")
+        raise AssertionError("this broker is not the controller")
 
     link = cast("ControllerClient", Nobody(problem or ApiError(ErrorCode.REQUEST_TIMED_OUT, WHY)))
     context = RequestContext(version, "client", "127.0.0.1", ANONYMOUS, "PLAINTEXT", 1)
@@ -112,7 +112,7 @@ def test_unanswered_controller_request_reports_unknown_outcome() -> None:
     wanted = CreateTopicsRequest(topics=[CreatableTopic(name="a", num_partitions=1, replication_factor=1)])
     (found,) = answer(wanted, CreateTopicsRequest.MAX_VERSION, ClientError("it hung up")).topics
     assert found.error_code == ErrorCode.REQUEST_TIMED_OUT
-    assert "may have carried out the request" in found.error_message
+    assert "may have applied the request" in found.error_message
 
 
 def test_a_kind_with_an_error_of_its_own_is_refused_as_a_whole() -> None:

@@ -40,7 +40,7 @@ def test_headers_and_the_topics_delay() -> None:
         (("deliverAt", (NOW + 5000).to_bytes(8, "big")), "decimal digits"),
         (("deliverAt", b"1790000000"), "not in milliseconds since 1970"),
         (("deliverAt", b"17900000000000000"), "decimal digits"),
-        (("deliverAfter", b"999999999999"), "above the longest delay"),
+        (("deliverAfter", b"999999999999"), "exceeds the maximum delay"),
     ],
 )
 def test_wrong_headers(header: tuple[str, bytes | None], reason: str) -> None:

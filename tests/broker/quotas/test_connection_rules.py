@@ -57,7 +57,7 @@ def test_no_change_lets_connections_take_the_files_of_segments() -> None:
     async def ask(world: Simulation) -> None:
         rules = ConnectionRules(static, lambda: present, ClientQuotas(Windows(), Windows()), world.node("a").runtime)
         assert rules.total == 1000
-        assert rules.total_source.startswith("half of the open files")
+        assert rules.total_source.startswith("half of the open file limit")
 
     with Simulation(1) as world:
         world.run(ask(world))

@@ -72,7 +72,7 @@ async def test_the_history_of_a_key_and_a_redrive_have_a_budget(tmp_path, monkey
         )
         letters = [{"partition": 0, "offset": offset} for offset in range(4)]
         status, problem = await api.ask("POST", "/v1/topics/documents/redrive", {"letters": letters})
-        assert (status, "send fewer at once" in problem["detail"]) == (413, True)
+        assert (status, "redrive fewer at a time" in problem["detail"]) == (413, True)
 
 
 async def test_a_topic_refuses_contents_that_it_cannot_check_and_takes_large_ones_by_their_id(tmp_path):

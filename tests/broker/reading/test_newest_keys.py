@@ -104,10 +104,10 @@ async def test_each_way_names_records_behind_an_open_transaction(tmp_path):
 
         answer = await posted(api, "/v1/sql", {"query": "SELECT count(*) FROM t"})
         assert answer["notes"] == [
-            "t: only 1 record; up to 11 newer records behind an open transaction cannot be read yet."
+            "t: only 1 record; up to 11 newer records after an open transaction cannot be read yet."
         ]
         assert (await api.get("/v1/topics/t/keys/k"))["held_back"] == [0]
         assert (await posted(api, "/v1/topics/t/search", {}))["held_back"] == [0]
         for words in (("consume", "t"), ("get", "t", "k")):
-            assert "behind an open transaction" in (await command(api, *words)).stderr
+            assert "after an open transaction" in (await command(api, *words)).stderr
         await asyncio.to_thread(producer.abort_transaction)

@@ -54,8 +54,8 @@ async def test_refusals_name_keys_of_maps_only_to_readers_without_a_mask(tmp_pat
             assert "cards.4111" in (await api.get(f"/v1/topics/{name}/refusals"))["refusals"][0]["reason"]
             await api.allow("User:ANONYMOUS", name, *rights)
             [refusal] = (await api.get(f"/v1/topics/{name}/refusals"))["refusals"]
-            assert refusal["reason"] == "value: it does not fit its schema"
-    assert "refused" in caplog.text
+            assert refusal["reason"] == "value: it does not match its schema"
+    assert "rejected" in caplog.text
     assert "cards" not in caplog.text
 
 
@@ -74,12 +74,12 @@ def test_records_say_why_if_the_registry_is_slow_or_silent():
         silent, late = await DecodedTexts().of(
             RecordReader("t", schemas, mask=None, quota=None, schema_seconds=1), records
         )
-        assert "does not answer in time" in silent.value.problem
+        assert "does not respond in time" in silent.value.problem
         assert "not loaded yet" in late.value.problem
 
         reader = RecordReader("t", schemas, quota=None, mask=TopicMask("t", ["t:value.card"], lambda _: False))
         [hidden] = await DecodedTexts().of(reader, [await reader.run(lambda: reader.masked(records[0]))])
-        assert hidden.value.problem.startswith("hidden as a whole")
+        assert hidden.value.problem.startswith("hidden entirely")
         matcher = RecordMatcher(reader.codecs, wanted=RecordFilter.parse("value.n == 1"))
         assert "was not searched" in (await reader.run(lambda: matcher.match(records[0]))).problem
 

@@ -144,7 +144,7 @@ def test_a_descriptor_becomes_source_that_says_the_same() -> None:
         ("AVRO", json.dumps({**record(), "fields": [{"name": "a", "type": "int", "default": "1"}]}), "Invalid default"),
         ("AVRO", "[" * 100_000, "nested too deeply"),
         ("JSON", '{"type": "text"}', "unknown type"),
-        ("JSON", '{"properties": {"a": {"$ref": "other.json"}}}', "name it in `references`"),
+        ("JSON", '{"properties": {"a": {"$ref": "other.json"}}}', "list it in `references`"),
         ("PROTOBUF", "message A {", "ends too early"),
         ("PROTOBUF", "enum A { B = 99999999999; }", "more than 32 bits"),
         ("XML", "<a/>", "Invalid schema type"),

@@ -31,7 +31,7 @@ async def anonymous(_: HttpRequest) -> Principal:
         (b"\xef\xbb\xbf{}", {"content-type": "application/json; charset=utf-8"}, 200, "{}"),
         (gzip.compress(b"{}", mtime=0), {"content-encoding": "gzip"}, 415, "the body must not be compressed (gzip)"),
         (b"{}", {"content-type": "text/xml"}, 415, "HTTP 415"),
-        (b"{}", {"origin": "http://other.example"}, 403, "a page of another site"),
+        (b"{}", {"origin": "http://other.example"}, 403, "cross-site request from"),
     ],
 )
 async def test_a_body_is_read_or_refused_with_the_reason(

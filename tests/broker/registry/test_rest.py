@@ -72,7 +72,7 @@ def test_each_level_allows_its_changes(level: str, added: bool, removed: bool) -
 def test_a_schema_that_is_no_text_is_refused_with_the_remedy() -> None:
     answer = AskedRegistry().ask("POST", "/subjects/users-value/versions", {"schema": record(NAME)})
     assert answer[0] == 400
-    assert "put the JSON of the schema into a string" in answer[1]["message"]
+    assert "a string that contains the schema's JSON" in answer[1]["message"]
 
 
 @pytest.mark.parametrize(

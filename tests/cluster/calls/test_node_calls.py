@@ -91,7 +91,7 @@ async def test_a_denial_is_no_silence(calls: NodeCalls) -> None:
         (3, GREET, HELLO, ErrorCode.INVALID_REQUEST, "upgrade it"),
         (1, DECIDE, HELLO, ErrorCode.NOT_CONTROLLER, "is not the controller"),
         (2, GREET, {"word": 1}, ErrorCode.INVALID_REQUEST, "cannot read the call 'greet'"),
-        (2, NodeCall[Word, int]("greet"), HELLO, ErrorCode.UNKNOWN_SERVER_ERROR, "answer to 'greet' is invalid"),
+        (2, NodeCall[Word, int]("greet"), HELLO, ErrorCode.UNKNOWN_SERVER_ERROR, "response to 'greet' is invalid"),
     ],
 )
 async def test_a_refusal_comes_back_in_words(

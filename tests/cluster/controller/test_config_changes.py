@@ -63,7 +63,7 @@ def test_no_topic_gets_a_setting_at_which_a_broker_of_the_first_version_would_st
 
     assert changed("retention.ms", (25, 29))
     assert changed("sprawl.table.retention.ms", REGISTERED["metadata.version"])
-    with pytest.raises(ApiError, match="runs an older version, which would stop at this setting: upgrade it"):
+    with pytest.raises(ApiError, match="runs an older version, which would fail on this setting: upgrade it"):
         changed("sprawl.table.retention.ms", (25, 29))
 
 

@@ -68,7 +68,7 @@ def test_partitions_follow_the_target(topics: Topics) -> None:
     assert len(topics.image.topics["orders.later"].partitions) == 3
     topics.take(create_partitions(topics.context, NewPartitions("orders", 5)))
     assert [len(each.partitions) for each in topics.image.topics.values()] == [5, 5]
-    with pytest.raises(ApiError, match="add them to orders"):
+    with pytest.raises(ApiError, match="add the partitions to orders"):
         create_partitions(topics.context, NewPartitions("orders.later", 6))
     with pytest.raises(ApiError, match="orders has 5, not 2"):
         topics.create("more", LATER, partitions=2)
@@ -86,10 +86,10 @@ def test_no_record_is_too_old(topics: Topics) -> None:
 @pytest.mark.parametrize(
     ("name", "configs", "reason"),
     [
-        ("more", {"sprawl.deliver.to": "nowhere"}, "there is no such topic"),
+        ("more", {"sprawl.deliver.to": "nowhere"}, "the topic does not exist"),
         ("more", {"sprawl.deliver.to": "more"}, "cannot deliver to itself"),
         ("more", {"sprawl.deliver.to": "orders.later"}, "Deliver to orders instead"),
-        ("more", {"sprawl.deliver.after.ms": "5"}, r"needs sprawl\.deliver\.to"),
+        ("more", {"sprawl.deliver.after.ms": "5"}, r"also requires sprawl\.deliver\.to"),
         ("more", {**LATER, "message.timestamp.type": "LogAppendTime"}, "due times of its records would change"),
     ],
 )
@@ -118,7 +118,7 @@ def test_due_times_of_waiting_records_stay(topics: Topics) -> None:
         topics.alter("orders.later", "sprawl.deliver.to", None)
     with pytest.raises(ApiError, match="cannot be changed"):
         topics.alter("orders.later", "sprawl.deliver.after.ms", "5")
-    with pytest.raises(ApiError, match="which waiting records are cancelled"):
+    with pytest.raises(ApiError, match="which pending records are canceled"):
         topics.alter("orders.later", "cleanup.policy", "compact")
     topics.create("invoices", partitions=3)
     topics.alter("orders.later", "sprawl.deliver.to", "invoices")

@@ -236,7 +236,7 @@ def test_a_follower_of_the_image_that_fails_ends_the_node() -> None:
 
     with Simulation(1) as world:
         node = world.node("a")
-        assert "cannot follow the metadata: lost" in world.run(run(), on=node)
+        assert "cannot apply the metadata: lost" in world.run(run(), on=node)
 
 
 def test_metadata_observer_sees_every_batch_and_its_failure_is_contained() -> None:

@@ -272,7 +272,7 @@ def test_metadata_without_their_identity_are_refused() -> None:
         node = world.node("a")
         world.run(run(), on=node)
         node.runtime.files.remove(f"{DIRECTORY}/node.sqlite")
-        assert "belongs to node 1 with directory" in refused(world, node)
+        assert "belongs to broker 1 with directory" in refused(world, node)
 
 
 def test_a_failed_sync_ends_the_node() -> None:

@@ -115,7 +115,11 @@ def test_pods_wait_for_those_that_are_unavailable(rule: StopJudge, waiting: list
 
 def test_harm_that_waiting_cannot_prevent_is_named() -> None:
     rule = judge(census(partition((11,), (11,))))
-    assert [rule.lasting_harm(pod) for pod in PODS] == ["1 partition will stop, for lack of replicas elsewhere", "", ""]
+    assert [rule.lasting_harm(pod) for pod in PODS] == [
+        "1 partition will become unavailable, because other hosts have too few replicas",
+        "",
+        "",
+    ]
 
 
 def test_a_pod_leaves_only_when_all_its_nodes_are_empty() -> None:
@@ -124,7 +128,7 @@ def test_a_pod_leaves_only_when_all_its_nodes_are_empty() -> None:
 
 def test_a_departure_is_refused_if_a_topic_needs_the_brokers() -> None:
     counted = census(partition((1, 2, 11, 12, 13), (1, 2)))
-    with pytest.raises(ApiError, match="5 replicas, and 4 brokers would stay"):
+    with pytest.raises(ApiError, match="5 replicas, but only 4 brokers would remain"):
         departures.begin(counted.image, 3, counted, voters=1)
 
 

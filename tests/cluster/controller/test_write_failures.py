@@ -162,7 +162,7 @@ def test_orphaned_records_of_an_older_controller_are_skipped_and_logged(caplog):
 
 
 def test_inconsistent_log_of_an_upgraded_cluster_is_still_an_error():
-    with pytest.raises(DeltaError, match="no topic with id"):
+    with pytest.raises(DeltaError, match="no topic has the ID"):
         apply_logged(image_with_broker(REGISTERED), ORPHANS, offset=8, epoch=1)
 
 

@@ -181,7 +181,7 @@ def test_blocked_udp_port_is_logged_and_suspects_no_node(world: Simulation, capl
         await asyncio.sleep(60)
         assert [one.saw(MemberChange.SUSPECTED) for one in parties] == [[], [], []]
         assert any(
-            "node 3 answers over TCP but not over UDP: open UDP port 9092" in record.message
+            "broker 3 responds over TCP but not over UDP: open UDP port 9092" in record.message
             for record in caplog.records
         )
 
@@ -227,12 +227,12 @@ def test_a_wrong_secret_is_told_on_both_sides_and_not_again_and_again(
 
     play(world, story())
     said = Counter(record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING)
-    same = "have different cluster secrets: copy the cluster.secret file of one"
+    same = "have different cluster secrets: copy cluster.secret from one to the other"
     assert said == {
-        f"gossip: push-pull from 10.0.0.3 refused: node 2 and node 1 {same} (1 times)": 1,
-        f"gossip: seed n1:9092: cannot join the cluster: node 1 and node 2 {same} (1 times)": 1,
-        f"gossip: node 2 (n2:9092): push-pull refused: node 2 and node 1 {same} (1 times)": 1,
-        f"gossip: push-pull from 10.0.0.2 refused: node 1 and node 2 {same} (1 times)": 1,
+        f"gossip: push-pull from 10.0.0.3 rejected: broker 2 and broker 1 {same} (1 times)": 1,
+        f"gossip: seed n1:9092: cannot join the cluster: broker 1 and broker 2 {same} (1 times)": 1,
+        f"gossip: broker 2 (n2:9092): push-pull rejected: broker 2 and broker 1 {same} (1 times)": 1,
+        f"gossip: push-pull from 10.0.0.2 rejected: broker 1 and broker 2 {same} (1 times)": 1,
     }
 
 
@@ -265,7 +265,7 @@ def test_two_nodes_with_one_id_are_told(world: Simulation, caplog: pytest.LogCap
         assert known[0].directory_id == "directory-2"
 
     play(world, story())
-    assert "two nodes have id 2" in caplog.text
+    assert "two brokers have node.id 2" in caplog.text
 
 
 def test_noise_on_the_port_is_refused_and_harmless(world: Simulation, caplog: pytest.LogCaptureFixture) -> None:

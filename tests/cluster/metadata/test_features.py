@@ -72,7 +72,7 @@ def test_levels_of_single_features_have_priority_over_the_release() -> None:
     [
         ("3.2", {}, "must be one of 3.3-IV3, 3.4-IV0"),
         ("4", {}, "must be one of"),
-        ("4.0", {"metadata.version": 25}, "the release 4.0 decides this level"),
+        ("4.0", {"metadata.version": 25}, "this level is determined by release 4.0"),
         ("", {"metadata.version": 6}, "metadata.version from 7 to 33"),
         ("", {"group.version": 2}, "group.version from 0 to 1"),
         ("", {"no.such.feature": 0}, "is unknown"),

@@ -68,7 +68,7 @@ def test_brokers_differ_by_the_values_in_force():
 
 
 @pytest.mark.parametrize(
-    ("other", "refusal"), [({}, "Broker 2 has no cloud tier"), (TIER | {"log.retention.ms": "5"}, "must not be above")]
+    ("other", "refusal"), [({}, "Broker 2 has no cloud tier"), (TIER | {"log.retention.ms": "5"}, "must not exceed")]
 )
 def test_gate_asks_the_settings_of_each_broker(other, refusal):
     settings = {"remote.storage.enable": "true", "local.retention.ms": "1000"}

@@ -51,4 +51,4 @@ def test_a_node_ignores_changes_that_its_own_file_contradicts(
     broker = ClusterSettings(static, 1).broker(image)
     assert broker.log_cleaner_backoff_ms == 7
     assert broker.log_cleaner_min_compaction_lag_ms <= broker.log_cleaner_max_compaction_lag_ms
-    assert f"log.cleaner.{later}.compaction.lag.ms was changed while brokers ran" in caplog.text
+    assert f"log.cleaner.{later}.compaction.lag.ms is invalid for this broker" in caplog.text

@@ -138,7 +138,7 @@ async def test_delay_topics_need_rights(tmp_path: Path) -> None:
         await waiting(api, 0)
         assert (await api.ask("POST", DUE))[0] == 403
         status, problem = await api.ask("POST", "/v1/topics", {"name": "x", "configs": {"sprawl.deliver.to": "orders"}})
-        assert (status, problem["detail"]) == (403, "User:ANONYMOUS may not WRITE to orders.")
+        assert (status, problem["detail"]) == (403, "User:ANONYMOUS is not authorized to WRITE to orders.")
 
 
 async def uncommitted(api: Asked) -> list[Record]:
@@ -270,7 +270,7 @@ async def test_records_that_are_refused_for_two_reasons_are_all_kept(
     monkeypatch.setattr(CopyProducer, "write", refusing)
     async with delaying(tmp_path, "compact") as api:
         await send(api, (b"a", b"a", 0), (b"b", b"b", 0), (b"c", b"c", 0))
-        await until(api, DUE, lambda due: "refuses 2 of its records" in str(due["problems"]))
+        await until(api, DUE, lambda due: "rejects 2 of its records" in str(due["problems"]))
         await api.ask("POST", DUE)
         assert await delivered(api, 3) == ["c", "a", "b"]
 
@@ -321,5 +321,5 @@ def test_a_partition_that_is_not_counted_is_named() -> None:
     assert (found.records, found.hours, found.late_seconds) == (2, [DueHour(FAR, 2)], None)
     assert [each.problem for each in found.problems] == [
         "not counted: still being read",
-        "not counted: its leader does not answer",
+        "not counted: its leader does not respond",
     ]

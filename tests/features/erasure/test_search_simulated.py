@@ -91,7 +91,7 @@ def test_dead_node_absent_bucket_and_damaged_object_are_named():
         world.second_faults.down = False
         follower = next(node for node, replica in world.replicas().items() if not replica.leading)
         world.cluster.members[follower].crash()
-        assert f"node {follower} has not searched" in (await search(world, b"never")).unsearched[0]
+        assert f"broker {follower} has not searched" in (await search(world, b"never")).unsearched[0]
 
     tell(3, story, nodes=3, settings=QUICK)
 

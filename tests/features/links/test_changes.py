@@ -153,9 +153,13 @@ def test_a_topic_that_is_excluded_later_stops_until_it_is_included_again(cluster
     ("sentence", "state", "goes_on"),
     [
         ("the link's settings exclude it", MirrorState.EXCLUDED, True),
-        ("the topic was deleted at the source, or the link may not see it any more", MirrorState.SOURCE_GONE, True),
+        (
+            "the topic was deleted at the source, or the link is no longer authorized to describe it",
+            MirrorState.SOURCE_GONE,
+            True,
+        ),
         ("the topic was deleted and created again at the source", MirrorState.RECREATED, False),
-        ("the source has lost records from offset 7 on", MirrorState.DIVERGED, False),
+        ("the source has lost records from offset 7 onward", MirrorState.DIVERGED, False),
     ],
 )
 def test_stops_that_version_0_1_stored_are_understood(
@@ -189,7 +193,7 @@ def test_a_stale_mirror_is_still_stale_after_a_stop(cluster: Cluster) -> None:
 def test_a_stopped_mirror_is_not_promoted_and_a_promoted_topic_is_not_stopped(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     cluster.change(lambda context: changes.stop_mirror(context.image, "orders", MirrorState.SOURCE_GONE))
-    with pytest.raises(ApiError, match="changed meanwhile"):
+    with pytest.raises(ApiError, match="changed in the meantime"):
         changes.promote_topic(cluster.context(), "orders", [7, 8], {})
     cluster.follow(ORDERS)
     cluster.change(lambda context: changes.promote_topic(context, "orders", [7, 8], {}).records)
@@ -208,7 +212,7 @@ def test_the_next_link_goes_on_with_the_copies_of_a_deleted_one(cluster: Cluster
 def test_two_links_do_not_share_a_topic(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     cluster.change(lambda context: changes.create_link(context.image, "new", SETTINGS))
-    with pytest.raises(ApiError, match="the link 'old' follows"):
+    with pytest.raises(ApiError, match="the link 'old' already mirrors"):
         cluster.follow(ORDERS, "new")
 
 
@@ -275,13 +279,13 @@ def test_a_returned_topic_follows_again_in_new_epochs(cluster: Cluster) -> None:
     assert cluster.settings()[EPOCHS] == f"{before[0] + 1}:0,50:50"
     cluster.follow(ORDERS)
     assert STOPPED not in cluster.settings()
-    with pytest.raises(ApiError, match="changed meanwhile"):
+    with pytest.raises(ApiError, match="changed in the meantime"):
         changes.return_topic(cluster.context(), "orders", "old", [0, 50])
 
 
 def test_a_topic_that_changed_meanwhile_is_not_promoted(cluster: Cluster) -> None:
     for ends in ([7, 8], [7]):
-        with pytest.raises(ApiError, match="changed meanwhile"):
+        with pytest.raises(ApiError, match="changed in the meantime"):
             changes.promote_topic(cluster.context(), "orders", ends, {})
         cluster.follow(ORDERS)
 
@@ -345,7 +349,7 @@ def test_the_progress_of_tables_is_no_group_to_exchange() -> None:
 
 def test_users_add_partitions_at_the_source_only(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
-    with pytest.raises(ApiError, match="add the partitions there"):
+    with pytest.raises(ApiError, match="add the partitions on the source cluster"):
         create_partitions(cluster.context(), NewPartitions("orders", 3))
 
 

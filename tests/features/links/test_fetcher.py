@@ -114,7 +114,7 @@ async def test_a_partition_whose_leader_is_sought_is_behind(tmp_path: Path) -> N
             await located.wait()
         await asyncio.sleep(0.01)
         running.cancel()
-    assert mirror.problem == "the source answers NOT_LEADER_OR_FOLLOWER"
+    assert mirror.problem == "the source returned NOT_LEADER_OR_FOLLOWER"
     mirror.seconds_behind(5.0)
     assert mirror.seconds_behind(7.0) == 2
 

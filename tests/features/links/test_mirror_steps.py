@@ -83,7 +83,7 @@ def test_a_diskless_mirror_neither_begins_anew_nor_loses_records() -> None:
     assert within_bounds(new, 70, 200) == SkipTo(70)
     assert within_bounds(new, 70, 70) == FillGap(70)
     end = MirrorEnd(100, False, END.epoch_end, is_diskless=True)
-    assert next_step(end, diverging(7, 90)) == GiveUp("the source has lost records from offset 90 on")
+    assert next_step(end, diverging(7, 90)) == GiveUp("the source has lost records from offset 90 onward")
 
 
 RETURNED = LeaderEpochs([(5, 0), (20, 10), (22, 18)])

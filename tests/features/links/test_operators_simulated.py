@@ -119,7 +119,7 @@ def test_topics_that_do_not_fit_are_not_copied() -> None:
         disk.capacity = disk.used + 30_000_000
         await pair.follow()
         told = await eventually("a problem", lambda: pair.ask("describe"), lambda found: found["problem"])
-        assert "the topics have 40 MB, but the disks here have room for" in told["problem"]
+        assert "the topics have 40 MB, but this cluster's disks have room for" in told["problem"]
         assert not told["topics"]
         await pair.ask("alter", settings={"start": "latest"})
         await pair.until((41, 41))
@@ -162,7 +162,7 @@ def test_only_a_forced_promotion_aborts_an_open_transaction() -> None:
         await writer.write(0, b"open")
         await pair.follow()
         await pair.until((0, 1))
-        with pytest.raises(ApiError, match=r"open from offset 0 on \(transactional id cashier\)"):
+        with pytest.raises(ApiError, match=r"open from offset 0 onward \(transactional ID cashier\)"):
             await pair.ask("promote", **NOW)
         await pair.ask("promote", **NOW, force=True)
         await pair.until((0, 2), committed=True)
@@ -181,13 +181,13 @@ def test_after_a_failover_the_former_source_gives_up_its_records_and_follows() -
         await pair.until((0, await pair.write(pair.at_source, 2)))
         await order_until_done(pair.source, "create", settings={"bootstrap.servers": "m1:9092"})
         refresh = {"link_name": "source", "topics": [TOPIC]}
-        with pytest.raises(ApiError, match="may lead here"):
+        with pytest.raises(ApiError, match="possibly from this cluster"):
             await order(pair.source, "refresh", **refresh, force=True)
         await pair.ask("failover", **NOW)
         await pair.write(pair.at_source, 3)
         await pair.write(pair.at_copy)
         (plan,) = await order(pair.source, "refresh", **refresh, plan=True)
-        assert plan["note"] == "records that the source may lack: 3 of partition 0 from offset 2 on"
+        assert plan["note"] == "records that the source may lack: 3 of partition 0 from offset 2 onward"
         assert "--force" in plan["problem"]
         await order(pair.source, "refresh", **refresh, force=True)
         await pair.until((0, 3), pair.at_source)

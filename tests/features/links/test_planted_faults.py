@@ -59,7 +59,7 @@ def test_a_share_group_without_positions() -> None:
         await followed(pair)
         await ShareGroup(pair.at_source).seek(30)
         (finding,) = await mattering(pair)
-        assert finding.startswith(f"group-not-copied group workers: has no position here in {TOPIC}-0")
+        assert finding.startswith(f"group-not-copied group workers: has no committed offset here in {TOPIC}-0")
         assert await alerts(pair) == [FindingKind.GROUP_NOT_COPIED]
 
     with bug_of_worlds("share-group-not-copied"):
@@ -112,9 +112,7 @@ def test_a_group_without_members_is_set_back() -> None:
         await pair.ask("alter", settings={"bytes.per.second": "1000000"})
         await eventually("the setback", here.offset, lambda offset: offset == 40)
         (finding,) = await mattering(pair)
-        assert (
-            f"was set back here to the source's positions, and would read records again: {TOPIC}-0 from 100" in finding
-        )
+        assert f"was rewound here to the source's offsets, and would read records again: {TOPIC}-0 from 100" in finding
         assert await alerts(pair, LASTING) == [FindingKind.GROUP_DIFFERS]
 
     with bug("features.links.group_offsets:offsets_to_copy", "or reads_here", "or False"):
@@ -135,7 +133,7 @@ def test_a_link_follows_its_own_cluster() -> None:
             pair.source.members[1].kill()
             await asyncio.sleep(LOOKS)
             (finding,) = await mattering(pair)
-            assert "the link leads to this cluster itself" in finding
+            assert "the link points to this cluster itself" in finding
             assert await is_lagging(pair)
 
     tell(story)
@@ -220,7 +218,7 @@ def test_an_error_that_lasts_alerts_with_its_name() -> None:
         await MovingGroup(pair.at_source).commit(40)
         await followed(pair)
         (finding,) = await mattering(pair)
-        assert finding.startswith("unchecked group movers: the source answers COORDINATOR_LOAD_IN_PROGRESS")
+        assert finding.startswith("unchecked group movers: the source returned COORDINATOR_LOAD_IN_PROGRESS")
         assert await alerts(pair, LASTING) == [FindingKind.UNCHECKED]
 
     with bug("features.links.source_groups:_offsets_in", "if error not in", "error = 14\n    if error not in"):
@@ -240,7 +238,7 @@ def test_a_new_share_group_waits_while_the_source_does_not_tell_its_start_offset
             await ShareGroup(pair.at_source).seek(30)
             await eventually("a coordinator", ShareGroup(pair.at_copy).start)
             for _ in range(2):
-                with pytest.raises(ApiError, match=r"waits for its positions .* COORDINATOR_NOT_AVAILABLE"):
+                with pytest.raises(ApiError, match=r"is waiting for its offsets from .* COORDINATOR_NOT_AVAILABLE"):
                     await pair.copy.up[0].machine.run(prepare())
                 await asyncio.sleep(LOOKS)
         await pair.copy.up[0].machine.run(prepare())
@@ -274,7 +272,7 @@ def test_a_group_that_the_source_does_not_know_has_no_right_there() -> None:
         await followed(pair, writes="forward")
         await MovingGroup(pair.at_copy).commit(40)
         (finding,) = await mattering(pair)
-        assert "its positions do not go back, because the source answers GROUP_AUTHORIZATION_FAILED" in finding
+        assert "its offsets are not written back, because the source returned GROUP_AUTHORIZATION_FAILED" in finding
         assert await alerts(pair) == [FindingKind.WAY_BACK_BROKEN]
 
     tell(story, WITH_ACLS)

@@ -101,7 +101,7 @@ def remember(cluster: Cluster, *brokers: tuple[str, int]) -> None:
     cluster.change(lambda context: facts.remember_source(context.image, "old", identity))
 
 
-@pytest.mark.parametrize(("other", "reason"), [("here", "this cluster itself"), ("staging", "the link follows there")])
+@pytest.mark.parametrize(("other", "reason"), [("here", "this cluster itself"), ("staging", "the link mirrors there")])
 async def test_an_address_of_another_cluster_is_not_used(other: str, reason: str) -> None:
     cluster = Cluster()
     remember(cluster)

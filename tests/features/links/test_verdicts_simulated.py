@@ -97,7 +97,7 @@ def test_groups_that_are_deleted_at_the_source_are_deleted_here_and_never_create
         await send(pair.at_source, messages.DeleteGroupsRequest(groups_names=["movers", "tried", "workers"]))
         await restart(pair)
         (finding,) = await mattering(pair)
-        assert finding.startswith(f"group-differs group tried: still has positions in {TOPIC}-0 here")
+        assert finding.startswith(f"group-differs group tried: still has offsets in {TOPIC}-0 here")
         await pair.ask("alter", settings={"writes": "forward"})
         await asyncio.sleep(LOOKS)
         for side in (pair.at_source, pair.at_copy):
@@ -310,7 +310,7 @@ def test_a_difference_in_the_middle_outlasts_a_restart_and_the_loss_of_the_sourc
         await compare_all(pair)
         await restart(pair)
         (finding,) = await mattering(pair)
-        assert "offset 100 of partition 0 has another value at the source" in finding
+        assert "offset 100 of partition 0 has a different value at the source" in finding
         assert (await verify(pair)).all_compared_ms is None
         pair.source.members[1].kill()
         assert await refuses(pair, MoveStep.DELETE)
@@ -459,6 +459,6 @@ def test_schemas_that_are_left_out_matter() -> None:
         await create_topic(pair.at_source, "_schemas")
         await followed(pair, **{"topics.include": TOPIC})
         (finding,) = await mattering(pair)
-        assert finding.startswith("topic-not-copied topic _schemas: is not copied, so the registry here lacks")
+        assert finding.startswith("topic-not-copied topic _schemas: is not copied, so this cluster's registry lacks")
 
     tell(story)

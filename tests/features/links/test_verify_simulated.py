@@ -92,7 +92,7 @@ def test_equal_clusters_have_no_finding_that_matters_and_all_records_are_read() 
         result = await verify(pair)
         assert [str(finding).partition(";")[0] for finding in result.findings] == [
             f"setting segment.ms: is 600000 at the source and 604800000 here, for {TOPIC}",
-            "topics: __amazon_msk_canary: not copied, because they belong to the source itself",
+            "topics: __amazon_msk_canary: not copied, because they are internal topics of the source",
         ]
         assert (result.topics, result.groups) == (1, 1)
         compared = await verify(pair, "compare", ranges=msgspec.to_builtins(result.unread))
@@ -105,7 +105,7 @@ def test_equal_clusters_have_no_finding_that_matters_and_all_records_are_read() 
 @pytest.mark.parametrize(
     ("kind", "name", "operation", "expected"),
     [
-        (ResourceType.GROUP, "movers", Operation.DESCRIBE, "group-not-copied group movers: its positions are not"),
+        (ResourceType.GROUP, "movers", Operation.DESCRIBE, "group-not-copied group movers: its offsets are not"),
         (ResourceType.TOPIC, "other", Operation.DESCRIBE_CONFIGS, "topic-not-copied topic other: is not copied: the"),
         (ResourceType.TOPIC, "other", Operation.ALL, "topic-not-copied topic other: is not copied, because the link"),
     ],

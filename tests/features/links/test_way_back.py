@@ -126,7 +126,7 @@ def test_the_way_back_ends_at_a_transaction_after_all_records_before_it() -> Non
 
 @pytest.mark.parametrize("committed", [[], [batch(7, b"a", producer_id=5, sequence=0)]])
 def test_the_way_back_ends_at_deleted_records(committed: list[LinkedBatch]) -> None:
-    with pytest.raises(NoWayBackError, match="from offset 0 on were deleted"):
+    with pytest.raises(NoWayBackError, match="from offset 0 onward were deleted"):
         Script().way.plan(committed)
 
 

@@ -47,7 +47,7 @@ async def agreed(
             ["n/a"] * 12,
             "max(TRY_CAST(a AS INT))",
             300,
-            "are text, and sort as text without TRY_CAST: a (300)",
+            "are strings, and sort as strings without TRY_CAST: a (300)",
         ),
         ([9, 100], ["250"], "max(a)", 250, None),
         ([[]], [[9, 100]], "max(list_max(a))", 100, None),
@@ -81,7 +81,7 @@ async def test_times_have_the_unit_of_most_in_their_column(tmp_path: Path) -> No
     query = "SELECT list(year(a) ORDER BY a) FILTER (a IS NOT NULL) FROM orders"
     rows, report = await agreed(query, [631152000000, 44582400000, -31536000000], [86400000], tmp_path, "a timestamptz")
     assert rows == [[[1969, 1970, 1971, 1990]]]
-    assert report.warnings() == ["times seem to have another unit than most in their column: a (1)"]
+    assert report.warnings() == ["some timestamps seem to use a different unit than the rest of their column: a (1)"]
 
 
 async def test_numbers_of_older_rows_become_times_in_their_own_unit(tmp_path: Path) -> None:

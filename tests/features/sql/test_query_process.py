@@ -118,7 +118,7 @@ def test_a_bug_is_told_as_one(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr("sprawl.features.sql.locked_database.LockedDatabase.run", run)
     found = answer("SELECT 1")
-    assert ("by a bug" in found.reason, "no fetchmany" in found.reason) == (True, True)
+    assert ("failed because of a bug" in found.reason, "no fetchmany" in found.reason) == (True, True)
 
 
 @pytest.mark.parametrize(

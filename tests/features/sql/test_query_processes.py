@@ -83,7 +83,7 @@ async def test_a_process_without_an_answer_is_ended() -> None:
     processes = QueryProcesses(cast(Any, runtime))
     await asked(processes)
     runtime.workers[0].is_stuck = True
-    with pytest.raises(QueryError, match="no answer in 0.01 s"):
+    with pytest.raises(QueryError, match="did not respond within 0.01 s"):
         await asked(processes, 0.01)
     assert runtime.workers[0].ended.is_set()
     await asked(processes)

@@ -140,7 +140,7 @@ async def test_records_that_their_schema_cannot_read_are_counted(tmp_path: Path)
         "SELECT id FROM orders", topic, Author(), tmp_path, {"5": KnownSchema("5", "AVRO", schema)}
     )
     assert rows == [[1]]
-    assert (read.records, read.warnings()) == (2, ["left out as unreadable: 1 record"])
+    assert (read.records, read.warnings()) == (2, ["skipped as unreadable: 1 record"])
 
 
 async def test_few_large_records_are_read_and_the_others_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -200,4 +200,4 @@ async def test_a_mask_on_another_topic_leaves_the_table_alone(tmp_path: Path) ->
     rows, report = await answer("SELECT sum(n) FROM orders", topic, Author(["pay:value.card"]), tmp_path)
     assert (rows, report.summary()) == ([[4]], "orders: 3 rows of its table and 1 newer record.")
     _, report = await answer("SELECT sum(n) FROM orders", topic, Author(["orders:value.card"]), tmp_path)
-    assert "rows that only its table has are left out" in report.summary()
+    assert "rows that exist only in its table are omitted" in report.summary()

@@ -45,7 +45,7 @@ def test_a_fatal_record_is_invalid_and_all_others_have_rows(monkeypatch: pytest.
 
     def end_process(self: Converter, partition: int, records: RecordColumns) -> None:
         if b"fatal" in records.values:
-            raise OSError("the process was ended by signal 11")
+            raise OSError("the process was killed by signal 11")
         convert(self, partition, records)
 
     monkeypatch.setattr(Converter, "_convert", end_process)
@@ -84,7 +84,7 @@ async def _written(runtime: Runtime, values: Sequence[bytes]) -> None:
     assert places == [(0, at) for at in range(10)] + [(1, at) for at in range(len(values)) if values[at] != b"fatal"]
     (invalid,) = await rows_of(unguarded.lake_table(store, "invalid/orders", "", runtime), store)
     assert (invalid["kafka"]["offset"], invalid["kafka"]["value"]) == (300, b"fatal")
-    assert "ends the process" in invalid["reason"]
+    assert "crashes the record converter process" in invalid["reason"]
 
 
 def test_a_million_records_need_few_deaths() -> None:
@@ -131,7 +131,7 @@ class EndingWorker:
 
     def check(self) -> None:
         if self.ending.is_set():
-            raise OSError("the process was ended by signal 9")
+            raise OSError("the process was killed by signal 9")
 
     async def ask(self, *message: Buffer) -> bytes:
         return b"taken"

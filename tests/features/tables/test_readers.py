@@ -125,7 +125,7 @@ async def test_rows_of_lost_records_stay_unless_unclean_elections_are_allowed(tm
     topic, _ = await written([b'{"id": 0}'], tmp_path)
     await written([b'{"id": 1}'], tmp_path, topic=topic)
     topic.partitions[0].lose(1)
-    with pytest.raises(LostRecords, match="lost its records from offset 1 on in an unclean election"):
+    with pytest.raises(LostRecords, match="lost its records from offset 1 onward in an unclean election"):
         await written([b'{"id": 2}'], tmp_path, topic=topic)
     table = tmp_path / "topics" / "orders"
     assert [row["id"] for row in by_duckdb(table)] == [0, 1]

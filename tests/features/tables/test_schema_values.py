@@ -414,7 +414,7 @@ async def test_values_without_an_id_have_the_newest_schema(tmp_path: Path, kind:
 def test_records_that_wait_for_a_schema_make_the_table_late(caplog: pytest.LogCaptureFixture) -> None:
     class SilentRegistry:
         async def newest(self, subject: str, *, at_present: bool) -> int:
-            raise RegistryError("it does not answer")
+            raise RegistryError("it does not respond")
 
     async def wait(runtime: Runtime) -> None:
         topic, store = SimulatedTopic(1, runtime), ObjectStore(InMemory(Bucket(), runtime), runtime)
@@ -437,7 +437,9 @@ def test_records_that_wait_for_a_schema_make_the_table_late(caplog: pytest.LogCa
     with Simulation(seed=1) as world:
         node = world.node("writer")
         world.run(wait(node.runtime), on=node)
-    assert [each.getMessage() for each in caplog.records] == ["table of orders waits for a schema: it does not answer"]
+    assert [each.getMessage() for each in caplog.records] == [
+        "table of orders is waiting for a schema: it does not respond"
+    ]
 
 
 async def test_invalid_records_can_be_dropped(tmp_path: Path) -> None:

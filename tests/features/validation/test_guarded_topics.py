@@ -100,9 +100,9 @@ async def test_a_value_needs_an_id_of_the_topics_subject(tmp_path: Path) -> None
             assert not await shop.refusal(*[framed(own)] * 400, compression=codec)
             answer = await shop.send(*[framed(own)] * 400, framed(other), None, b"text", b"", compression=codec)
             assert [error.batch_index for error in answer.record_errors] == [400, 402, 403]
-            assert "no schema id" in answer.record_errors[1].batch_index_error_message
+            assert "no schema ID" in answer.record_errors[1].batch_index_error_message
             assert answer.error_message == (
-                f"record 400 of the batch breaks the subject orders-value in its value: schema {other} belongs to "
+                f"record 400 of the batch violates the subject orders-value in its value: schema {other} belongs to "
                 "another subject"
             )
         assert (await shop.send(framed(own))).base_offset == 2 + 400 * len(Codec), "no refused record was appended"
@@ -118,7 +118,7 @@ async def test_a_value_needs_an_id_of_the_topics_subject(tmp_path: Path) -> None
         }
         status, problem = await shop.api.ask("POST", "/v1/topics/orders/records", {"records": [{"value": "text"}]})
         assert 400 <= status < 500
-        assert "no schema id" in problem["detail"]
+        assert "no schema ID" in problem["detail"]
 
 
 async def test_ids_may_be_in_headers_aliases_and_contexts(tmp_path: Path) -> None:
@@ -310,10 +310,10 @@ async def test_a_delay_topic_refuses_what_its_target_would(tmp_path: Path) -> No
 
 
 def test_validation_is_refused_where_it_would_not_hold() -> None:
-    with pytest.raises(ApiError, match="Broker 2 runs an older version, which would take any record"):
+    with pytest.raises(ApiError, match="Broker 2 runs an older version, which would not validate records"):
         judge(IDS, features=SUPPORTED)
     judge({**IDS, "retention.ms": "1"}, before=IDS, features=SUPPORTED)
-    with pytest.raises(ApiError, match="have no schemas"):
+    with pytest.raises(ApiError, match="do not use schemas"):
         judge(IDS, name="__consumer_offsets")
 
 

@@ -129,7 +129,7 @@ async def test_differences_are_exported_if_a_variable_asks_for_them(monkeypatch:
         await export.export()
         counter.add(4)
         receiver.status = 400
-        with pytest.raises(ConnectionError, match="refused the metrics"):
+        with pytest.raises(ConnectionError, match="rejected the metrics"):
             await export.export()
         counter.add(5)
         receiver.status = 200

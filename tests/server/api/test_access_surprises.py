@@ -44,15 +44,15 @@ async def test_a_delay_topic_that_passes_by_a_denial_is_named(tmp_path: Path) ->
 
 async def test_names_that_would_match_nothing_are_refused(tmp_path: Path) -> None:
     grants: list[tuple[dict[str, Any], str]] = [
-        ({"read": ["ord*"]}, "name ord as a prefix"),
-        ({"write": ["orders", "a,b"]}, "name each topic by itself"),
+        ({"read": ["ord*"]}, "use ord with --prefixed"),
+        ({"write": ["orders", "a,b"]}, "specify each topic separately"),
         ({"read": ["orders "]}, "blanks"),
-        ({"read": ["orders"], "group": "g1,g2"}, "this is one name"),
-        ({"read": ["orders"], "group": "billing-*"}, "as a prefix"),
+        ({"read": ["orders"], "group": "g1,g2"}, "commas do not separate names"),
+        ({"read": ["orders"], "group": "billing-*"}, "with --prefixed"),
         ({"write": ["orders"], "principal": "User:ann "}, "write User:ann"),
         ({"write": ["orders"], "principal": "user:ann"}, "write User:ann"),
         ({"write": ["orders"], "principal": "User:svc-*"}, "the only pattern"),
-        ({"write": ["orders"], "principal": "User:ann,bob"}, "is one name"),
+        ({"write": ["orders"], "principal": "User:ann,bob"}, "treated as a single name"),
     ]
     denial = {**DENY, "resource": "orders", "principal": "User:ann"}
     denials = [{"resource": "ord*"}, {"resource": "*", "pattern": "prefixed"}, {"host": "10.0.*"}, {"host": "db.local"}]

@@ -40,7 +40,7 @@ async def test_the_history_has_starts_and_ends_of_alerts(tmp_path: Path) -> None
         assert await api.get("/v1/alerts/history") == []
         services = api.world.built[0]
         services.metadata.events.record("alert", "node 1", DISK.text, alert=DISK.kind, severity="warning")
-        services.metadata.events.record("other", "node 1", "no alert")
+        services.metadata.events.record("other", "node 1", "unknown alert")
         services.metadata.events.record("alert-over", "node 1", DISK.text, alert=DISK.kind, severity="warning")
         while services.metadata.events.due:
             await asyncio.sleep(0.01)

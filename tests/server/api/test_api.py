@@ -352,7 +352,7 @@ async def test_the_cluster_and_its_brokers(tmp_path: Path) -> None:
         ("POST", "/v1/topics", {"name": "no spaces"}, 400, ""),
         ("POST", "/v1/topics", {"name": "x", "replicas": 7}, 400, ""),
         ("POST", "/v1/topics", {"name": "x", "replication_factor": 7}, 400, ""),
-        ("POST", "/v1/topics", {"name": "x", "replicas": 1, "replication_factor": 7}, 400, "`replicas` and"),
+        ("POST", "/v1/topics", {"name": "x", "replicas": 1, "replication_factor": 7}, 400, "`replicas` conflicts with"),
         ("POST", "/v1/topics", {"name": "x", "configs": {"retention.ms": "soon"}}, 400, "retention.ms"),
         ("POST", "/v1/topics/orders/records", {"records": []}, 400, "at least 1 items"),
         ("POST", "/v1/topics/orders/records", {"records": [{"value": {"base64": "!"}}]}, 400, "no base64"),

@@ -21,9 +21,12 @@ async def test_each_change_can_be_planned_and_says_why_it_is_refused(tmp_path: P
         replicas = "/v1/topics/orders/replicas"
         assert await api.ask("POST", replicas, {"count": 1}) == (200, [])
         status, problem = await api.ask("POST", replicas, {"count": 3})
-        assert (status, problem["detail"]) == (409, "3 replicas need as many active brokers, and there are 1")
+        assert (status, problem["detail"]) == (
+            409,
+            "replication factor 3 is larger than the number of active brokers (1)",
+        )
 
         [broker] = await api.get("/v1/brokers")
         status, problem = await api.ask("POST", f"/v1/brokers/{broker['id']}/unregister", {})
-        assert (status, "is active" in problem["detail"]) == (409, True)
+        assert (status, "is still active" in problem["detail"]) == (409, True)
         assert (await api.ask("POST", "/v1/brokers/77/unregister", {}))[0] == 404

@@ -72,7 +72,7 @@ async def test_values_are_encoded_by_the_schema_that_they_name(tmp_path: Path) -
         assert (await registry.answer(user, request)).status == 200
         for name, text, told in (
             ("1", '{"people": 9223372036854775807}', ""),
-            ("1", '{"people": "many"}', r"body.records\[0\]: the value does not fit schema 1: .*people"),
+            ("1", '{"people": "many"}', r"body.records\[0\]: the value does not match schema 1: .*people"),
             ("1", "{", r"body.records\[0\].value is invalid JSON"),
         ):
             given = {"records": [{"value": {"schema": name, "text": text}}], "validate_only": bool(told)}
@@ -128,4 +128,4 @@ async def test_the_check_of_a_record_tells_that_its_sender_may_not_write(tmp_pat
         await api.allow("User:*", "orders", "read")
         body = {"records": [{"value": "x"}], "validate_only": True}
         status, answer = await api.ask("POST", "/v1/topics/orders/records", body)
-        assert (status, answer["detail"]) == (403, "User:ANONYMOUS may not write to orders")
+        assert (status, answer["detail"]) == (403, "User:ANONYMOUS is not authorized to write to orders")

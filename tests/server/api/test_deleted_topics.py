@@ -96,7 +96,7 @@ async def test_purge_of_a_live_topic_spares_earlier_ones_of_its_name(tmp_path: P
         await purge_topics(session, await plan_purge(session, ["orders"]))
         _, first = await api.get(DELETED)
         status, problem = await undelete(api, "orders")
-        assert (status, "by its id" in problem["detail"]) == (400, True)
+        assert (status, "by its ID" in problem["detail"]) == (400, True)
         assert (await undelete(api, first["id"], name="first"))[0] == 200
         assert await next_offsets(api, "first") == [1]
         await purge_topics(session, await plan_purge(session, ["orders"]))
@@ -123,7 +123,10 @@ async def test_delay_topic_is_refused_by_name(tmp_path: Path) -> None:
         await create_topic(SessionWithApi(api), NewTopic("later", settings={"sprawl.deliver.to": "orders"}))
         await api.world.delete("later")
         status, problem = await undelete(api, "later")
-        assert (status, problem["detail"]) == (422, "Topic 'later' cannot be undeleted: delay topics are not kept.")
+        assert (status, problem["detail"]) == (
+            422,
+            "Topic 'later' cannot be undeleted: deleted delay topics are not retained.",
+        )
         assert not kept_directories(tmp_path)
 
 
@@ -257,8 +260,8 @@ async def test_deletion_tells_its_undo_or_that_it_is_final(tmp_path: Path) -> No
         await create_topic(session, NewTopic("later", settings={"sprawl.deliver.to": "orders"}))
         assert await undo_notes(session, ["orders", "later"]) == [
             "`sprawl-admin topic undelete orders --yes` undoes the deletion, for up to 24 h",
-            "the deletion of later is final: delay topics are not kept",
+            "the deletion of later is permanent: deleted delay topics are not retained",
         ]
         controller = api.world.built[0].metadata.controller
         await controller.set_config(ConfigKind.BROKER, "", "sprawl.deleted.topic.retention.ms", "0")
-        assert "is final" in (await undo_notes(session, ["orders"]))[0]
+        assert "is permanent" in (await undo_notes(session, ["orders"]))[0]

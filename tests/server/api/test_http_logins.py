@@ -240,7 +240,7 @@ async def test_programs_on_other_machines_send_no_password_as_clear_text() -> No
         secrets=ClusterSecrets(SECRET),
     )
     remote = replace(asked("ann", "secret"), client_host="192.0.2.7")
-    with pytest.raises(Problem, match="passwords need TLS"):
+    with pytest.raises(Problem, match="password authentication from another host requires TLS"):
         await node().identify(remote)
     behind_tls = replace(remote, headers={**remote.headers, "x-forwarded-proto": "https"})
     assert await node().identify(behind_tls) == Principal("User", "ann")

@@ -152,7 +152,7 @@ async def test_a_node_that_checks_no_alerts_is_named():
 
 async def test_an_unknown_load_is_not_zero_and_not_well():
     _, earlier, _, hanging, _ = await CallerQueries(MixedCluster(), None).loads()
-    assert (earlier.busy, earlier.batches_per_second, hanging.unknown) == (None, None, "does not answer")
+    assert (earlier.busy, earlier.batches_per_second, hanging.unknown) == (None, None, "does not respond")
     [finding] = [finding for finding in diagnose(replace(facts((), {}), loads=[earlier])) if finding.check == "load"]
     assert (finding.level, finding.title) == (Level.UNKNOWN, "broker 2")
 

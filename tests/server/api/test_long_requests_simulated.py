@@ -145,7 +145,7 @@ async def searches_stay_within_their_share_and_end_with_their_client(scene: Scen
 async def a_search_ends_at_its_deadline_and_shows_in_metrics(scene: Scene) -> None:
     scene.slow_down_searches()
     status, body = await scene.response("alice", await scene.send("alice", f"{SEARCH[:-4]}2"))
-    assert (status, "disk not searched: the time has run out" in body) == (200, True)
+    assert (status, "disk not searched: the search timed out" in body) == (200, True)
     assert scene.budget(scene.leader).open_requests == 0
     await scene.send("alice", SEARCH)
     await asyncio.sleep(1)

@@ -83,7 +83,7 @@ async def test_a_late_receipt_is_refused_and_the_others_count(tmp_path: Path, or
         status, problem = await acknowledge(api, accept=[late["a0"], *others.values()])
         assert (status, problem["error"]) == (409, "INVALID_RECORD_STATE")
         assert [row["receipt"] for row in problem["refused"]] == [late["a0"]["receipt"], others["b0"]["receipt"]]
-        assert "offset 0 belongs to another member" in problem["refused"][0]["detail"]
+        assert "offset 0 is acquired by another member" in problem["refused"][0]["detail"]
         assert (await acknowledge(api, accept=[again["a0"]]))[0] == 200
         assert api.world.built[0].shares.partitions.of_group("invoices")[0].records.start_offset == 3
 
@@ -114,7 +114,7 @@ def test_a_receipt_fits_only_its_cluster_and_group_and_cannot_be_changed() -> No
 async def test_wrong_requests_say_what_is_wrong(tmp_path: Path) -> None:
     async with queue(tmp_path) as api:
         status, problem = await api.ask("POST", ACKNOWLEDGE, {"accept": ["made up"]})
-        assert (status, "no receipt of this cluster" in problem["detail"]) == (400, True)
+        assert (status, "the receipt was not issued by this cluster" in problem["detail"]) == (400, True)
         assert (await api.ask("POST", ACKNOWLEDGE, {"accept": ["x"], "reject": ["x"]}))[0] == 400
         assert (await api.ask("POST", RECEIVE, {"topics": ["nowhere"]}))[0] == 404
         assert (await api.ask("POST", "/v1/groups/sprawl-delays-x/receive", {"topics": ["orders"]}))[0] in (400, 403)
@@ -250,7 +250,7 @@ async def test_a_rejected_record_goes_back_with_its_headers(tmp_path: Path, copi
         await api.world.delete("orders")
         await api.world.create("orders")
         if copies == "false":
-            assert "not there any more" in (await api.ask(*redrive))[1][0]["problem"]
+            assert "no longer exists" in (await api.ask(*redrive))[1][0]["problem"]
             return
         await produce(api, "z")
         assert await api.ask(*redrive) == (200, [row])

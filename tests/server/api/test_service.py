@@ -129,7 +129,7 @@ async def test_a_parameter_has_one_of_its_values() -> None:
     [
         (b'{"name": "x"}', "identity", 200, ""),
         (gzip.compress(b'{"name": "x"}'), "gzip", 415, "must not be compressed (gzip)"),
-        (rb'{"name": "\ud83d"}', "identity", 400, "half a surrogate pair"),
+        (rb'{"name": "\ud83d"}', "identity", 400, "an unpaired surrogate"),
     ],
     ids=["plain", "gzip", "surrogate"],
 )

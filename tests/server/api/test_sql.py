@@ -149,4 +149,4 @@ async def test_a_node_with_old_rights_answers_no_query(tmp_path: Path) -> None:
         await produced(api, "salaries", '{"amount": 12}')
         api.world.watch.services.metadata.old_rights.begin([])
         status, found = await api.ask("POST", "/v1/sql", {"query": "FROM salaries"})
-        assert (status, "its ACLs may be old" in found["detail"]) == (503, True)
+        assert (status, "its ACLs may be stale" in found["detail"]) == (503, True)

@@ -45,7 +45,7 @@ async def test_the_doctor_shows_a_verdict_once_with_its_command(tmp_path: Path) 
             findings = await api.get(f"/v1/doctor?checks={checks}")
             (finding,) = (row for row in findings if row["level"] == "warning" and row["check"] != "disk")
             assert (finding["check"], finding["subject"], finding["command"]) == ("lag", "billing", HELD.command)
-            assert finding["message"].endswith("The transactional id is etl")
+            assert finding["message"].endswith("The transactional ID is etl")
 
 
 @pytest.mark.parametrize(

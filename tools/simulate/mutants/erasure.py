@@ -22,7 +22,7 @@ MUTANTS: Final = (
     _bug(
         "check-takes-silence-for-clean",
         "sprawl.features.erasure.cluster_search:ClusterKeySearch._ask",
-        'self._result.unsearched.append(f"node',
+        'self._result.unsearched.append(f"broker',
         'str(f"node',
         tiered=False,
         rhythm=(8, 10),

@@ -101,7 +101,7 @@ MUTANTS: Final = (
     Mutant(
         "lease-from-refused-connections",
         "sprawl.cluster.controller.lifecycle:BrokerLifecycle._heartbeat",
-        'log.debug("the controller did not answer a heartbeat, retrying: %s", problem)',
+        'log.debug("the controller did not respond to a heartbeat, retrying: %s", problem)',
         "self._confirm(self._clock.monotonic())",
         kinds=(FaultKind.REJECT,),
         world=_LONG_REJECTED,

@@ -244,7 +244,7 @@ class UndoneTopic(Workload):
         except NodeDownError:
             return
         except ApiError as refusal:
-            if refusal.code is ErrorCode.REPLICA_NOT_AVAILABLE and "does not answer" not in refusal.message:
+            if refusal.code is ErrorCode.REPLICA_NOT_AVAILABLE and "does not respond" not in refusal.message:
                 if not self._stage.loses_kept_logs:
                     raise HistoryError(f"no fault takes logs, but: {refusal.message}") from None
                 self._id = None

@@ -115,7 +115,7 @@ def questions(rules: Iterable[Rule], groups: frozenset[str] = frozenset()) -> li
         if rule.operation not in (Operation.ANY, *known):
             can = ", ".join(map(word, known))
             raise ClusterRefusedError(
-                f"{word(rule.operation)}: what is done to a {word(resource.type)} is {can}", USAGE
+                f"{word(rule.operation)} does not apply to a {word(resource.type)}; valid operations: {can}", USAGE
             )
         if rule.host not in (None, ANY_HOST):
             _must_be_address(str(rule.host))
@@ -129,14 +129,17 @@ def _must_be_address(host: str) -> None:
     try:
         ipaddress.ip_address(host)
     except ValueError:
-        raise ClusterRefusedError(f"{host}: name the IP address of one client, such as 10.0.0.7", USAGE) from None
+        raise ClusterRefusedError(f"{host}: specify the IP address of one client, such as 10.0.0.7", USAGE) from None
 
 
 async def explain(cluster: ClusterQueries, asked: Sequence[AccessQuestion]) -> list[Answer]:
     cluster.must_offer(DescribeAclsRequest)
     settings = await access_settings(cluster)
     if not settings.checked:
-        return [Answer(each, True, f"everybody may do everything: the brokers have no {_AUTHORIZER}") for each in asked]
+        return [
+            Answer(each, True, f"all operations are allowed, because the brokers have no {_AUTHORIZER}")
+            for each in asked
+        ]
     resources = {way.resource for each in asked for way in _ways(each)}
     found = await entries(cluster, [Rule(What(resource.type, resource.name, Pattern.MATCH)) for resource in resources])
     answers = [answered(question, found, settings) for question in asked]
@@ -226,25 +229,25 @@ def _ways(question: AccessQuestion) -> Iterator[AccessQuestion]:
 def _judged(question: AccessQuestion, found: Sequence[AclEntry], settings: Settings) -> Answer:
     for name in (question.principal, *sorted(question.groups)):
         if name in (settings.super_users or ()):
-            return Answer(question, True, f"{name} is one of the {_SUPER_USERS}")
+            return Answer(question, True, f"{name} is listed in {_SUPER_USERS}")
     meant = [(effect_of(entry, question), entry) for entry in found]
     verdict = allowed(each for each, _ in meant)
     if verdict is not None:
         decides = AclEffect.ALLOWS if verdict else AclEffect.FORBIDS
         why = next(str(entry) for each, entry in meant if each is decides)
     elif any(each is not AclEffect.OTHER_RESOURCE for each, _ in meant):
-        verdict, why = False, "no entry allows it"
+        verdict, why = False, "no ACL allows it"
         allows = (
             entry for each, entry in meant if each is AclEffect.OTHER_HOST and entry.permission is Permission.ALLOW
         )
         if elsewhere := next(allows, None):
             why += f" from here, but {elsewhere}"
     elif settings.everyone is None:
-        why = f"there is no entry about it: {_EVERYONE} decides, which brokers do not tell"
+        why = f"no ACL matches the resource, so the result depends on {_EVERYONE}, which the brokers do not report"
     else:
         verdict, why = (
             settings.everyone,
-            f"there is no entry about it, and {_EVERYONE} is {str(settings.everyone).lower()}",
+            f"no ACL matches the resource, and {_EVERYONE} is {str(settings.everyone).lower()}",
         )
     if verdict and question.host in (None, ANY_HOST):
         why += _about_denied_hosts(meant)
@@ -252,7 +255,7 @@ def _judged(question: AccessQuestion, found: Sequence[AclEntry], settings: Setti
     if verdict:
         return Answer(question, True, why)
     if settings.super_users is None and verdict is False:
-        why += "; super users still may"
+        why += "; super users are still allowed"
     return Answer(question, verdict, why, tuple(_commands(question, meant)))
 
 

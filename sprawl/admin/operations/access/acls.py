@@ -78,7 +78,7 @@ def operation_named(text: str) -> Operation:
     plain = {name.replace("-", ""): each for name, each in known.items()}
     found = plain.get(text.strip().lower().replace("-", "").replace("_", ""))
     if found is None:
-        raise ClusterRefusedError(f"{text}: an operation is one of {', '.join(known)}", USAGE)
+        raise ClusterRefusedError(f"{text}: the operation must be one of {', '.join(known)}", USAGE)
     return found
 
 
@@ -97,7 +97,7 @@ class Grant:
     def rules(self, principal: str) -> list[Rule]:
         """Raises `ClusterRefusedError`."""
         if not self.reads and not self.writes:
-            raise ClusterRefusedError("name a topic to read or to write", USAGE)
+            raise ClusterRefusedError("specify a topic to read or write", USAGE)
         if self.group is not None and not self.reads:
             raise ClusterRefusedError(f"group {self.group} needs a topic to read", USAGE)
         wanted = [(ResourceType.TOPIC, name, Operation.READ) for name in self.reads]
@@ -118,8 +118,8 @@ class Grant:
             check_meant(rule.entry())
             if "," in (rule.what.name or ""):
                 raise ClusterRefusedError(
-                    f"{rule.what.name}: this is one name. Grant each name by itself; `acl create` takes a name with a "
-                    "comma",
+                    f"{rule.what.name}: commas do not separate names. Grant each name separately, or use `acl "
+                    "create` for a name that contains a comma",
                     USAGE,
                 )
         return rules
@@ -136,13 +136,13 @@ def check_meant(entry: AclEntry) -> None:
 def _problem_of_principal(principal: str) -> str:
     kind, _, name = principal.partition(":")
     if not kind or not name:
-        return f"{principal}: a principal is such as User:{principal.strip(':') or 'alice'}"
+        return f"{principal}: a principal needs a type, such as User:{principal.strip(':') or 'alice'}"
     if kind.strip().capitalize() in _PRINCIPAL_KINDS and (kind not in _PRINCIPAL_KINDS or name != name.strip()):
         return f"{principal!r} matches no client: write {kind.strip().capitalize()}:{name.strip()}"
     if ANY_NAME in name and principal != ANY_PRINCIPAL and "=" not in name:  # certificates may be for CN=*.example.com
         return f"{principal} matches no client: the only pattern for principals is {ANY_PRINCIPAL}"
     if "," in name and "=" not in name and kind == "User":
-        return f"{principal} is one name: give each principal its own ACLs"
+        return f"{principal} would be treated as a single name: create separate ACLs for each principal"
     return ""
 
 
@@ -154,10 +154,10 @@ def _problem_of_name(entry: AclEntry) -> str:
         return f"{name!r}: the name of a {word(entry.type)} is empty, or has blanks around it"
     if ANY_NAME in name:
         prefix = name.partition(ANY_NAME)[0]
-        remedy = f"for all names that begin with {prefix}, name {prefix} as a prefix (--prefixed)"
-        return f"{name}: * is no pattern inside a name; {remedy if prefix else 'ACLs match names and prefixes'}"
+        remedy = f"to match all names that begin with {prefix}, use {prefix} with --prefixed"
+        return f"{name}: * is not a wildcard inside a name; {remedy if prefix else 'ACLs match names and prefixes'}"
     if "," in name and entry.type is ResourceType.TOPIC:
-        return f"{name}: no topic has a comma in its name; name each topic by itself"
+        return f"{name}: topic names cannot contain commas; specify each topic separately"
     return ""
 
 
@@ -245,7 +245,7 @@ async def delete_acls(cluster: ClusterQueries, wanted: Sequence[Rule], *, execut
     """
     rows = await list_acls(cluster, wanted)
     if not rows:
-        raise ClusterRefusedError("no such entry", NOT_FOUND)
+        raise ClusterRefusedError("no such ACL", NOT_FOUND)
     if execute:
         filters = [_filter(DeleteAclsFilter, rule) for rule in wanted]
         answer = await cluster.ask(DeleteAclsRequest(filters=filters), DeleteAclsResponse)

@@ -112,7 +112,7 @@ async def delete_users(cluster: ClusterQueries, names: list[str]) -> None:
     there = {row.name: row.mechanisms for row in await list_users(cluster, *names)}
     missing = [name for name in names if name not in there]
     if missing:
-        raise ClusterRefusedError(f"there is no user {', '.join(missing)}", NOT_FOUND)
+        raise ClusterRefusedError(f"no such user: {', '.join(missing)}", NOT_FOUND)
     for name in names:
         for mechanism in there[name]:  # Kafka takes one change of a user in a request
             deletion = ScramCredentialDeletion(name=name, mechanism=int(MECHANISMS[mechanism]))
@@ -141,7 +141,7 @@ async def alter_quota(
     """Changes quotas. A value of None removes its limit."""
     unknown = sorted(set(changes) - set(QUOTA_LIMITS))
     if unknown:
-        raise ClusterRefusedError(f"{unknown[0]}: a limit is one of {', '.join(QUOTA_LIMITS)}", USAGE)
+        raise ClusterRefusedError(f"{unknown[0]}: the quota must be one of {', '.join(QUOTA_LIMITS)}", USAGE)
     entity = [EntityData(entity_type=kind, entity_name=None if name == OTHERS else name) for kind, name in whom.items()]
     operations = [OpData(key=key, value=value or 0.0, remove=value is None) for key, value in changes.items()]
     request = AlterClientQuotasRequest(
@@ -155,7 +155,7 @@ async def delete_quota(cluster: ClusterQueries, whom: Whom, *, execute: bool) ->
     """Deletes all limits of exactly this entity, and returns them."""
     rows = await list_quotas(cluster, whom, strict=True)
     if not rows:
-        raise ClusterRefusedError(f"there is no quota of {quota_name(whom)}", NOT_FOUND)
+        raise ClusterRefusedError(f"no quota exists for {quota_name(whom)}", NOT_FOUND)
     if execute:
         there = [name for name in QUOTA_LIMITS if structs.asdict(rows[0])[name] is not None]
         await alter_quota(cluster, whom, dict.fromkeys(there), only_check=False)

@@ -45,7 +45,7 @@ async def list_alerts(cluster: ClusterQueries) -> list[Alert]:
     firing = await cluster.alerts()
     if firing is None:
         raise ClusterRefusedError(
-            "no broker serves HTTP, so none lists alerts: start them with --http HOST:PORT", USAGE
+            "cannot list alerts, because no broker has an HTTP listener: start the brokers with --http HOST:PORT", USAGE
         )
     return firing
 
@@ -57,7 +57,7 @@ async def unknown_alerts(cluster: ClusterQueries) -> str:
     silent = await cluster.silent([broker.broker_id for broker in brokers if not broker.is_fenced])
     missing = [
         f"broker {', '.join(map(str, nodes))}, which {state}"
-        for nodes, state in ((silent, "does not answer"), (fenced, "is fenced"))
+        for nodes, state in ((silent, "does not respond"), (fenced, "is fenced"))
         if nodes
     ]
     return f"without the alerts of {', and of '.join(missing)}" if missing else ""
@@ -70,7 +70,7 @@ async def silence_alert(cluster: ClusterQueries, name: str, subject: str, minute
     """
     known_names = all_rules(INSTALLED_FEATURES).keys()
     if name not in known_names:
-        raise ClusterRefusedError(f"there is no alert {name}; there are: {', '.join(sorted(known_names))}", NOT_FOUND)
+        raise ClusterRefusedError(f"unknown alert {name}; available: {', '.join(sorted(known_names))}", NOT_FOUND)
     present = await setting_of(cluster, "broker", _ALL_BROKERS, SETTING) or ""
     silences = [AlertSilence.parse(text) for text in present.split(",") if text]
     now = cluster.now_ms()

@@ -87,7 +87,7 @@ async def _obstacle(cluster: ClusterQueries, broker: int, placed: list[Placed]) 
     try:
         return await drain_obstacles.obstacle_of(cluster, broker, placed)
     except ClusterRefusedError as problem:
-        return f"no replica moves, and the reason cannot be read: {problem}"
+        return f"no replicas are moving, and the reason cannot be read: {problem}"
 
 
 async def check_drain(cluster: ClusterQueries, leaving: Sequence[int]) -> list[Placed]:
@@ -108,8 +108,8 @@ async def check_drain(cluster: ClusterQueries, leaving: Sequence[int]) -> list[P
     if widest is not None and width(widest) > others:  # each replica needs a broker of its own
         without = f"broker{'s' * (len(leaving) > 1)} {', '.join(map(str, leaving))}"
         raise ClusterRefusedError(
-            f"{widest.topic}-{widest.partition} has {width(widest)} replicas, and without {without} "
-            f"there are {others} active brokers. Add a broker, or reduce the replicas of the topic first"
+            f"{widest.topic}-{widest.partition} has {width(widest)} replicas, but only {others} active brokers "
+            f"remain without {without}. Add a broker, or reduce the replication factor first"
         )
     return placed
 
@@ -121,7 +121,7 @@ async def last_copies(cluster: HttpQueries, leaving: Collection[int]) -> list[st
     """
     topics = await kept_topics(cluster)
     if any(topic.copies is UNSET for topic in topics):
-        raise ClusterRefusedError("the controller runs an earlier version, which does not tell where they are")
+        raise ClusterRefusedError("the controller runs an older version, which does not report their location")
     here = [(topic.name, copies) for topic in topics for copies in topic.copies or () if set(copies) & set(leaving)]
     others = {broker for _, copies in here for broker in copies}.intersection(await active_brokers(cluster)) - set(
         leaving
@@ -153,7 +153,9 @@ async def unregister(cluster: ClusterQueries, stopped: Sequence[int], *, execute
     _, brokers = await registered_brokers(cluster)
     _reject_if_unknown(stopped, brokers)
     if active := [other.broker_id for other in brokers if other.broker_id in stopped and not other.is_fenced]:
-        raise ClusterRefusedError(f"broker {active[0]} is active: `broker drain {active[0]}`, then stop it", CONFLICT)
+        raise ClusterRefusedError(
+            f"broker {active[0]} is still active: run `broker drain {active[0]}`, then stop it", CONFLICT
+        )
     left = [row_of(partition) for partition in await layout(cluster) if set(partition.replicas).intersection(stopped)]
     for broker in stopped if execute else ():
         answer = await cluster.ask(UnregisterBrokerRequest(broker_id=broker), UnregisterBrokerResponse)

@@ -32,7 +32,8 @@ async def obstacle_of(cluster: ClusterQueries, broker: int, placed: Sequence[Pla
     others = [other for other in active if other != broker and not await is_drained(cluster, other)]
     disks = {node_id: await disks_of(cluster, node_id) for node_id in active}
     return obstacle([partition for partition in placed if broker in partition.replicas], broker, others, disks) or (
-        f"no replica moves although other brokers have room: read the log of the controller, broker {controller}"
+        "no replicas are moving, although other brokers have capacity: check the log of the controller, broker "
+        f"{controller}"
     )
 
 

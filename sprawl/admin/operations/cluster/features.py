@@ -44,7 +44,7 @@ async def set_levels(cluster: ClusterQueries, wanted: Mapping[str, int], *, exec
     known = {feature.name: feature for feature in await list_features(cluster)}
     for name in wanted:
         if name not in known:
-            raise ClusterRefusedError(f"there is no feature {name}; there are: {', '.join(known)}", NOT_FOUND)
+            raise ClusterRefusedError(f"unknown feature {name}; available: {', '.join(known)}", NOT_FOUND)
     targets = wanted or {name: feature.highest for name, feature in known.items()}
     plan = [
         LevelChange(name, known[name].level, level) for name, level in targets.items() if level != known[name].level

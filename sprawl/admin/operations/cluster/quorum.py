@@ -97,14 +97,14 @@ async def add_voter(cluster: ClusterQueries, node: int) -> None:
         listeners=[Listener(name="PEER", host=host.strip("[]"), port=int(port or 0))],
     )
     answer = await cluster.ask(request, AddRaftVoterResponse)
-    must_succeed(f"node {node}", answer)
+    must_succeed(f"broker {node}", answer)
 
 
 async def remove_voter(cluster: ClusterQueries, node: int) -> None:
     replica = await _replica(cluster, node)
     request = RemoveRaftVoterRequest(cluster_id=None, voter_id=node, voter_directory_id=uuid_of(replica.directory))
     answer = await cluster.ask(request, RemoveRaftVoterResponse)
-    must_succeed(f"node {node}", answer)
+    must_succeed(f"broker {node}", answer)
 
 
 async def _replica(cluster: ClusterQueries, node: int) -> QuorumMember:
@@ -112,7 +112,7 @@ async def _replica(cluster: ClusterQueries, node: int) -> QuorumMember:
     for replica in (await describe_quorum(cluster)).replicas:
         if replica.node == node:
             return replica
-    raise ClusterRefusedError(f"node {node}: it does not follow the metadata; is it running?")
+    raise ClusterRefusedError(f"broker {node} is not replicating the metadata log; check that it is running")
 
 
 def _address_of(node: Node) -> str | None:

@@ -36,7 +36,8 @@ from sprawl.base.contract.topics import DeclaredChange, NewTopic
 from sprawl.cluster.metadata.own_settings import PROTECTION, OwnTopicSettings
 
 _KEYS_MOVE: Final = (
-    "most keys get another partition: their new records may be read before their old ones, and compaction keeps both"
+    "most keys will map to a different partition: their new records may be consumed before their old ones, and "
+    "compaction keeps both"
 )
 _MOVES_SHOWN: Final = "`sprawl-admin partition moves` shows the progress"
 _NEEDS_PRUNE: Final = "not in the files; --prune removes it"
@@ -95,7 +96,7 @@ class FilePlan:
         self._order = in_order(taken, self._files, self._present.acls, caller)
         if caller is not None and self._order.ended_rights:
             self.lockout = (
-                f"the plan ends rights that you ({caller.principal}) need for these files: "
+                f"the plan revokes permissions that you ({caller.principal}) need to apply these files: "
                 f"{some_names(self._order.ended_rights)}. Grant them in the files, or add --allow-lockout"
             )
 
@@ -110,7 +111,7 @@ class FilePlan:
                 await self._cluster.with_retries(partial(self._send, request))
             except ClusterRefusedError as refusal:
                 reason = self._placed(request, refusal) if isinstance(request, PlanStep) else refusal
-                message = f"{reason}; the plan stopped here, and the same command goes on with it"
+                message = f"{reason}; the plan stopped here. Run the same command again to continue"
                 raise ClusterRefusedError(message, PARTIAL if number else refusal.exit_code) from None
         if not self.lockout:
             await self._cluster.with_retries(self._confirm, only_reads=True)
@@ -146,7 +147,9 @@ class FilePlan:
                 await create_topic(cluster, new, only_check=only_check)
             case PartitionsStep(present=present, wanted=wanted):
                 if wanted < present:
-                    reason = f"{name} has {present} partitions, and a topic cannot get fewer: declare {present}"
+                    reason = (
+                        f"{name} has {present} partitions, and the partition count cannot be reduced: declare {present}"
+                    )
                     raise ClusterRefusedError(reason, CONFLICT)
                 await add_partitions(cluster, name, wanted, only_check=only_check)
             case ReplicasStep():
@@ -185,8 +188,10 @@ class FilePlan:
             case ReplicasStep():
                 counts = str(step.present or "mixed"), str(step.wanted)
                 if step.deletes_copies and not self._prune:
-                    return [change("keep", "replicas", *counts, "more than in the files; --prune deletes copies")]
-                note = "copies of the records are deleted" if step.deletes_copies else _MOVES_SHOWN
+                    return [
+                        change("keep", "replicas", *counts, "more replicas than in the files; --prune removes them")
+                    ]
+                note = "replicas are deleted" if step.deletes_copies else _MOVES_SHOWN
                 return [change("alter", "replicas", *counts, note)]
             case SettingsStep():
                 return [row async for row in self._setting_changes(step)]
@@ -222,7 +227,7 @@ class FilePlan:
         if key == PROTECTION and OwnTopicSettings.described(step.present).protection:
             return "this ends the topic's delete protection"
         if key.endswith(".throttled.replicas") and key in step.present and self._present.topics[step.name].is_moving:
-            return "a running move of this topic loses its throttle"
+            return "this removes the throttle from a running reassignment of the topic"
         return None
 
 

@@ -110,7 +110,7 @@ async def _replicas_after_moves(cluster: ClusterQueries) -> dict[Partition, int]
     request = ListPartitionReassignmentsRequest(topics=None, timeout_ms=cluster.timeout_ms)
     answer = await cluster.ask(request, ListPartitionReassignmentsResponse)
     if answer.error_code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
-        must_succeed("moves of partitions", answer)
+        must_succeed("partition reassignments", answer)
     return {
         (topic.name, move.partition_index): len(move.replicas) - len(move.removing_replicas)
         for topic in answer.topics

@@ -51,7 +51,7 @@ def add_document(files: DeclaringFiles, root: YamlValue) -> None:
             files.exclude(kind, _claim(pattern))
     for name, topic in sections.section("topics").fields().items():
         if name in INTERNAL_TOPICS:
-            files.skip(topic.place, f"topic {name} is internal, and stays as it is")
+            files.skip(topic.place, f"topic {name} is internal, and is left unchanged")
             continue
         topic.declares(files, DeclaredKind.TOPIC, name)
         fields = topic.fields(("partitions", "replicas", "settings"))
@@ -74,7 +74,7 @@ def _claim(pattern: YamlValue) -> str:
     if pattern.node.tag.startswith("!") or pattern.text().startswith("!"):
         raise pattern.error("to exclude names from the claims, list them under `except`")
     if "*" in pattern.text()[:-1]:
-        raise pattern.error("a claim is a name, or a prefix with * at its end")
+        raise pattern.error("a claim must be a name, or a prefix followed by *")
     return pattern.text()
 
 
@@ -90,7 +90,7 @@ def _entries(rule: YamlValue) -> Iterator[AclEntry]:
         if "pattern" in fields:
             name, pattern = resource.text(), fields["pattern"].choice(_PATTERNS)
         if kind is ResourceType.CLUSTER and name != CLUSTER.name and not _is_verbatim(rule):
-            raise resource.error(f"write `cluster: {CLUSTER.name}`, which is the name of each cluster in ACLs")
+            raise resource.error(f"write `cluster: {CLUSTER.name}`, because ACLs use this name for every cluster")
         for permission, right in rights:
             yield AclEntry(kind, name, pattern, principal, host, right.parsed(operation_named), permission)
 

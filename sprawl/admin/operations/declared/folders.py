@@ -76,7 +76,7 @@ class _DocumentReader:
         path = PurePath(name)
         if path.suffix.lower() not in YAML_SUFFIXES:
             if named := [declared for kind, declares in KINDS.items() if kind in text for declared in declares]:
-                self.files.skip(name, "only YAML files of a folder are read", named)
+                self.files.skip(name, "only the YAML files in a directory are read", named)
         elif not text.strip():
             self.files.skip(name, "the file is empty", DeclaredKind)  # a failed command leaves such a file
         elif all(line.strip() in ("", "---") or line.lstrip().startswith("#") for line in text.splitlines()):

@@ -70,7 +70,7 @@ async def check_may_change_acls(cluster: ClusterQueries) -> None:
         request = DescribeClusterRequest(include_cluster_authorized_operations=True)
         operations = (await cluster.ask(request, DescribeClusterResponse)).cluster_authorized_operations
         if operations > 0 and not operations & bits([Operation.ALTER]):
-            raise ClusterRefusedError("a change of ACLs needs ALTER on the cluster; nothing was changed", DENIED)
+            raise ClusterRefusedError("changing ACLs requires ALTER on the cluster; nothing was changed", DENIED)
 
 
 class _CallerRights:
@@ -149,7 +149,7 @@ def _batches(steps: Sequence[AclStep], now: _CallerRights) -> list[list[AclStep]
     if _CHANGE_ACLS in now.after(removed_from_cluster):
         return [added, removed, removed_from_cluster, added_to_cluster]
     raise ClusterRefusedError(
-        "both the new and the removed ACLs end your right to change ACLs, so the plan would stop halfway: "
+        "both the added and the removed ACLs revoke your permission to change ACLs, so the plan would stop halfway: "
         "run it as another user; nothing was changed",
         DENIED,
     )

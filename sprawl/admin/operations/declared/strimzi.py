@@ -58,7 +58,9 @@ class StrimziResources:
         fields = resource.fields()
         kind, version = fields["kind"].text(), fields.text("apiVersion", _API_VERSIONS[0])
         if version not in _API_VERSIONS:
-            self._files.skip(resource.place, f"this {kind} is of {version}, not of {_API_VERSIONS[0]}", KINDS[kind])
+            self._files.skip(
+                resource.place, f"this {kind} has apiVersion {version}, expected {_API_VERSIONS[0]}", KINDS[kind]
+            )
         elif kind == "KafkaTopic":
             self._add_topic(resource, fields)
         else:
@@ -84,7 +86,7 @@ class StrimziResources:
             clusters = " and ".join(self._labels)
             raise resource.error(f"the resources are for the clusters {clusters}: choose one with --strimzi-cluster")
         if self._cluster not in (None, label):
-            return f"is not labelled for the cluster {self._cluster}"
+            return f"is not labeled for the cluster {self._cluster}"
         if _annotation(metadata, "pause-reconciliation") == "true":
             return "is paused"
         return "" if metadata.section("deletionTimestamp").is_null else "is being deleted in Kubernetes"
@@ -97,7 +99,7 @@ class StrimziResources:
         if _annotation(metadata, "managed") == "false":
             idle = "is marked as not managed"
         if idle or name in INTERNAL_TOPICS:
-            self._files.skip(resource.place, f"topic {name} {idle or 'is internal'}, and stays as it is")
+            self._files.skip(resource.place, f"topic {name} {idle or 'is internal'}, and is left unchanged")
             self._files.exclude(DeclaredKind.TOPIC, name)
             return
         resource.declares(self._files, DeclaredKind.TOPIC, name)
@@ -110,7 +112,7 @@ class StrimziResources:
         files, metadata = self._files, fields["metadata"].fields()
         name = metadata["name"].text()
         if idle := self._why_idle(resource, metadata):
-            files.skip(resource.place, f"user {name} {idle}, and stays as it is")
+            files.skip(resource.place, f"user {name} {idle}, and is left unchanged")
             self._idle_users.append(name)
             return
         for user in _user_names(name):

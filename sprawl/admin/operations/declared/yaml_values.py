@@ -118,18 +118,18 @@ class YamlValue:
         except InvalidFieldError as problem:
             raise self.error(str(problem)) from None
         if not self.node.style and text.startswith(_CURLY_QUOTES):
-            raise self.error(f'{text} has the quotes of a word processor: write " instead')
+            raise self.error(f'{text} contains typographic quotes: use " instead')
         return text
 
     def choice(self, choices: Mapping[str, T]) -> T:
         if self.text() not in choices:
-            raise self.error(f"{self.text()!r} is none of {', '.join(choices)}")
+            raise self.error(f"{self.text()!r} must be one of {', '.join(choices)}")
         return choices[self.text()]
 
     def count(self, maximum: int) -> int:
         text = self._plain_text()
         if not (text.isascii() and text.isdecimal() and 1 <= Decimal(text) <= maximum):
-            raise self.error(f"{text!r} is no whole number from 1 to {maximum}")
+            raise self.error(f"{text!r} is not an integer from 1 to {maximum}")
         return int(text)
 
     def rate(self) -> float:
@@ -138,7 +138,7 @@ class YamlValue:
         except ValueError:
             rate = math.nan
         if not 0 < rate < math.inf:
-            raise self.error(f"{self.text()!r} is no number above 0")
+            raise self.error(f"{self.text()!r} is not a positive number")
         return rate
 
     def settings(self) -> Settings:
@@ -174,7 +174,7 @@ class YamlValue:
         for name, value in fields.items():
             if known and name not in known:
                 similar = get_close_matches(name, known, n=1) or known
-                raise value.error(f"{name!r} is not known here; write {' or '.join(similar)}")
+                raise value.error(f"unknown key {name!r}; use {' or '.join(similar)}")
         return fields
 
     def _own_fields(self) -> dict[str, YamlValue]:
@@ -182,7 +182,7 @@ class YamlValue:
         if self.is_null:
             return fields
         if not isinstance(self.node, yaml.MappingNode):
-            raise self.error("lines such as `name: value` are expected here, without dashes")
+            raise self.error("expected a mapping (`name: value`), not a list")
         for key, node in self.node.value:
             name, value = YamlValue(self.file, key).text(), YamlValue(self.file, node, key)
             if name in fields:

@@ -50,7 +50,7 @@ BUCKET_TAKEN: Final = ProblemKind(
     DoctorCheck.BACKUP,
     Level.CRITICAL,
     "bucket.md#reclaim-the-bucket",
-    "No backup: a restore has taken the bucket",
+    "No backup: a restore has taken over the bucket",
 )
 
 

@@ -32,35 +32,42 @@ def check_secret(rotation: SecretRotation | None) -> Iterator[Finding]:
         return
     nodes = rotation.nodes
     if unusable := [node for node in nodes if node.problem]:
-        cause = f"the file of the cluster's secret cannot be used: {unusable[0].problem}"
+        cause = f"the cluster secret file cannot be used: {unusable[0].problem}"
         yield SECRET_UNUSABLE.about(_subjects(unusable), cause, f"correct {_files(unusable)} before a restart")
     elif any(len(node.accepted) > 1 for node in nodes):
         yield _next_step(nodes, rotation.silent)
     elif rotation.is_recent and not rotation.silent:
-        yield SECRET_CHANGED.about([], f"the old secret no longer counts: all nodes accept only {nodes[0].signing}")
+        yield SECRET_CHANGED.about(
+            [], f"the old secret is no longer accepted: all brokers accept only {nodes[0].signing}"
+        )
 
 
 def _next_step(nodes: Sequence[NodeSecrets], silent: Sequence[int]) -> Finding:
     foremost = max(nodes, key=lambda node: (len(node.in_file), len(node.accepted)))
     new = foremost.in_file[-1]
     if lacking := [node for node in nodes if node.in_file[-1] != new]:
-        cause = f"without the new cluster secret {new}, which broker {foremost.node} has; the old one still counts"
+        cause = (
+            f"the new cluster secret {new} is missing, although broker {foremost.node} has it; the old secret is "
+            "still accepted"
+        )
         step = f"add the same secret to {_files(lacking)}, as a last line `next: SECRET`"
         if len(foremost.in_file) == 1:
-            step += f". Do not restart broker {foremost.node} before, because its file lacks the old secret"
+            step += f". Do not restart broker {foremost.node} until then, because its file lacks the old secret"
         return SECRET_TO_ADD.about(_subjects(lacking), cause, step)
     is_in_use = all({node.signing, *node.sealing_links} == {new} for node in nodes)
     with_old = [node for node in nodes if len(node.in_file) > 1]
     if silent:
-        cause = "no answer about the new cluster secret; the old one still counts"
+        cause = "no response about the new cluster secret; the old secret is still accepted"
         step = (
             f"start {brokers_named(silent)} with both secrets and version 0.6.0 or newer, or unregister a lost broker"
         )
         return SECRET_WAITING.about([Subject.broker(node) for node in silent], cause, step)
     if is_in_use and with_old:
-        cause = f"all nodes use the new cluster secret {new}, but the old one still counts"
+        cause = f"all brokers use the new cluster secret {new}, but the old secret is still accepted"
         return SECRET_TO_REMOVE.about(_subjects(with_old), cause, f"remove the old secret from {_files(with_old)}")
-    return SECRET_WAITING.about([], f"the nodes are changing to the cluster secret {new}", "check again in ten seconds")
+    return SECRET_WAITING.about(
+        [], f"the brokers are switching to the cluster secret {new}", "check again in ten seconds"
+    )
 
 
 def _subjects(nodes: Sequence[NodeSecrets]) -> list[Subject]:

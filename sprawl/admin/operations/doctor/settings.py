@@ -94,9 +94,9 @@ def _missing_replicas(facts: Facts) -> Iterator[Finding]:
     if not former:
         return
     wanted = max(former.values())
-    step = "wait while the cluster adds replicas on the new machines"
+    step = "wait while the cluster adds replicas on the new hosts"
     if len({facts.machines.get(broker) for broker in facts.active}) < wanted:
-        step = f"add machines until there are {wanted}, with empty data directories: the topics then grow automatically"
+        step = f"add hosts until there are {wanted}, with empty data directories: the topics then grow automatically"
     is_below_minimum = any(
         len(place.replicas) < int(facts.settings[place.topic].get("min.insync.replicas", "1"))
         for place in facts.placed
@@ -109,8 +109,11 @@ def _missing_replicas(facts: Facts) -> Iterator[Finding]:
 
 def _growth_minima(facts: Facts) -> Iterator[Finding]:
     if names := sorted(topic for topic, own in facts.settings.items() if GROWTH_MINIMUM in own):
-        cause = "still growing: acknowledged records may have fewer copies than min.insync.replicas, as before"
-        yield ONE_COPY.about(topics_of(names), cause, "add machines until there are three, and wait for the copies")
+        cause = (
+            "replicas are still being added: until then, acknowledged records may have fewer copies than "
+            "min.insync.replicas"
+        )
+        yield ONE_COPY.about(topics_of(names), cause, "add hosts until there are three, and wait for the copies")
 
 
 def _topic_settings(facts: Facts) -> Iterator[Finding]:
@@ -206,13 +209,13 @@ def _missing_authorizer(facts: Facts) -> Iterator[Finding]:
 def _host_rules(facts: Facts) -> Iterator[Finding]:
     if blind := facts.blind_host_rules:
         cause = (
-            f"behind a proxy, all clients of listener {', '.join(blind.listeners)} have one address, so these rules "
-            f"cannot tell them apart: {some_names(blind.rules)}"
+            f"all clients of listener {', '.join(blind.listeners)} connect through a proxy and share its address, so "
+            f"these rules cannot distinguish them: {some_names(blind.rules)}"
         )
         step = (
-            "let the load balancer send the PROXY protocol, and set "
-            f"listener.name.{blind.listeners[0].lower()}.sprawl.trusted.proxies to its address; to 0.0.0.0 if it "
-            "keeps the clients' addresses"
+            "enable the PROXY protocol on the load balancer, and set "
+            f"listener.name.{blind.listeners[0].lower()}.sprawl.trusted.proxies to its address, or to 0.0.0.0 if it "
+            "preserves client addresses"
         )
         yield HOST_RULES_BLIND.about([], cause, step)
 

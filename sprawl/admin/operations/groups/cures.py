@@ -43,10 +43,12 @@ async def cure_group(
 ) -> CurePlan:
     """Returns the plan, and carries it out. Raises `ClusterRefusedError`, also if the cure can have no effect."""
     if not cure.has_its_fields:
-        raise ClusterRefusedError("give `partition` with rejoin, `skipped` with rewind, and neither otherwise", USAGE)
+        raise ClusterRefusedError(
+            "rejoin requires `partition`, and rewind requires `skipped`; other fixes accept neither", USAGE
+        )
     members = await existing_group(cluster, group)
     if members.type == SHARE:
-        raise _no_effect(f"{group} is a share group, which has neither committed offsets nor owners of partitions")
+        raise _no_effect(f"{group} is a share group, which has no committed offsets or partition owners")
     commits = {part: offset for part, offset in (await _commits(cluster, group)).items() if part[0] == cure.topic}
     planner = _CurePlanner(cluster, group, cure, members, commits, live)
     match CureKind(cure.kind):
@@ -76,7 +78,7 @@ async def until_moving(cluster: ClusterQueries, group: str, offsets: Mapping[Par
             return
         if cluster.now_ms() >= deadline_ms:
             topic, index = still[0]
-            message = f"the change is made, but {group} has not moved in {topic}-{index} within {seconds:g} s: "
+            message = f"the fix was applied, but {group} has made no progress in {topic}-{index} within {seconds:g} s: "
             raise ClusterRefusedError(message + "restart its consumer, and read the consumer's log", UNHEALTHY)
         await sleep(_POLL_SECONDS)
 
@@ -87,7 +89,7 @@ async def _commits(cluster: ClusterQueries, group: str) -> dict[Partition, int]:
 
 
 def _no_effect(reason: str) -> ClusterRefusedError:
-    return ClusterRefusedError(f"this cure would have no effect: {reason}", CONFLICT)
+    return ClusterRefusedError(f"this fix would have no effect: {reason}", CONFLICT)
 
 
 class _CurePlanner:
@@ -114,14 +116,14 @@ class _CurePlanner:
         group, topic = self._group, self._cure.topic
         settings = {row.name: row.value or "" for row in await settings_of(self._cluster, "topic", topic)}
         if list(split_list(group)) != [group]:
-            raise _no_effect(f"the list {WAIT_GROUPS} cannot hold the name {group!r}")
+            raise _no_effect(f"the group name {group!r} cannot be listed in {WAIT_GROUPS}")
         if group in split_list(settings[WAIT_GROUPS]):
-            raise _no_effect(f"{WAIT_GROUPS} of {topic} names {group} already")
+            raise _no_effect(f"{WAIT_GROUPS} of {topic} already lists {group}")
         if not self._commits and not any(topic in member.assigned for member in self._members.members):
             raise _no_effect(f"{group} does not read {topic}")
         own = (await own_settings(self._cluster, "topic", [topic])).get(topic, {})
         if OwnTopicSettings.described(own).follows_retention:
-            raise _no_effect(f"{topic} deletes what its link's source deletes: give it a retention.ms of its own first")
+            raise _no_effect(f"{topic} follows the retention of its link's source: set its own retention.ms first")
         limit = int(settings[WAIT_BYTES])
         effects = [
             "no record is skipped, repeated or reordered",
@@ -134,7 +136,7 @@ class _CurePlanner:
         except ClusterRefusedError as refusal:
             if refusal.exit_code != DENIED:
                 raise
-            effects.append("the sizes of the partitions are not checked, because you may not describe the cluster")
+            effects.append("partition sizes were not checked, because you are not authorized to describe the cluster")
         plan = CurePlan(f"add {group} to {WAIT_GROUPS} of {topic}", effects, [], obstacle)
         names = {WAIT_GROUPS: group}
         return plan, partial(alter_settings, self._cluster, "topic", topic, names, only_check=False, append=True)
@@ -166,7 +168,7 @@ class _CurePlanner:
             if offset < starts[part]
         ]
         if not rows:
-            raise _no_effect(f"no offset of {self._group} lies before the oldest record of {self._cure.topic}")
+            raise _no_effect(f"no offset of {self._group} is before the log start offset of {self._cure.topic}")
         return self._seek("to the oldest record", rows)
 
     async def rewind(self) -> _Planned:
@@ -180,7 +182,7 @@ class _CurePlanner:
                 repeated = offset - last - 1
                 rows.append(CuredPartition(*part, offset, target, target - first, repeated, last + 1 - target))
         if not rows:
-            raise _no_effect(f"these records are deleted, or {self._group} has not passed them")
+            raise _no_effect(f"these records were deleted, or {self._group} has not reached them yet")
         return self._seek("back to the skipped records", rows)
 
     def _seek(self, aim: str, rows: list[CuredPartition]) -> _Planned:
@@ -188,7 +190,7 @@ class _CurePlanner:
             f"skipped, because they are deleted: {sum(row.skipped for row in rows):,} offsets",
             f"read a second time: {sum(row.repeated for row in rows):,} offsets",
             f"read after later records of their keys: {sum(row.reordered for row in rows):,} offsets",
-            "other partitions stay as they are, and `group seek --undo` moves the group back",
+            "other partitions are not changed, and `group seek --undo` reverts the fix",
         ]
         if self._live is not None:
             effects.append(LIVE_EFFECT)
@@ -215,15 +217,21 @@ class _CurePlanner:
             raise _no_effect(f"{self._group} has read all records of {topic}-{index}")
         rows = [CuredPartition(*part, commits.get(part), commits.get(part), repeated=unread[part]) for part in parts]
         effects = [
-            f"records that were handled but not committed are read again: at most {sum(unread.values()):,}",
-            "a client of librdkafka keeps a pause() if it gets the partition back: only a restart helps then",
+            f"up to {sum(unread.values()):,} records that were processed but not committed are consumed again",
+            (
+                "a librdkafka client keeps a partition paused if it is assigned the same partition again; in that "
+                "case, restart it"
+            ),
         ]
         if at_risk := sum(unread[part] for part in parts if commits.get(part, -1) < starts[part]):
-            effects.append(f"auto.offset.reset=latest skips up to {at_risk:,} records that follow no valid commit")
+            effects.append(
+                f"auto.offset.reset=latest skips up to {at_risk:,} records in partitions without a valid committed "
+                "offset"
+            )
         if owner is None:
-            effects.append("other partitions may change their members, too")
+            effects.append("other partitions may be reassigned too")
             return CurePlan(f"rebalance, because no member has {topic}-{index}", effects, rows), partial(
                 rebalance, None
             )
-        action = f"remove member {owner.id} (client {owner.client} on {owner.host.lstrip('/')}), so that it joins anew"
+        action = f"remove member {owner.id} (client {owner.client} on {owner.host.lstrip('/')}), so that it rejoins"
         return CurePlan(action, effects, rows), partial(rebalance, owner.id)

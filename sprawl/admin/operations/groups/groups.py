@@ -266,8 +266,13 @@ async def _verdicts_on(cluster: ClusterQueries, name: str) -> tuple[list[Verdict
     except ClusterRefusedError as problem:
         return [], str(problem)
     if verdicts is None:
-        return [], "no broker of release 0.3.0 or later serves HTTP to this machine"
-    return verdicts, "" if verdicts else "the coordinator has not seen the group read a topic that you may describe"
+        return [], "no broker of version 0.3.0 or later is reachable over HTTP from this host"
+    return (
+        verdicts,
+        ""
+        if verdicts
+        else "the coordinator has not seen the group consume any topic that you are authorized to describe",
+    )
 
 
 async def _places(

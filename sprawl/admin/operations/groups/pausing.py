@@ -22,8 +22,8 @@ LiveMove = Callable[[Mapping[Partition, int | None]], Awaitable[object]]
 """Sets the offsets of a paused group. None deletes an offset."""
 
 LIVE_EFFECT: Final = (
-    "the running members give up their partitions for the move, as in a rebalance. "
-    "Cooperative members of Java and franz-go repeat their last records, unless they commit at a revocation"
+    "the running members' partitions are revoked during the reset, as in a rebalance. Java and franz-go members with "
+    "a cooperative assignor reprocess their last records, unless they commit on revocation"
 )
 RELEASE_SECONDS: Final = 60
 """Time for the members to give up their partitions. The session of a crashed member lasts 45 s."""
@@ -146,7 +146,7 @@ class GroupControl:
 def must_stand_still(status: PauseStatus, outcome: str) -> None:
     """Raises `ClusterRefusedError`, which begins with the `outcome`, and names the members that have partitions."""
     if status.pause is None:
-        raise ClusterRefusedError(f"the pause of {status.group} ended before the group stood still", CONFLICT)
+        raise ClusterRefusedError(f"the pause of {status.group} ended before the group stopped consuming", CONFLICT)
     if status.holders:
         names = some_names(
             [f"{row.member_id} (client {row.client_id} on {row.host.lstrip('/')})" for row in status.holders]
@@ -155,5 +155,7 @@ def must_stand_still(status: PauseStatus, outcome: str) -> None:
         message = f"{outcome}: member {names} still has partitions. If it hangs, remove it: {shlex.join(words)}"
         raise ClusterRefusedError(message, UNHEALTHY, code=ErrorCode.NON_EMPTY_GROUP)
     if status.open_offsets:
-        message = f"{outcome}: an open transaction still has offsets of the group. `sprawl-admin txn list` names it"
+        message = (
+            f"{outcome}: an open transaction has pending offsets for the group. Find it with `sprawl-admin txn list`"
+        )
         raise ClusterRefusedError(message, UNHEALTHY, code=ErrorCode.NON_EMPTY_GROUP)

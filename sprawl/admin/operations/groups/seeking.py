@@ -84,7 +84,7 @@ async def plan_seek(
     else:
         parts = sorted(await leaders_of(cluster, own_topics, all_there=False))
     if not parts:
-        raise ClusterRefusedError(f"group {group} has no offsets yet: name the topics", NOT_FOUND)
+        raise ClusterRefusedError(f"group {group} has no offsets yet: specify the topics", NOT_FOUND)
     begins, ends = await offsets_at(cluster, parts, EARLIEST), await offsets_at(cluster, parts, LATEST)
     at_time = {} if aim.timestamp is None else await offsets_at(cluster, parts, aim.timestamp)
     planned = PlannedStart if share else PlannedOffset
@@ -133,7 +133,9 @@ async def undo_seek(
     """Plans the offsets that a group had before its last seek, and sets them. Raises `ClusterRefusedError`."""
     saved = await cluster.http("GET", f"/v1/groups/{quote(group, safe='')}/seek", answer=list[OffsetBeforeSeek])
     if not saved:
-        raise ClusterRefusedError(f"group {group} has no seek to undo: no tool has moved its offsets lately", NOT_FOUND)
+        raise ClusterRefusedError(
+            f"group {group} has no seek to undo: its offsets have not been reset recently", NOT_FOUND
+        )
     former = {(row.topic, row.partition): row.offset for row in saved}
     rows = []
     for row in await plan_seek(cluster, group, (), Aim(each={part: offset or 0 for part, offset in former.items()})):
@@ -156,9 +158,7 @@ async def named_partitions(cluster: ClusterQueries, topics: Sequence[str]) -> li
     for text in topics:
         name, colon, indexes = text.partition(":")
         if colon and not all(index.isdecimal() for index in indexes.split(",")):
-            raise ClusterRefusedError(
-                f"{text}: partitions are numbers with commas between them, such as {name}:0,2", USAGE
-            )
+            raise ClusterRefusedError(f"{text}: expected comma-separated partition numbers, such as {name}:0,2", USAGE)
         wanted[name] = {int(index) for index in indexes.split(",")} if colon else None
     there = sorted(await leaders_of(cluster, wanted))
     for name, some in wanted.items():

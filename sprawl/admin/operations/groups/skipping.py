@@ -45,13 +45,13 @@ async def skip_records(
     """
     members = await existing_group(cluster, group)
     if members.type == SHARE:
-        raise ClusterRefusedError(f"{group} is a share group: it gives up failing records by itself", USAGE)
+        raise ClusterRefusedError(f"{group} is a share group, which archives failing records automatically", USAGE)
     parts = await named_partitions(cluster, [place])
     if len(parts) != 1:
-        raise ClusterRefusedError(f"{place} has several partitions: name one, such as {parts[0][0]}:0", USAGE)
+        raise ClusterRefusedError(f"{place} has several partitions: specify one, such as {parts[0][0]}:0", USAGE)
     (part,) = parts
     if letters == part[0]:
-        raise ClusterRefusedError(f"{group} would read the copies in {letters} again: name another topic", USAGE)
+        raise ClusterRefusedError(f"{group} would read the copies in {letters} again: choose another topic", USAGE)
     if letters is not None:
         await leaders_of(cluster, [letters])  # refuses a topic that does not exist
     records = await _next_records(cluster, group, part, count if offset is None else MAX_SKIPPED)
@@ -67,7 +67,7 @@ async def skip_records(
         except ClusterRefusedError as problem:
             if letters is None:
                 raise
-            message = f"{letters} has the copies, but {group} was not moved: {problem}"
+            message = f"the records were copied to {letters}, but the offsets of {group} were not changed: {problem}"
             raise ClusterRefusedError(message, PARTIAL) from None
     return [
         SkippedRecord(
@@ -86,10 +86,10 @@ def _up_to(offset: int, records: list[Record], *, is_copied: bool) -> list[Recor
     """A commit passes all earlier records, too. These may be unhandled, so they need copies."""
     passed = [record for record in records if record.offset <= offset]
     if not passed or passed[-1].offset != offset:
-        message = f"offset {offset} is none of the group's next records, {records[0].offset} to {records[-1].offset}"
+        message = f"offset {offset} is not among the group's next records, {records[0].offset} to {records[-1].offset}"
         raise ClusterRefusedError(message, CONFLICT)
     if len(passed) > 1 and not is_copied:
-        message = f"the group would also pass {len(passed) - 1} uncommitted records before offset {offset}: "
+        message = f"the group would also skip {len(passed) - 1} uncommitted records before offset {offset}: "
         raise ClusterRefusedError(message + "keep copies with --dead-letter-topic", CONFLICT)
     return passed
 

@@ -194,7 +194,8 @@ async def abort_at(
     if producer is None:
         there = ", ".join(str(row.open_since_offset) for row in rows if row.open_since_offset is not None)
         raise ClusterRefusedError(
-            f"{topic}-{partition} has no transaction open since offset {offset}; there are: {there or 'none'}",
+            f"{topic}-{partition} has no open transaction that starts at offset {offset}; open transactions: "
+            f"{there or 'none'}",
             NOT_FOUND,
         )
     if execute:

@@ -50,7 +50,7 @@ class TopicReaders:
         return warnings
 
     async def before_more_partitions(self, topic: str) -> list[UnreadWarning]:
-        effect = ": keys move to other partitions, so newer records of a key can overtake these, out of order"
+        effect = ": keys will map to different partitions, so newer records of a key may be consumed before these"
         warnings = await _or_unknown(topic, self._warnings(topic, effect))
         settings = (await topic_settings(self._cluster, [topic], [_POLICY])).get(topic, {})
         if "compact" in split_list(settings.get(_POLICY, "")):
@@ -80,13 +80,13 @@ class TopicReaders:
         if _AGE in stricter and warnings:
             oldest_ms = max(self._cluster.now_ms() - int(wanted[_AGE]), 0)
             kept = await offsets_at(self._cluster, await leaders_of(self._cluster, [topic]), oldest_ms)
-            effect = f" that are older than this {_AGE}, and may be deleted at once"
+            effect = f" that are older than this {_AGE}, and may be deleted immediately"
             too_old = await self._warnings(
                 topic, effect, lambda part: inf if kept.get(part, 0) < 0 else kept.get(part, 0)
             )
             warnings = list({warning.group: warning for warning in warnings + too_old}.values())
         awaited = () if WAIT_BYTES in stricter else split_list(wanted.get(WAIT_GROUPS, ""))
-        note = f"; but the topic waits for this group, up to {WAIT_BYTES}"
+        note = f"; however, retention waits for this group, up to {WAIT_BYTES}"
         return [
             UnreadWarning(warning.group, warning.records, warning.message + (note if warning.group in awaited else ""))
             for warning in warnings

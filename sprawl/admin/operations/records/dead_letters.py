@@ -198,7 +198,7 @@ class LetterSource:
         if isinstance(record, LeftOut):
             raise refusal_for(name, record)
         if not self._budget.take(size_of(record)):
-            reason = f"the letters have more than {self._max_bytes:,} bytes when decompressed: send fewer at once"
+            reason = f"the dead letters exceed {self._max_bytes:,} bytes when decompressed: redrive fewer at a time"
             raise ClusterRefusedError.of(name, ErrorCode.RECORD_LIST_TOO_LARGE, reason)
         return record
 
@@ -231,7 +231,7 @@ async def redrive(cluster: ClusterQueries, returns: Sequence[Return], in_thread:
             try:
                 await writer.write(lines[at : at + _BATCH])
             except ClusterRefusedError as problem:
-                raise ClusterRefusedError(f"{written} went back, then: {problem}", PARTIAL) from None
+                raise ClusterRefusedError(f"{written} were redriven before this error: {problem}", PARTIAL) from None
             written += len(lines[at : at + _BATCH])
     return written
 
@@ -239,10 +239,10 @@ async def redrive(cluster: ClusterQueries, returns: Sequence[Return], in_thread:
 async def _planned(source: LetterSource, letter: Letter, into: str) -> Return:
     target = into or ("" if letter.origin is None else letter.origin[0])
     if not target:
-        return Return(letter, "", None, "no header says where it came from: name a topic")
+        return Return(letter, "", None, "it has no header with its original topic: specify a target topic")
     record = letter.record
     if letter.sparse and letter.origin is not None:
-        missing = "is not there any more"
+        missing = "no longer exists"
         try:
             original = await source.record_at(letter.origin, letter.offset)
         except ClusterRefusedError as refusal:

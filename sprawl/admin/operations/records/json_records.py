@@ -55,9 +55,9 @@ class JsonRecords:
     def end(self) -> Iterable[RecordLine]:
         """Raises `LineError`."""
         if self._begun:
-            raise LineError(f"the text ends within an object, which begins with {self._begun[0][:80]!r}")
+            raise LineError(f"the input ends inside a JSON object that begins with {self._begun[0][:80]!r}")
         if self._in_list:
-            raise LineError("the text ends within a list: its ] is missing")
+            raise LineError("the input ends inside a JSON array: the closing ] is missing")
         return ()
 
     def _record(self, fields: Any) -> RecordLine:
@@ -65,8 +65,8 @@ class JsonRecords:
         if len(self._left_out) < _MAX_NAMED and (unknown := fields.keys() - _PARTS - self._left_out):
             self._left_out |= unknown
             self._warn(
-                f"fields that are no part of a record are left out: {', '.join(map(repr, sorted(unknown)))}. "
-                "To write whole objects as values, pass one on each line, without --format json"
+                f"unknown record fields are ignored: {', '.join(map(repr, sorted(unknown)))}. To write whole objects "
+                "as values, pass one on each line, without --format json"
             )
         return record
 
@@ -93,7 +93,7 @@ class JsonRecords:
         except json.JSONDecodeError as problem:
             if text[at] not in "{[" or problem.pos < len(text.rstrip()):
                 wrong = text[problem.pos : problem.pos + 20]
-                raise LineError(f"{text[at : at + 80]!r} is no JSON: {problem.msg}: {wrong!r}") from None
+                raise LineError(f"{text[at : at + 80]!r} is not valid JSON: {problem.msg}: {wrong!r}") from None
         except RecursionError:
             raise LineError("a value is nested too deeply") from None
         self._begun, self._length = [text[at:]], len(text) - at

@@ -66,13 +66,16 @@ class KeyRecords:
         """Yields the reasons why the search may have missed records of the key."""
         if self.unavailable:
             partitions = ", ".join(map(str, self.unavailable))
-            yield f"partitions {partitions} do not answer, and may have newer records of the key"
+            yield f"partitions {partitions} do not respond, and may have newer records of the key"
         for partition, record in self.unreadable:
             yield f"{topic}-{partition}@{record.offset} may have the key: {record.problem}"
         if self.schema_problem:
             yield f"keys with a schema were not compared: {self.schema_problem}"
         if self.unfinished:
-            yield f"partitions {', '.join(map(str, self.unfinished))} were not searched to their start in time"
+            yield (
+                f"the search of partitions {', '.join(map(str, self.unfinished))} timed out before it reached the "
+                "log start"
+            )
 
 
 class KeySearch:
@@ -197,13 +200,13 @@ class KeySearch:
         while begin < end:
             begin, data = await cursor.read_partition(part, begin, wait_ms=_WAIT_MS)
             if data.error_code in LED_ELSEWHERE or empty_answers == _EMPTY_ANSWERS:
-                raise NoAnswerError(f"{name}: the leader gives no records")
+                raise NoAnswerError(f"{name}: the leader returned no records")
             must_succeed(f"{name} at offset {begin}", data)
             batches = self._reader.batches(data, begin, end)
             try:
                 matches, unreadable = await self._reader.run(partial(self._scan, batches))
             except ProtocolError as problem:
-                raise ClusterRefusedError(f"{name}: a batch behind offset {begin} cannot be read: {problem}") from None
+                raise ClusterRefusedError(f"{name}: a batch after offset {begin} cannot be read: {problem}") from None
             for record in matches:
                 last.add(record)
             room = _MAX_UNREADABLE - len(self._result.unreadable)

@@ -30,12 +30,12 @@ class KeyElsewhere:
     def warning(self, *, has_tombstones: bool) -> str:
         partitions = ", ".join(dict.fromkeys(str(form.partition) for form in self.forms))
         if has_tombstones and self.gap:
-            return f"other partitions may keep the key, because {self.gap}. `topic erase --check` finds them"
+            return f"other partitions may still contain the key, because {self.gap}. `topic erase --check` finds them"
         if has_tombstones:
             return partitions and f"the key has values in partitions {partitions}, which get a tombstone"
         return partitions and (
-            f"partitions {partitions} have earlier records of a key that goes to another partition now. Consumers may "
-            "read them out of order, and compaction keeps both: choose the partition with --partition"
+            f"partitions {partitions} have earlier records of a key that now maps to a different partition. "
+            "Consumers may read them out of order, and compaction keeps both: choose the partition with --partition"
         )
 
 

@@ -212,8 +212,8 @@ def record_of_json(fields: Any) -> RecordLine:
     """Takes JSON as `topic consume --format json` prints it. Raises `LineError`."""
     if not isinstance(fields, dict) or "value" not in fields:
         raise LineError(
-            "a record is a JSON object with at least a value. To write whole objects as values, pass them on one line "
-            "each, without --format json: jq -c '.[]' FILE | sprawl-admin topic produce TOPIC"
+            "each record must be a JSON object with a `value` field. To write whole objects as values, pass them on "
+            "one line each, without --format json: jq -c '.[]' FILE | sprawl-admin topic produce TOPIC"
         )
     return RecordLine(
         _bytes(fields.get("key")),
@@ -235,7 +235,7 @@ def _whole(fields: dict[str, Any], name: str, minimum: int) -> int | None:
     except (TypeError, ValueError, OverflowError):
         whole = minimum - 1
     if not minimum <= whole <= _LARGEST or isinstance(number, bool) or (isinstance(number, float) and whole != number):
-        raise LineError(f"{name} is {json.dumps(number)}: a whole number from {minimum} on, of at most 64 bits, is due")
+        raise LineError(f"{name} is {json.dumps(number)}, but must be a 64-bit integer of at least {minimum}")
     return whole
 
 
@@ -244,15 +244,15 @@ def _headers(headers: Any) -> Iterator[Header]:
     if isinstance(headers, dict):
         headers = [{"name": name, "value": value} for name, value in headers.items()]
     if headers is not None and not isinstance(headers, list):
-        raise LineError('headers are [{"name": ..., "value": ...}, ...] or {name: value, ...}')
+        raise LineError('headers must be [{"name": ..., "value": ...}, ...] or {name: value, ...}')
     for header in headers or ():
         name = header.get("name", header.get("key")) if isinstance(header, dict) else None
         if not isinstance(name, str):
-            raise LineError(f"{json.dumps(header)} is no header: its name must be a text")
+            raise LineError(f"{json.dumps(header)} is not a valid header: its name must be a string")
         try:
             name.encode("utf-8", "surrogateescape")  # as records have names that are not UTF-8
         except UnicodeEncodeError as problem:
-            raise LineError(f"{json.dumps(name)} is no name of a header: {problem}") from None
+            raise LineError(f"{json.dumps(name)} is not a valid header name: {problem}") from None
         yield name, _bytes(header.get("value"))
 
 

@@ -124,7 +124,7 @@ class Reader:
     def _taken(self, part: Partition, data: PartitionData) -> Iterator[Record]:
         name = f"{part[0]}-{part[1]}"
         if data.error_code in LED_ELSEWHERE:
-            raise ClusterRefusedError(f"{name} had no leader for too long; `cluster doctor` says why")
+            raise ClusterRefusedError(f"{name} has had no leader for too long; run `cluster doctor` to find the cause")
         must_succeed(f"{name} at offset {self.position[part]}", data)
         begun, end = self.position[part], self._ends.get(part, INT64_MAX)
         batches = StoredBatches.fetched(data, begun, end, self._largest)
@@ -139,7 +139,7 @@ class Reader:
             self.position[part] = max(self.position[part], batches.next_offset)
         except ProtocolError as problem:
             raise ClusterRefusedError(
-                f"{name}: what is stored at {self.position[part]} cannot be read: {problem}"
+                f"{name}: the batch at offset {self.position[part]} cannot be read: {problem}"
             ) from None
         stable = data.last_stable_offset
         if self._committed and self.position[part] == begun and 0 <= stable <= begun < self._ends.get(part, 0):

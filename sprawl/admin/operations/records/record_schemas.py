@@ -118,7 +118,7 @@ class RecordSchemas:
             except RegistryError:
                 raise
             except SchemaError as refusal:
-                problem = problem or SchemaError(f"the {part} does not fit schema {name}: {refusal}")
+                problem = problem or SchemaError(f"the {part} does not match schema {name}: {refusal}")
         assert problem is not None, "there is a value"
         raise problem
 
@@ -141,7 +141,7 @@ async def encoded(
                     if schemas is not None:
                         line = await schemas.encode(topic, line, chosen)
                     elif chosen or any(content.schema for content in line.contents.values()):
-                        raise SchemaError("the cluster keeps no schemas: name a registry by --schema-registry URL")
+                        raise SchemaError("the cluster has no schemas: specify a registry with --schema-registry URL")
                 except SchemaError as problem:
                     if done:
                         yield done

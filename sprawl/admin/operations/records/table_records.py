@@ -71,7 +71,7 @@ class TableRecords:
         """Raises `LineError`."""
         yield from self._records(self._rows.end())
         if self._titles and not self._has_records:
-            self._warn(f"the table has no rows below its titles: {', '.join(self._title_row)[:80]}")
+            self._warn(f"the CSV input has no rows after its header: {', '.join(self._title_row)[:80]}")
 
     def _records(self, rows: Iterable[TableRow]) -> Iterator[RecordLine]:
         for line, cells in rows:
@@ -79,7 +79,7 @@ class TableRecords:
                 if not self._titles:
                     self._begin(line, cells)
                 elif cells == self._title_row and len(cells) > 1:
-                    self._warn(f"line {line} is left out, because it repeats the titles")
+                    self._warn(f"line {line} was skipped, because it repeats the header")
                 else:
                     self._has_records = True
                     yield self._record(cells)
@@ -94,13 +94,13 @@ class TableRecords:
         self._has_fields = self._fields.keys() >= set(names) or not _names_parts(parts)
         self._titles = [name and f"{_FIELD}{name}" for name in names] if self._has_fields else parts
         if twice := [title for title, count in Counter(self._titles).items() if title and count > 1]:
-            raise LineError(f"two columns have the title {names[self._titles.index(twice[0])]!r}")
+            raise LineError(f"two columns are named {names[self._titles.index(twice[0])]!r}")
         if any(map(_LIKE_DATA.fullmatch, names)) or (len(names) == 1 and not names[0].isidentifier()):
-            self._warn(f"line {line} is taken for the titles, and is no record: {', '.join(names)[:80]}")
+            self._warn(f"line {line} is treated as the header, not as a record: {', '.join(names)[:80]}")
         if not self._has_fields and (unused := _unused(parts)):
             self._warn(
-                f"columns that are no part of a record are left out: {', '.join(map(repr, unused))}. "
-                f"To keep them, name all columns of the value {_FIELD}NAME"
+                f"unknown columns are ignored: {', '.join(map(repr, unused))}. To keep them, name each column of the "
+                f"value {_FIELD}NAME"
             )
 
     def _record(self, cells: Sequence[str]) -> RecordLine:
@@ -127,8 +127,8 @@ class TableRecords:
             if "," in cell and name != title and name not in self._fields and _WITH_COMMA.fullmatch(cell):
                 self._has_named_comma = True
                 self._warn(
-                    f"cells such as {cell[:40]!r} in {name!r} stay text: write numbers with a decimal point and "
-                    "without commas, or give the types with --value-schema"
+                    f"cells such as {cell[:40]!r} in {name!r} are kept as strings: write numbers with a decimal "
+                    "point and without commas, or specify the types with --value-schema"
                 )
                 return
 
@@ -136,8 +136,8 @@ class TableRecords:
         """Gives a title to a column that has a cell, but no title. Raises `LineError`."""
         title = f"{_FIELD}column{number}"
         if not self._has_fields or title in self._titles:
-            raise LineError(f"has {cell[:80]!r} in column {number}, which has no title")
-        self._warn(f"column {number} has no title, and becomes the field column{number}")
+            raise LineError(f"has {cell[:80]!r} in column {number}, which has no header")
+        self._warn(f"column {number} has no header, and becomes the field column{number}")
         self._titles[number - 1] = title
         return title
 
@@ -176,8 +176,8 @@ def _object(text: str, title: str) -> dict[str, Any]:
         parsed = None
     if isinstance(parsed, dict):
         return parsed
-    cut = ", because a spreadsheet has cut it off" if len(text) >= _SPREADSHEET else ""
-    raise LineError(f"the cell {title!r} is no JSON object{cut}: delete this column to use the others alone")
+    cut = ", because a spreadsheet has truncated it" if len(text) >= _SPREADSHEET else ""
+    raise LineError(f"the cell {title!r} is not a JSON object{cut}: delete this column to use only the other columns")
 
 
 def _of_row(row: Mapping[str, str], schema: Mapping[str, SchemaField]) -> dict[str, Any]:
@@ -327,7 +327,7 @@ def _moment(row: Mapping[str, str]) -> int | str | None:
     """Returns milliseconds since 1970. Raises `LineError`."""
     text = row.get("time") or row.get("timestamp") or ""
     if _IN_1970.fullmatch(text):
-        raise LineError(f"the time {text} would be in 1970: give milliseconds, or YYYY-MM-DD HH:MM:SS in UTC")
+        raise LineError(f"the time {text} would be in 1970: use milliseconds, or YYYY-MM-DD HH:MM:SS in UTC")
     if not text or text.isdecimal():
         return text or None
     try:

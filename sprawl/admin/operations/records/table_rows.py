@@ -83,7 +83,7 @@ class TableRows:
         if self._layout is None:
             yield from self._decide(by_all_rows=True, must=True)
         if self._begun:
-            raise LineError(f'the text ends within a quoted cell: its " is missing in {self._begun[0][:80]!r}')
+            raise LineError(f'the input ends inside a quoted cell: the closing " is missing in {self._begun[0][:80]!r}')
 
     def _decide(self, *, by_all_rows: bool, must: bool) -> Iterator[TableRow]:
         """Raises `LineError`."""
@@ -109,7 +109,7 @@ class TableRows:
             if "unexpected end" in str(problem):
                 return  # a quoted cell goes on in the next line
             if self._rows >= layout.headings:
-                raise LineError(f"{text[:80]!r} is no row of CSV: {problem}", self._lines) from None
+                raise LineError(f"{text[:80]!r} is not a valid CSV row: {problem}", self._lines) from None
             rows = [[text]]
         self._begun = []
         for cells in _filled(rows):
@@ -117,7 +117,7 @@ class TableRows:
             if self._rows > layout.headings:
                 yield TableRow(self._lines, cells)
             else:
-                self._warn(f"line {self._lines} is left out as a heading above the table: {''.join(cells)[:80]!r}")
+                self._warn(f"line {self._lines} was skipped as a title above the table: {''.join(cells)[:80]!r}")
 
 
 def _parsed(text: str, separator: str, *, strict: bool) -> list[list[str]]:
@@ -182,7 +182,7 @@ def _layout_by_punctuation(layouts: Sequence[_TableLayout], text: str) -> _Table
         return unspaced[0]
     first, second, *_ = (layout.separator for layout in layouts)
     raise LineError(
-        f"both {first!r} and {second!r} may separate the cells, because all rows fit both: name one, for example "
+        f"the delimiter is ambiguous, because both {first!r} and {second!r} match all rows: specify one, for example "
         f"with --separator {second!r}",
         1,
     )

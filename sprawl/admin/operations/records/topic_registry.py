@@ -98,4 +98,4 @@ class TopicRegistry:
         try:
             self._state.apply(key, None if value is None else json.loads(bytes(value)), timestamp)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-            log.debug("%s has a record that no registry wrote: %.200r", SCHEMAS_TOPIC, key)
+            log.debug("%s has a record that was not written by a schema registry: %.200r", SCHEMAS_TOPIC, key)

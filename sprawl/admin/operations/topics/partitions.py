@@ -136,7 +136,9 @@ async def plan_replicas(cluster: ClusterQueries, topic: str, count: int) -> list
     machines = await known_machines(cluster, brokers)
     racks = {broker.id: broker.rack for broker in brokers if broker.is_active}
     if count > len(racks):
-        raise ClusterRefusedError(f"{count} replicas need as many active brokers, and there are {len(racks)}", CONFLICT)
+        raise ClusterRefusedError(
+            f"replication factor {count} is larger than the number of active brokers ({len(racks)})", CONFLICT
+        )
     load = Counter(broker for partition in placed for broker in partition.replicas)
     rows = []
     for place in (candidate for candidate in placed if candidate.topic == topic):
@@ -154,7 +156,7 @@ async def plan_replicas(cluster: ClusterQueries, topic: str, count: int) -> list
         if target != list(place.replicas):
             rows.append(_move_row(place, target))
     if not any(partition.topic == topic for partition in placed):
-        raise ClusterRefusedError(f"there is no topic {topic}", NOT_FOUND)
+        raise ClusterRefusedError(f"topic {topic} does not exist", NOT_FOUND)
     return rows
 
 

@@ -86,22 +86,25 @@ async def undo_notes(cluster: ClusterQueries, names: Sequence[str]) -> list[str]
         return [await _undo_note(cluster, name, kept_ms) for name in names]
     except ClusterRefusedError:  # a user may have the right to delete a topic, but not to read settings
         return [
-            "`topic undelete NAME` undoes a deletion while `topic list --deleted` shows the topic; else it is final"
+            (
+                "`topic undelete NAME` undoes a deletion while `topic list --deleted` shows the topic; after that, "
+                "it is permanent"
+            )
         ]
 
 
 async def _undo_note(cluster: ClusterQueries, name: str, kept_ms: int) -> str:
     if not kept_ms:
-        obstacle = "this cluster keeps no deleted topics"
+        obstacle = "this cluster does not retain deleted topics"
     elif name in INTERNAL_TOPICS:
-        obstacle = "internal topics are not kept"
+        obstacle = "internal topics cannot be undeleted"
     else:
         settings = await settings_of(cluster, "topic", name)
         obstacle = why_kind_is_not_kept(
             OwnTopicSettings.described({setting.name: setting.value for setting in settings if setting.value})
         )
     if obstacle:
-        return f"the deletion of {name} is final: {obstacle}"
+        return f"the deletion of {name} is permanent: {obstacle}"
     return f"`sprawl-admin topic undelete {name} --yes` undoes the deletion, for up to {kept_ms / 3_600_000:.3g} h"
 
 
@@ -154,7 +157,7 @@ async def plan_purge(cluster: HttpQueries, names: Sequence[str]) -> list[Planned
         elif matches := [topic for topic in deleted if name in (topic.name, str(topic.id))]:
             plan += [PlannedPurge(topic.name, topic.id, topic.partitions, "deleted") for topic in matches]
         else:
-            raise ClusterRefusedError(f"there is no topic {name}, and no deleted one is kept", NOT_FOUND)
+            raise ClusterRefusedError(f"topic {name} does not exist, and is not among the deleted topics", NOT_FOUND)
     return plan
 
 

@@ -31,7 +31,7 @@ class _BlockingCall:
         """Raises `OSError` if the caller has given up."""
         self._socket = connected
         if self._is_aborted:
-            raise ConnectionAbortedError("the caller has given up")
+            raise ConnectionAbortedError("the caller has canceled the request")
 
     def abort(self) -> None:
         self._is_aborted = True

@@ -36,7 +36,7 @@ class RealDatagram:
         except TransportClosed:
             raise ConnectionError(f"the UDP endpoint on port {self.port} is closed") from None
         except OSError as error:  # of an earlier datagram or of this one: lost, which UDP may do to any
-            log.debug("datagram to %s, port %d, not sent: %s", host, port, error)
+            log.debug("cannot send a datagram to %s, port %d: %s", host, port, error)
 
     async def receive(self) -> tuple[bytes, tuple[str, int]]:
         address: Any

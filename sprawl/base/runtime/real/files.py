@@ -107,7 +107,7 @@ class RealFile:
         while data:
             wrote = os.pwrite(self._fd, data, offset)
             if wrote == 0:
-                raise OSError(errno.EIO, "the file takes no more bytes", self.path)
+                raise OSError(errno.EIO, "the file accepts no more bytes", self.path)
             data = data[wrote:]
             offset += wrote
             self._size = max(self._size, offset)
@@ -165,7 +165,7 @@ class RealFile:
     def truncate(self, size: int) -> None:
         self._check_open()
         if size > self._size:
-            raise ValueError(f"{self.path} has {self._size} bytes, it cannot be cut to {size}")
+            raise ValueError(f"{self.path} has {self._size} bytes, and cannot be truncated to {size}")
         os.ftruncate(self._fd, size)
         self.truncations += 1
         self._written_ns = time.time_ns()
@@ -226,7 +226,7 @@ class RealFile:
         while at < len(left):
             wrote = os.pwritev(self._fd, list(islice(left, at, at + _IOV_MAX)), position)
             if wrote == 0:
-                raise OSError(errno.EIO, "the file takes no more bytes", self.path)
+                raise OSError(errno.EIO, "the file accepts no more bytes", self.path)
             position += wrote
             while wrote:
                 whole = len(left[at])

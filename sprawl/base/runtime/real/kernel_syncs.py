@@ -96,7 +96,7 @@ class _Queue:
 
         context, one = ctypes.c_ulong(), ctypes.c_long(1)
         if call(ctypes.PyDLL, setup, ctypes.c_long(_MAXIMUM), ctypes.byref(context))():
-            raise OSError("the kernel refuses")
+            raise OSError("rejected by the kernel")
         self._request = ctypes.create_string_buffer(_REQUEST.size)
         self._event = ctypes.create_string_buffer(_EVENT.size)
         requests = (ctypes.c_void_p * 1)(ctypes.addressof(self._request))

@@ -219,7 +219,7 @@ class Acceptor:
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
             pass
         except OSError as problem:
-            log.warning("cannot accept a connection: %s; trying again in %.0f s", problem, _OUT_OF_FILES_SECONDS)
+            log.warning("cannot accept a connection: %s; retrying in %.0f s", problem, _OUT_OF_FILES_SECONDS)
             wait = _OUT_OF_FILES_SECONDS
         wait = max(wait, self._pace.take(accepted, self._loop.time()))
         if wait:

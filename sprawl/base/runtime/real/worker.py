@@ -118,7 +118,7 @@ class WorkerProcess:
     def check(self) -> None:
         code = self._process.poll()
         if code is not None:
-            how = f"was ended by signal {-code}" if code < 0 else f"ended with code {code}"
+            how = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
             raise OSError(f"the process of {self._function} {how}")
 
     async def stop(self) -> None:

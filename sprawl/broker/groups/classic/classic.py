@@ -217,8 +217,8 @@ class ClassicGroup:
         if not self._supports(request.protocol_type, request.strategies):
             raise ApiError(
                 ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
-                f"group {self.group_id} is of protocol type {self.protocol_type!r} and shares no assignment protocol"
-                f" with {[strategy.name for strategy in request.strategies]} of type {request.protocol_type!r}",
+                f"group {self.group_id} has protocol type {self.protocol_type!r}, and supports none of the assignors "
+                f"{[strategy.name for strategy in request.strategies]} of type {request.protocol_type!r}",
             )
 
     def _has_room_for(self, member_id: str) -> bool:
@@ -244,7 +244,7 @@ class ClassicGroup:
         elif request.instance_id is None and request.must_return_with_id:
             self._roster.pending.add(request.fresh_id)
             self._deadlines.set(session_of(request.fresh_id), now.monotonic_ms + request.session_timeout_ms)
-            message = "join again with the member id in this response"
+            message = "rejoin with the member ID from this response"
             self._outbox.answer(ticket, JoinAnswer(ErrorCode.MEMBER_ID_REQUIRED, message, request.fresh_id))
         else:
             self._add(ticket, request.fresh_id, request, now)
@@ -329,7 +329,7 @@ class ClassicGroup:
         elif not transactional:
             raise ApiError(
                 ErrorCode.UNKNOWN_MEMBER_ID,
-                f"group {self.group_id} has members ({self.state}): commit with a member id and its generation",
+                f"group {self.group_id} has members ({self.state}): commit with a member ID and its generation",
             )
         if not transactional and self.state is GroupState.COMPLETING_REBALANCE:
             raise self._is_rebalancing()
@@ -477,7 +477,7 @@ class ClassicGroup:
         if self.state is GroupState.DEAD:
             raise ApiError(
                 ErrorCode.COORDINATOR_NOT_AVAILABLE,
-                f"group {self.group_id} was deleted or moved to another node: find its coordinator again",
+                f"group {self.group_id} was deleted or moved to another broker: find its coordinator again",
             )
 
     def _must_not_rebalance(self) -> None:

@@ -36,7 +36,7 @@ class GroupMember:
         for strategy in self.strategies:
             if strategy.name == protocol_name:
                 return strategy.metadata
-        raise AssertionError(f"member {self.member_id} is in a generation by protocol {protocol_name}, not its own")
+        raise AssertionError(f"member {self.member_id} does not support the protocol {protocol_name} of its generation")
 
     def vote(self, candidates: frozenset[str]) -> str:
         """Returns the candidate that the member prefers."""

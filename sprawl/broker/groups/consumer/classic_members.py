@@ -50,7 +50,7 @@ class ClassicMembers:
         subscription = self._must_support(request)
         membership.must_have_room(member_id, instance_id)
         if request.member_id == NO_MEMBER and instance_id is None and request.must_return_with_id:
-            message = "join again with the member id in this response"
+            message = "rejoin with the member ID from this response"
             return JoinAnswer(ErrorCode.MEMBER_ID_REQUIRED, message, member_id)
         if instance_id is not None:
             if request.member_id != NO_MEMBER:
@@ -90,7 +90,7 @@ class ClassicMembers:
             return read_subscription(request.strategies[0].metadata)
         except ProtocolError as problem:
             raise ApiError(
-                ErrorCode.INCONSISTENT_GROUP_PROTOCOL, f"the metadata of {names[0]!r} is no subscription: {problem}"
+                ErrorCode.INCONSISTENT_GROUP_PROTOCOL, f"the metadata of {names[0]!r} is not a subscription: {problem}"
             ) from None
 
     def sync(self, request: SyncRequest, now: Instant, image: MetadataImage) -> SyncAnswer:
@@ -104,7 +104,7 @@ class ClassicMembers:
             if requested is not None and requested != expected:
                 raise ApiError(
                     ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
-                    f"member {member_id} was told {expected!r}, not {requested!r}",
+                    f"member {member_id} must use {expected!r}, not {requested!r}",
                 )
         current = self._state.current_of(member_id)
         if current.epoch < self._state.target_epoch and current.state is not MemberState.UNREVOKED_PARTITIONS:
@@ -176,7 +176,7 @@ class ClassicMembers:
             self._membership.expect(DeadlineKind.JOIN_PHASE, member_id, now)
         return ApiError(
             ErrorCode.REBALANCE_IN_PROGRESS,
-            f"group {self._state.group_id!r} has another assignment for member {member_id}: join again",
+            f"group {self._state.group_id!r} has a different assignment for member {member_id}: join again",
         )
 
 

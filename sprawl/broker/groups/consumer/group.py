@@ -129,7 +129,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
         if beat.epoch != current.epoch and not retries:
             raise ApiError(
                 ErrorCode.FENCED_MEMBER_EPOCH,
-                f"member {member_id} is at epoch {current.epoch}, not {beat.epoch}: give up all partitions and rejoin",
+                f"member {member_id} is at epoch {current.epoch}, not {beat.epoch}: revoke all partitions and rejoin",
             )
 
     def _check_release(self, beat: ConsumerHeartbeat) -> None:
@@ -140,7 +140,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
         if self.state.current_of(holder).epoch != LEAVING_FOR_A_WHILE:
             raise ApiError(
                 ErrorCode.UNRELEASED_INSTANCE_ID,
-                f"instance id {beat.instance_id!r} is in use by member {holder}: stop that consumer first",
+                f"instance ID {beat.instance_id!r} is in use by member {holder}: stop that consumer first",
             )
 
     def _leave(self, beat: ConsumerHeartbeat, image: MetadataImage) -> HeartbeatAnswer:

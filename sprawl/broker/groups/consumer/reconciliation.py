@@ -41,7 +41,8 @@ def reconcile(
         return _without_unsubscribed(current, topics, owned) if subscription_changed else current
     if current.state is MemberState.UNKNOWN and (owned is None or owned):
         raise ApiError(
-            ErrorCode.FENCED_MEMBER_EPOCH, "the member's state is not known here: give up all partitions and rejoin"
+            ErrorCode.FENCED_MEMBER_EPOCH,
+            "the coordinator has no state for this member: revoke all partitions and rejoin",
         )
     wanted = {partition for partition in target if partition[0] in topics}
     kept = {partition: epoch for partition, epoch in current.assigned.items() if partition in wanted}

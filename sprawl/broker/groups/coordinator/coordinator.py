@@ -283,7 +283,7 @@ class GroupCoordinator:
             try:
                 await shard.forget_topics(topics)
             except ApiError as refusal:
-                log.warning("%s: offsets of deleted topics not removed: %s", led.name, refusal.message)
+                log.warning("%s: cannot remove the offsets of deleted topics: %s", led.name, refusal.message)
 
     # Administration
 
@@ -347,7 +347,7 @@ def _listing(group_id: str, group: AnyGroup) -> GroupListing:
 
 def _check_group_id(group_id: str) -> None:
     if not group_id:
-        raise ApiError(ErrorCode.INVALID_GROUP_ID, "the group id must not be empty")
+        raise ApiError(ErrorCode.INVALID_GROUP_ID, "the group ID must not be empty")
 
 
 def _check_storable(*texts: str | None) -> None:

@@ -222,7 +222,7 @@ class GroupCoordinatorShard:
             elif (answer := await self.consumers.join(group_id, request)) is not None:
                 return answer
         if request.member_id != NO_MEMBER and self._shard.find(ClassicGroup, group_id) is None:
-            message = f"group {group_id!r} does not exist: join without a member id"
+            message = f"group {group_id!r} does not exist: join without a member ID"
             return JoinAnswer(ErrorCode.UNKNOWN_MEMBER_ID, message, request.member_id)
         self._shard.reject(ShareGroup, group_id, ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
         group = self._shard.group_or_new(group_id, self._now())
@@ -492,7 +492,7 @@ class GroupCoordinatorShard:
         await self._write_found(lambda: self._shard.deletion_of(group_id))
         log.info("group %s: deleted", group_id)
 
-    async def rebalance(self, group_id: str, member_id: str | None, reason: str = "an operator asked for it") -> None:
+    async def rebalance(self, group_id: str, member_id: str | None, reason: str = "requested by an operator") -> None:
         """Lets the members get their partitions anew. A named member is removed, and must join again. Raises
         `ApiError`."""
         group = self._shard.groups.get(group_id)
@@ -653,7 +653,7 @@ class GroupCoordinatorShard:
         """Ends a classic group if there is one. Its waiting members join the group that takes its place."""
         group = self._shard.forget_classic(group_id)
         if group is not None:
-            message = f"group {group_id!r} uses another protocol now"
+            message = f"group {group_id!r} now uses a different protocol"
             self._carry_out(group, group.end(ErrorCode.REBALANCE_IN_PROGRESS, message, self._now()))
 
     def succeed(self, group_id: str, successor: ClassicSuccessor) -> None:
@@ -670,7 +670,8 @@ class GroupCoordinatorShard:
         except TimeoutError:
             raise ApiError(
                 ErrorCode.COORDINATOR_NOT_AVAILABLE,
-                f"offsets not committed within offsets.commit.timeout.ms ({timeout_ms}), but may still be: try again",
+                f"the commit did not complete within offsets.commit.timeout.ms ({timeout_ms}), but may still "
+                "succeed: retry",
             ) from None
 
     # Clock, ids, lookups

@@ -110,7 +110,7 @@ class HeartbeatGroups(Generic[H]):
         if not draft.state.exists and beat.epoch != JOINING:
             raise ApiError(
                 ErrorCode.GROUP_ID_NOT_FOUND,
-                f"group {draft.state.group_id!r} is no {draft.group_type} group: rejoin",
+                f"group {draft.state.group_id!r} is not a {draft.group_type} group: rejoin",
             )
         return draft.heartbeat(beat, self._now(), self._image())
 
@@ -228,5 +228,5 @@ class HeartbeatGroups(Generic[H]):
     def _fenced(self, group_id: str, fencing: asyncio.Future[None]) -> None:
         problem = None if fencing.cancelled() else fencing.exception()
         if problem is not None:
-            log.warning("group %s: members not fenced, retrying: %s", group_id, problem)
+            log.warning("group %s: cannot fence members, retrying: %s", group_id, problem)
             self._timers.arm(group_id, self._now().monotonic_ms + _RETRY_MS)

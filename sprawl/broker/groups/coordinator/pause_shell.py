@@ -92,13 +92,19 @@ class GroupPauseShell:
 
         def decide(stored: StoredPause | None) -> StoredPause | None:
             if len(group_id) > _MAX_GROUP_ID_LENGTH:
-                message = f"a group ID over {_MAX_GROUP_ID_LENGTH} characters cannot be paused: stop the consumers"
+                message = (
+                    f"a group with an ID longer than {_MAX_GROUP_ID_LENGTH} characters cannot be paused: stop the "
+                    "consumers instead"
+                )
                 raise ApiError(ErrorCode.INVALID_REQUEST, message)
             if reason := why_no_pause(self._group(group_id)):
                 raise ApiError(ErrorCode.INVALID_REQUEST, f"group {group_id} cannot be paused: {reason}")
             if stored is not None and stored.is_paused and options.move_id:
                 if stored.move_id not in ("", options.move_id):
-                    message = f"{stored.pause.user} is moving group {group_id}: wait, or end that with `group resume`"
+                    message = (
+                        f"{stored.pause.user} is resetting the offsets of group {group_id}: wait, or cancel with "
+                        "`group resume`"
+                    )
                     raise ApiError(ErrorCode.NON_EMPTY_GROUP, message)
                 return stored
             if options.plan:
@@ -123,7 +129,7 @@ class GroupPauseShell:
     def check_still(self, group_id: str) -> None:
         """Raises `ApiError` unless the group's offsets can be moved."""
         if not self.status(group_id).stands_still:
-            message = f"group {group_id} does not stand still: pause it, and wait until no member has partitions"
+            message = f"group {group_id} is still consuming: pause it, and wait until no member has partitions"
             raise ApiError(ErrorCode.NON_EMPTY_GROUP, message)
 
     async def _change(self, group_id: str, decide: Callable[[StoredPause | None], StoredPause | None]) -> bool:
@@ -216,7 +222,7 @@ class GroupPauseShell:
                 await self.hold_starts(group_id, self.starts(group_id).partitions_to_hold())
                 await self._end_state_if_due(group_id)
             except ApiError as refusal:
-                log.warning("group %s: %s, but the group cannot follow yet; retrying: %s", group_id, reason, refusal)
+                log.warning("group %s: %s, but this cannot be applied yet; retrying: %s", group_id, reason, refusal)
             await sleep(_POLL_SECONDS)
 
     async def _run_after_pause(self, group_id: str) -> None:
@@ -225,7 +231,7 @@ class GroupPauseShell:
             try:
                 await self._release_starts(group_id, timers)
             except ApiError as error:
-                log.warning("group %s: start offsets not released, retrying: %s", group_id, error)
+                log.warning("group %s: cannot release its start offsets, retrying: %s", group_id, error)
             await sleep(_POLL_SECONDS)
         del self._tasks[group_id]
 

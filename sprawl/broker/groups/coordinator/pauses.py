@@ -43,8 +43,8 @@ def why_no_pause(group: AnyGroup) -> str | None:
         return None
     if group.protocol_type:
         return (
-            f"its members are of the protocol type {group.protocol_type!r}, and get no partitions from it. "
-            "For Connect, pause the connector, or the group of its sink"
+            f"its members use protocol type {group.protocol_type!r}, which does not assign partitions. For Kafka "
+            "Connect, pause the connector, or the consumer group of its sink"
         )
     return "no consumer has joined it, and consumers that call assign() choose their own partitions: stop them instead"
 
@@ -120,5 +120,5 @@ def check_late_commit(group: AnyGroup, stored: StoredPause, member_id: str, *, t
         has_epoch = isinstance(group, ConsumerGroup) and member_id and group.members[member_id].classic is None
         raise ApiError(
             ErrorCode.STALE_MEMBER_EPOCH if has_epoch else ErrorCode.ILLEGAL_GENERATION,
-            "an operator has moved the group's offsets: commit again after the next assignment",
+            "an operator has reset the group's offsets: commit again after the next assignment",
         )

@@ -91,12 +91,12 @@ class RetentionWaits:
         try:
             free = self._free_part() if topics else 1.0
         except OSError as problem:
-            log.warning("free disk space unknown, so retention waits as before: %s", problem)
+            log.warning("free disk space is unknown, so retention keeps waiting for groups: %s", problem)
             return
         was_filling, self._is_filling = self._is_filling, free < (_RELIEVED if self._is_filling else _FILLING)
         if self._is_filling and not was_filling:
             names = ", ".join(topics[:_MAX_NAMED]) + (" and others" if len(topics) > _MAX_NAMED else "")
-            reason = f"{free:.0%} of the disk is free, so retention no longer waits for the groups of {names}"
+            reason = f"only {free:.0%} of the disk is free, so retention no longer waits for the groups of {names}"
             self._observe(STOPS_WAITING, f"node {self._cluster.node_id}", f"{reason}: free or add disk space")
 
     async def _positions_of(self, group: str) -> GroupPositions:
@@ -109,7 +109,7 @@ class RetentionWaits:
             (answer,) = (await self._cluster.ask(request, OffsetFetchResponse, node)).groups
             check(answer.error_code, f"group {group}")
         except (ApiError, ClientError) as problem:
-            log.debug("group %s: offsets unknown, retention waits at the former ones: %s", group, problem)
+            log.debug("group %s: cannot read its offsets, so retention uses the last known ones: %s", group, problem)
             return former
         return {
             (topic.topic_id, partition.partition_index): max(partition.committed_offset, 0)

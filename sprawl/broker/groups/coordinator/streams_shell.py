@@ -38,7 +38,7 @@ class StreamsGroupShell(HeartbeatGroups[StreamsGroup]):
         if not isinstance(present, ClassicGroup) or not present.is_empty or present.pending_members:
             raise ApiError(
                 ErrorCode.GROUP_ID_NOT_FOUND,
-                f"group {group_id!r} is no streams group: stop its members first, or choose another application.id",
+                f"group {group_id!r} is not a streams group: stop its members first, or choose another application.id",
             )
         replaced = () if present.stored is None else (GroupRecord(group_id, None),)
         return self._shard.new(StreamsGroup, group_id), replaced

@@ -118,7 +118,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
             statuses.append(StatusDetail(StreamsStatus.STALE_TOPOLOGY, detail))
         if state.epoch > state.target_epoch:
             first = now.monotonic_ms < sessions.first_assignment_ms
-            detail = "The group waits for more members." if first else "The next assignment is not ready yet."
+            detail = "The group is waiting for more members." if first else "The next assignment is not ready yet."
             statuses.append(StatusDetail(StreamsStatus.ASSIGNMENT_DELAYED, detail))
         if membership.topic_plan.problem is not None:
             statuses.append(membership.topic_plan.problem)
@@ -151,7 +151,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
             if holder not in (None, member_id) and state.current_of(holder or "").epoch != LEAVING_FOR_A_WHILE:
                 raise ApiError(
                     ErrorCode.UNRELEASED_INSTANCE_ID,
-                    f"instance id {beat.instance_id!r} is in use by member {holder}: stop that instance first",
+                    f"instance ID {beat.instance_id!r} is in use by member {holder}: stop that instance first",
                 )
             return
         self.membership.must_have(member_id, beat.instance_id)
@@ -166,7 +166,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
         if beat.epoch != current.epoch and not retries:
             raise ApiError(
                 ErrorCode.FENCED_MEMBER_EPOCH,
-                f"member {member_id} is at epoch {current.epoch}, not {beat.epoch}: give up all tasks and rejoin",
+                f"member {member_id} is at epoch {current.epoch}, not {beat.epoch}: revoke all tasks and rejoin",
             )
 
     def _take_topology(self, beat: StreamsHeartbeat) -> None:
@@ -180,8 +180,8 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
         elif sent != state.topology:
             raise ApiError(
                 ErrorCode.INVALID_REQUEST,
-                f"group {state.group_id!r} has another topology, and topologies cannot be changed: use another"
-                " application.id, or stop all members and delete the group",
+                f"group {state.group_id!r} has a different topology, and topologies cannot be changed: use another "
+                "application.id, or stop all members and delete the group",
             )
 
     # Members

@@ -37,7 +37,8 @@ def reconcile_tasks(state: StreamsGroupState, member_id: str, owned: AssignedTas
             return current
         case MemberState.UNKNOWN if owned is None or owned != AssignedTasks():
             raise ApiError(
-                ErrorCode.FENCED_MEMBER_EPOCH, "the member's state is not known here: give up all tasks and rejoin"
+                ErrorCode.FENCED_MEMBER_EPOCH,
+                "the coordinator has no state for this member: revoke all tasks and rejoin",
             )
     kept = {task: epoch for task, epoch in current.active.items() if task in target.active}
     revoking = {task: epoch for task, epoch in current.active.items() if task not in target.active}

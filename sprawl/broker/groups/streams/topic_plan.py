@@ -65,7 +65,8 @@ def check_topology(topology: StreamsTopology) -> None:
         for changelog in subtopology.changelogs:
             if changelog.partitions:
                 raise invalid_topology(
-                    f"changelog {changelog.name!r} has {changelog.partitions} partitions, but the broker decides that"
+                    f"changelog {changelog.name!r} specifies {changelog.partitions} partitions, but only the broker "
+                    "may set that number"
                 )
     _repartition_counts(topology, lambda _: 1)
 

@@ -220,7 +220,7 @@ class BucketAuditor:
                     else:
                         read_log.warning("%s-%d: %s", *key, cause)
             except StoreError as error:
-                read_log.info("segment %s not checked, retrying later: %s", segment.id, error)
+                read_log.info("cannot check segment %s, retrying later: %s", segment.id, error)
                 unread.append(segment)
         return unread
 

@@ -82,7 +82,7 @@ def check_holes(backup: Backup) -> Iterator[TierFinding]:
             base = backed.segment.base_offset
             if position and base > expected:
                 name = objects_of(key, backed.segment)[0]
-                yield finding_in(Trouble.HOLE, name, key, expected, base, "no segment has the offsets before it")
+                yield finding_in(Trouble.HOLE, name, key, expected, base, "no segment contains the preceding offsets")
             expected = max(expected, backed.end_offset)
 
 
@@ -106,7 +106,7 @@ def check_coverage(contents: Restorable, now_ms: int) -> tuple[list[TierFinding]
         name = f"{topic.name}-{index}"
         counts = backup.histories[CLUSTER].of(str(topic.id))
         if any(time_ms <= due_ms and index < int(count or 0) for time_ms, count in counts):
-            cause = "its leader has written nothing about it to this bucket"
+            cause = "its leader has not written any backup of it to this bucket"
             findings.append(finding_in(Trouble.NO_BACKUP, name, (topic.id, index), 0, -1, cause))
         else:
             new.append(name)

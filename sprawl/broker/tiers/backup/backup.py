@@ -133,8 +133,8 @@ def damaged_body(where: str, error: Exception) -> BadBackup:
 
 def _damaged(where: str, why: str) -> BadBackup:
     return BadBackup(
-        f"{where} is damaged ({why}). If the cluster still runs, delete this object: the cluster writes a new one "
-        "within sprawl.tier.backup.interval.ms. Otherwise restore an older version of the object, or a copy of "
+        f"{where} is damaged ({why}). If the cluster is still running, delete this object: the cluster writes a new "
+        "one within sprawl.tier.backup.interval.ms. Otherwise restore an older version of the object, or a copy of "
         "the bucket"
     )
 

@@ -74,7 +74,7 @@ class BackupAges:
         self.target_seconds = target_seconds
         self.covered = frozenset[UUID]()
         """The topics whose partitions the last look has measured."""
-        self._records = NodeBackup(0.0, _OWN_STATE, "the node has just started", target_seconds, ())
+        self._records = NodeBackup(0.0, _OWN_STATE, "the broker has just started", target_seconds, ())
         self._partitions = partitions
         self._catalogs = catalogs
         self._segment_tag = segment_tag
@@ -107,7 +107,7 @@ class BackupAges:
             arrivals.observe(self._uploaded(partition), end, now)
             covered.add(partition.topic_id)
             if (age := self.age(partition)) is None:
-                unknown = f"the bucket lacks records of {partition} that are older than its leadership"
+                unknown = f"the bucket lacks records of {partition} from before the broker became its leader"
             elif age > oldest[0]:
                 oldest = age, str(partition)
         self._arrivals, self._checked_at, self.covered = led, began, frozenset(covered)
@@ -118,7 +118,7 @@ class BackupAges:
         records = self._records
         age = records.age_seconds + self._clock.monotonic() - self._checked_at
         if state_age < 0:
-            return replace(records, age_seconds=age, unknown="no backup was written since the node's start")
+            return replace(records, age_seconds=age, unknown="no backup has been written since the broker started")
         if state_age > age:
             return replace(records, age_seconds=state_age, oldest=_OWN_STATE)
         return replace(records, age_seconds=age)

@@ -73,7 +73,7 @@ async def compare_stamp_at_start(store: ObjectStore, stamps: DirectoryStamps) ->
         async with asyncio.timeout(_START_SECONDS):
             stamp, _ = await _read_stamp(store, stamps.directory_id)
     except (StoreError, TimeoutError) as problem:
-        log.info("data directory not compared with %s yet: %s", store.url, str(problem) or "no answer")
+        log.info("cannot compare the data directory with %s yet: %s", store.url, str(problem) or "no answer")
     else:
         stamps.check(stamp, store.url)
 
@@ -272,7 +272,7 @@ class BucketFence:
             try:
                 await self._closing_on_loss(self._bind_first())
             except StoreError as problem:
-                log.warning("the cluster is not bound to %s yet, retrying: %s", self.store.url, problem)
+                log.warning("cannot bind the cluster to %s yet, retrying: %s", self.store.url, problem)
                 await sleep(_SHORT_RETRY_SECONDS)
 
     async def _keep_verified(self) -> None:
@@ -281,7 +281,7 @@ class BucketFence:
             try:
                 await self.verify()
             except StoreError as problem:
-                log.debug("%s not verified in the background: %s", self.store.url, problem)
+                log.debug("background verification of %s failed: %s", self.store.url, problem)
             self._refresh.clear()
 
     async def _closing_on_loss(self, check: Awaitable[None]) -> None:
@@ -296,7 +296,7 @@ class BucketFence:
         if binding is None or binding == bucket_binding(before, self.region):
             return
         if binding.is_reset:
-            self._close(StoreUnavailable("the cluster has started over, and its new bucket has not been checked yet"))
+            self._close(StoreUnavailable("the cluster's bucket was reset, and the new bucket has not been checked yet"))
         self._refresh.set()
         self.retry_now()
 
@@ -382,7 +382,7 @@ class BucketFence:
         if is_behind and not is_only_voter:
             raise StoreUnavailable(f"the backup in {url} has newer metadata than the broker", _OTHER_HISTORY)
         if any(topic.name == TIER_TOPIC and topic.id not in image.topics_by_id for topic in backed.topics):
-            raise ForeignBucket(f"{url} has the records of an earlier cluster with the same id", _OTHER_HISTORY)
+            raise ForeignBucket(f"{url} has the records of an earlier cluster with the same ID", _OTHER_HISTORY)
         if is_behind:
             evidence = f"the backup in {url} has newer metadata"
             if self._stamps is not None and TIER_TOPIC in image.topics:

@@ -141,7 +141,7 @@ class FormerObjects:
                     self.listed, polls = await self.summary(names(), is_used, whole=False), 0
                 polls += 1
             except StoreError as problem:
-                log.warning("objects of the former cluster not listed, retrying: %s", problem)
+                log.warning("cannot list the objects of the former cluster, retrying: %s", problem)
 
     async def _inherited_by(self, recovery_id: str) -> frozenset[str]:
         """A recovery that could not read the bucket has taken over nothing."""
@@ -150,7 +150,7 @@ class FormerObjects:
             try:
                 ids = msgspec.json.decode(await self.first.get(key), type=frozenset[str])
             except (NotFound, Corrupt, msgspec.DecodeError) as problem:
-                log.info("%s cannot be read, so all objects of the former cluster stay: %s", key, problem)
+                log.info("%s cannot be read, so all objects of the former cluster are kept: %s", key, problem)
             self._inherited[recovery_id] = ids
         return self._inherited[recovery_id]
 
@@ -168,7 +168,7 @@ class FormerObjects:
             except NotFound:
                 log.debug("%s does not exist: the former cluster had no pages", key)
             except (Corrupt, msgspec.DecodeError) as problem:
-                log.warning("%s cannot be read, so the old segments of the former cluster stay: %s", key, problem)
+                log.warning("%s cannot be read, so the old segments of the former cluster are kept: %s", key, problem)
             self._inherited_pages[recovery_id] = dict(pages)
         return self._inherited_pages[recovery_id]
 

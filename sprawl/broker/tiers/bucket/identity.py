@@ -61,7 +61,7 @@ class ExpectedBucket:
     def _without_marker(self, url: str, trace: BackupTrace) -> Marker:
         if trace.owner not in ("", self.own.cluster_id, *self.own.former):
             raise ForeignBucket(
-                f"{url} has no {MARKER}, but the backup of cluster {trace.owner}",
+                f"{url} has no {MARKER}, but contains the backup of cluster {trace.owner}",
                 f"Choose another bucket or prefix ({self.region.setting}), or use `sprawl-admin cluster restore`",
             )
         if self.binding is None and self.was_used and not trace.owner:
@@ -85,7 +85,8 @@ class ExpectedBucket:
         if marker.recovery != own.recovery:
             raise ForeignBucket(
                 f"{url} belongs to the brokers of recovery {marker.recovery or 'none'}",
-                "`sprawl recover-quorum` has run elsewhere: stop the broker, and let it join with an empty directory",
+                "`sprawl recover-quorum` was run on another host: stop the broker, and rejoin it with an empty "
+                "directory",
             )
         return replace(marker, is_pending=False)
 

@@ -96,7 +96,10 @@ async def read_trash_markers(store: ObjectStore, names: Sequence[str]) -> list[T
                 notes.append(msgspec.json.decode(await store.get(key), type=TrashMarker))
         except (Corrupt, msgspec.DecodeError) as problem:
             log.error(
-                "%s in %s is damaged, and its segment stays until you delete the note: %s", key, store.url, problem
+                "%s in %s is damaged, so its segment is kept until you delete this trash entry: %s",
+                key,
+                store.url,
+                problem,
             )
 
     await side_by_side(names, read, _AT_ONCE)

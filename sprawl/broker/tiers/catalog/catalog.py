@@ -209,7 +209,9 @@ class Catalog:
                 self.tail = replace(self.tail, until=record.offset)
             return None
         if record.leader_epoch < self.leader_epoch:
-            return f"the record has leader epoch {record.leader_epoch}, but epoch {self.leader_epoch} has begun"
+            return (
+                f"the record has leader epoch {record.leader_epoch}, but epoch {self.leader_epoch} has already started"
+            )
         self.leader_epoch = record.leader_epoch
         match record.kind:
             case RecordKind.CLAIM:
@@ -244,22 +246,22 @@ class Catalog:
     def _page_written(self, record: TierRecord) -> str | None:
         page = record.segment
         if page is None or not page.paged:
-            return "it names no page"
+            return "it refers to no page"
         if page.id in self._entries:
             return None
         sources = self._chain[self._place_of(page.base_offset) : self._place_of(page.end_offset)]
         if not sources or digest_of(sources) != record.replaces:
-            return "the segments of the page have changed since"
+            return "the page's segments have changed"
         self._exchange(sources, [page], record)
         return None
 
     def _page_opened(self, record: TierRecord) -> str | None:
         page = self._entries.get(record.subject)
         if page is None or page.state is not SegmentState.COPY_FINISHED:
-            return "the page has left the tier"
+            return "the page was deleted from the tier"
         ids = {segment.id for segment in record.segments if segment.id not in self._entries}
         if not 0 < page.segment.paged == len(ids) == len(record.segments):
-            return "it has other segments than the page"
+            return "its segments differ from those of the page"
         self._exchange([page], record.segments, record)
         return None
 
@@ -300,12 +302,12 @@ class Catalog:
     def _copy_started(self, record: TierRecord) -> str | None:
         segment = record.segment
         if segment is None or segment.end_offset <= segment.base_offset:
-            return "it names no segment"
+            return "it refers to no segment"
         known = self._entries.get(segment.id)
         if known is not None:
             return None if known.state is SegmentState.COPY_STARTED else f"the segment is {known.state.value}"
         if self.page_at(segment.base_offset) is not None:  # or a late repetition would have its segment deleted
-            return "a page has its offsets"
+            return "a page already covers its offsets"
         self._entries[segment.id] = self._open[segment.id] = Entry(
             segment, SegmentState.COPY_STARTED, record.leader_epoch, record.time_ms, segment.end_offset
         )
@@ -323,7 +325,7 @@ class Catalog:
         if known.leader_epoch != record.leader_epoch:
             return f"its upload was started in leader epoch {known.leader_epoch}"
         if (segment.base_offset, segment.end_offset) != (known.segment.base_offset, known.segment.end_offset):
-            return "it has other offsets than when it was started"
+            return "its offsets have changed since the upload started"
         if record.replaces:
             refusal = self._replace(record, known)
         elif segment.base_offset < self.end_offset:
@@ -343,13 +345,13 @@ class Catalog:
         """Replaces one segment, or several in a row, of which the record names the first."""
         first = self._entries.get(record.replaces)
         if first is None or first.state is not SegmentState.COPY_FINISHED:
-            return "the segment that it replaces has left the tier"
+            return "the segment that it replaces was deleted from the tier"
         begin = end = self._place_of(first.segment.base_offset)
         while end < len(self._chain) and self._chain[end].segment.base_offset < by.end_offset:
             end += 1
         former = self._chain[begin:end]
         if not former or (by.segment.base_offset, by.end_offset) != (first.segment.base_offset, former[-1].end_offset):
-            return "it has other offsets than the segments that it replaces"
+            return "its offsets differ from those of the segments that it replaces"
         self._splice(begin, end, [by])
         for each in former:
             self._begin_deletion(each, record)

@@ -52,7 +52,7 @@ class Catalogs:
             del self._catalogs[key]
         if refusal is not None:
             self.refused += 1
-            log.info("%s of %s-%d by node %d ignored: %s", record.kind.value, *key, record.node, refusal)
+            log.info("ignored %s of %s-%d from broker %d: %s", record.kind.value, *key, record.node, refusal)
         waiting = self._waiting.pop(record.token, None)
         if waiting is not None and not waiting.done():
             waiting.set_result(refusal)

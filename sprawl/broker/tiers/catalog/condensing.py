@@ -58,7 +58,7 @@ class Condensing:
                         await self._condense(owned)
                 except (ApiError, TimeoutError) as problem:
                     log.info(
-                        "__sprawl_tier-%d: snapshot not written, retrying: %s",
+                        "__sprawl_tier-%d: cannot write a snapshot, retrying: %s",
                         owned.index,
                         str(problem) or repr(problem),
                     )

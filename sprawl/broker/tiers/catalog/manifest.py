@@ -112,7 +112,7 @@ class Manifest:
         try:
             fields = json.loads(raw)
             if fields["format"] != _FORMAT:
-                raise BadSegment(f"a manifest of format {fields['format']}, this node knows {_FORMAT}")
+                raise BadSegment(f"the manifest has format {fields['format']}, but this broker supports {_FORMAT}")
             producers = fields["producers"]
             origin = Origin(
                 str(fields["cluster_id"]),
@@ -135,7 +135,7 @@ class Manifest:
                 tuple(TransactionIndexEntry(*map(int, each)) for each in fields.get("aborted_transactions", ())),
             )
         except MALFORMED_JSON as error:
-            raise BadSegment(f"no manifest: {error!r}") from error
+            raise BadSegment(f"invalid manifest: {error!r}") from error
 
     def aborted_within(self, start: int, end: int) -> list[TransactionIndexEntry]:
         """The aborted transactions that may have records from offset `start` up to `end`."""
@@ -210,7 +210,7 @@ class ManifestBuilder:
         if self._left:
             raise BadSegment(f"the segment ends within a batch, at byte {self.size}")
         if self._due > self._end:
-            raise BadSegment(f"the segment goes up to offset {self._due}, not {self._end}")
+            raise BadSegment(f"the segment ends at offset {self._due}, not {self._end}")
         found = replace(segment, size=self.size, max_timestamp=self.max_timestamp)
         aborted = tuple(sorted(self._aborted_here, key=lambda each: (each.first_offset, each.producer_id)))
         return Manifest(origin, found, self._total, self._chunk_bytes, tuple(self._chunks), producers, aborted)
@@ -219,14 +219,17 @@ class ManifestBuilder:
         try:
             header = read_header(data, at)
         except ProtocolError as error:
-            raise BadSegment(f"no batch where offset {self._due} should be: {error}") from None
+            raise BadSegment(f"no valid batch at offset {self._due}: {error}") from None
         if not check_crc(data, at, header):
             raise BadSegment(f"the batch at offset {header.base_offset} has a wrong checksum")
         if header.next_offset <= self._due:
-            raise BadSegment(f"a batch at offset {header.base_offset} where {self._due} is due")
+            raise BadSegment(f"a batch at offset {header.base_offset} where {self._due} was expected")
         epoch = self._epochs.epoch_of(header.base_offset)
         if epoch not in (-1, header.partition_leader_epoch):
-            raise BadSegment(f"the batch at offset {header.base_offset} is of leader epoch {epoch}, and says another")
+            raise BadSegment(
+                f"the batch at offset {header.base_offset} belongs to leader epoch {epoch}, but its header has a "
+                "different epoch"
+            )
         self._due = header.next_offset
         self._mark_aborted(header)
         newest = newest_timestamp(data, at, header)

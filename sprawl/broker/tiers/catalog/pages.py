@@ -72,7 +72,7 @@ def parse_page(raw: Content) -> tuple[TierSegment, ...]:
             for id_, base, end, size, newest, epochs, checksum in json.loads(raw)["segments"]
         )
     except MALFORMED_JSON as error:
-        raise BadSegment(f"no page: {error!r}") from error
+        raise BadSegment(f"invalid catalog page: {error!r}") from error
 
 
 def page_of(page_id: str, segments: Sequence[TierSegment]) -> tuple[TierSegment, bytes]:
@@ -108,9 +108,9 @@ async def read_page(store: ObjectStore, key: TopicIdPartition, page: TierSegment
             raise LostPage(
                 f"{name} is missing or damaged, and so is a manifest between offsets {page.base_offset} and "
                 f"{page.end_offset}",
-                "Bring the page back from a copy of the bucket",
+                "Restore the page from a copy of the bucket",
             ) from problem
-        log.warning("%s cannot be read, so its manifests were read: %s", name, problem)
+        log.warning("%s cannot be read, so its manifests were read instead: %s", name, problem)
         return segments
 
 

@@ -119,7 +119,7 @@ class TierRecord:
         try:
             fields = json.loads(raw)
             if fields["version"] != 1:
-                raise ValueError(f"a record of version {fields['version']}, which only a newer Sprawl reads")
+                raise ValueError(f"a record of version {fields['version']}, which requires a newer Sprawl")
             segment = fields.get("segment")
             return cls(
                 RecordKind(fields["kind"]),

@@ -92,7 +92,7 @@ class SnapshotPart:
         try:
             fields = json.loads(raw)
             if fields["version"] != _FORMAT:
-                raise ValueError(f"a snapshot of version {fields['version']}, which only a newer Sprawl reads")
+                raise ValueError(f"a snapshot of version {fields['version']}, which requires a newer Sprawl")
             return cls(
                 str(fields["token"]),
                 int(fields["as_of"]),

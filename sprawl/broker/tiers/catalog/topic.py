@@ -109,7 +109,9 @@ class TierTopic:
         if TIER_TOPIC not in image.topics:
             alive = sum(broker.active for broker in image.brokers.values())
             if alive < min(len(image.brokers), 2):
-                raise ApiError(ErrorCode.INVALID_REPLICATION_FACTOR, "one live node is too few for tier metadata")
+                raise ApiError(
+                    ErrorCode.INVALID_REPLICATION_FACTOR, "one active broker is not enough for the tier's metadata"
+                )
             try:
                 replicas = min(_REPLICAS, max(alive, 1))
                 await self._dependencies.any_controller.make_topic(TIER_TOPIC, PARTITIONS, replicas, CONFIGS)
@@ -217,7 +219,7 @@ class TierTopic:
                 if not all(taken):
                     await sleep(_PAUSE)
             except (ApiError, ClientError, ProtocolError) as problem:
-                log.debug("%s not read from node %d, retrying: %s", TIER_TOPIC, leader, problem)
+                log.debug("cannot read %s from broker %d, retrying: %s", TIER_TOPIC, leader, problem)
                 await sleep(_PAUSE)
 
     async def _ask_for_ends(self, client: TopicClient, led: list[int]) -> None:

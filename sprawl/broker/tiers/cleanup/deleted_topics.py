@@ -55,7 +55,7 @@ class DeletedTopics:
                 if polls % _POLLS == 0:
                     await self._orphaned_objects.clean_up()
             except _ERRORS as problem:
-                log.warning("cloud tier: cleanup not finished, retrying: %s", str(problem) or repr(problem))
+                log.warning("cloud tier: cleanup failed, retrying: %s", str(problem) or repr(problem))
 
     # -- topics that are gone -------------------------------------------------------------------------------
 
@@ -71,7 +71,9 @@ class DeletedTopics:
                 except StoreUnavailable:
                     raise
                 except _ERRORS as problem:
-                    log.warning("%s-%d: not deleted from the tier, retrying: %s", *key, str(problem) or repr(problem))
+                    log.warning(
+                        "%s-%d: cannot delete it from the tier, retrying: %s", *key, str(problem) or repr(problem)
+                    )
 
     def _is_gone(self, topic_id: UUID) -> bool:
         """Returns True if the topic was missing for the whole grace time. Only a node with a current image may tell."""

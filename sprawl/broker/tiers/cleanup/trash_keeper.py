@@ -67,7 +67,7 @@ class TrashKeeper:
                 await self._scan()
             except (StoreError, ApiError) as problem:
                 self.bytes_by_topic = None
-                log.warning("cloud tier: trash not emptied, retrying: %s", problem)
+                log.warning("cloud tier: cannot empty the trash, retrying: %s", problem)
             await sleep(min(max(self._bucket.delete_grace_ms / 1000, _MIN_SECONDS), _MAX_SECONDS))
 
     async def _scan(self) -> None:

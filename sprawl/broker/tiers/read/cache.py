@@ -141,7 +141,7 @@ class ChunkCache:
                 if self._volume.has_producers and name in self._disk:
                     await self._sync(name, len(data))
         except OSError as problem:
-            log.warning("chunk %d of segment %s not cached: %s", name[1], name[0], problem)
+            log.warning("cannot cache chunk %d of segment %s: %s", name[1], name[0], problem)
             self._forget(name)
 
     async def _sync(self, name: Name, size: int) -> None:

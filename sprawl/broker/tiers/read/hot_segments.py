@@ -191,7 +191,7 @@ class HotSegmentCache:
                 await self._bring(*found)
                 self._counters.placed_segments += 1
             except (StoreError, BadSegment) as problem:
-                log.info("frequently read segment %s not cached: %s", segment_id, problem)
+                log.info("cannot cache the frequently read segment %s: %s", segment_id, problem)
                 self._hot_segments.gone(segment_id)
                 self._cache.unpin(segment_id)
 

@@ -231,7 +231,7 @@ class TieredRecords:
             async with asyncio.timeout(self._timeouts().search):
                 return await self._told(self._search(self._catalogs[self._key].chain, timestamp, from_offset))
         except TimeoutError:
-            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the cloud tier did not answer in time: retry") from None
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the cloud tier did not respond in time: retry") from None
 
     async def newest(self, from_offset: int) -> Located | None:
         chain = [entry for entry in await self.chain_around([from_offset]) if entry.end_offset > from_offset]
@@ -309,7 +309,7 @@ class TieredRecords:
         topic, partition = self._key
         return ApiError(
             ErrorCode.KAFKA_STORAGE_ERROR,
-            f"{topic}-{partition}: this node does not know offset {offset} in the cloud tier yet: retry",
+            f"{topic}-{partition}: offset {offset} is not in this broker's cloud tier catalog yet: retry",
         )
 
 

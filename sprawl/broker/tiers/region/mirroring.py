@@ -92,7 +92,7 @@ class Mirroring:
             except StoreError as problem:
                 failures += 1
                 self._bucket.counters.copy_errors += 1
-                log.warning("second region: bucket not listed, retrying: %s", problem)
+                log.warning("second region: cannot list the bucket, retrying: %s", problem)
             await sleep(pause_after(failures, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng) if failures else _IDLE)
 
     async def _listed(self, key: TopicIdPartition) -> set[str]:
@@ -170,7 +170,7 @@ class Mirroring:
         due.not_before = self._runtime.clock.monotonic() + pause
         self._bucket.counters.copy_errors += 1
         log.warning(
-            "second region: segment %s of %s-%d not copied, retrying in %.1f s: %s",
+            "second region: cannot copy segment %s of %s-%d, retrying in %.1f s: %s",
             segment_id,
             *due.key,
             pause,

@@ -104,4 +104,4 @@ class SecondRegion:
                 await self._mirroring.check(self._orphaned_objects.resting_pages)
                 await self._orphaned_objects.clean_up()
             except _ERRORS as problem:
-                log.warning("second region: check not finished, retrying: %s", str(problem) or repr(problem))
+                log.warning("second region: check failed, retrying: %s", str(problem) or repr(problem))

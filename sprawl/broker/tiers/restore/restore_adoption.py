@@ -79,7 +79,7 @@ async def reclaim_bucket(store: ObjectStore, own: Marker, *, execute: bool) -> s
     etag, marker = await marker_etag(store), await read_marker(store)
     if marker is None or own.cluster_id not in marker.former or len({own.bucket_id, marker.bucket_id} - {""}) > 1:
         raise ForeignBucket(
-            f"no restore has taken {store.url} from this cluster", "See its state with `sprawl-admin tier status`"
+            f"no restore has taken over {store.url} from this cluster", "See its state with `sprawl-admin tier status`"
         )
     sections = [listed.key async for listed in list_all(store, BACKUP)]
     position = marker.former.index(own.cluster_id)

@@ -93,14 +93,14 @@ class Disputed(Exception):
     def __init__(self, partition: Partition, split: int, end: int) -> None:
         if partition.log.damaged is not None:
             super().__init__(
-                f"the log is damaged, but the tier has intact records from offset {split} to {end}: nothing is "
-                f"uploaded or deleted. Bring back a replica of {partition} that has them"
+                f"the log is damaged, but the tier has intact records from offset {split} to {end}, so uploads and "
+                f"deletions are suspended. Start a replica of {partition} that has these records"
             )
             return
         super().__init__(
-            f"the tier has other records than this leader from offset {split} to {end}: nothing is uploaded or "
-            f"deleted. Bring back a replica of {partition} that has them; or set "
-            "unclean.leader.election.enable=true on the topic, and lose these records"
+            f"the tier has diverged from this leader from offset {split} to {end}, so uploads and deletions are "
+            f"suspended. Start a replica of {partition} that has the tier's records, or set "
+            "unclean.leader.election.enable=true on the topic to discard them"
         )
 
 
@@ -200,7 +200,11 @@ class Archiver:
             retriable = self._failures == 1 and isinstance(problem, ApiError) and problem.code.retriable
             level = logging.INFO if retriable else logging.WARNING  # as of leaders that are just being chosen
             log.log(
-                level, "%s: tier failed; retrying in %.1f s: %s", self.partition, pause, str(problem) or repr(problem)
+                level,
+                "%s: tiering failed; retrying in %.1f s: %s",
+                self.partition,
+                pause,
+                str(problem) or repr(problem),
             )
 
     async def _round(self) -> None:
@@ -260,7 +264,7 @@ class Archiver:
             if here.damaged is not None or not self.partition.config.unclean_leader_election_enable:
                 self._dependencies.ages.disputed.add(self._key)
                 raise Disputed(self.partition, split, catalog.end_offset)
-            log.error("%s: the tier diverges from the leader at offset %d; cutting the tier", self.partition, split)
+            log.error("%s: the tier diverges from the leader at offset %d; truncating the tier", self.partition, split)
             if (page := catalog.page_at(split)) is not None:
                 await self._paging.open(page, epoch)
             await self._write(epoch, RecordKind.CUT, offset=split)
@@ -375,7 +379,7 @@ class Archiver:
             pause = _DELETION_PAUSE if isinstance(problem, StoreError) else _MIN_PAUSE
             self._next_deletion = self._clock.monotonic() + pause
             cause = str(problem) or repr(problem)
-            log.warning("%s: old segments not deleted, retrying in %.0f s: %s", self.partition, pause, cause)
+            log.warning("%s: cannot delete old segments, retrying in %.0f s: %s", self.partition, pause, cause)
 
     async def _delete_objects(self, epoch: int) -> None:
         """Deletes the objects of segments whose grace time has passed. Raises `StoreError`, and as `_write`."""
@@ -694,7 +698,9 @@ async def _each_within(
         try:
             await step(archiver, stored[archiver])
         except (Superseded, *ROUND_ERRORS) as problem:
-            log.info("%s: last upload not finished, left to the next leader: %r", archiver.partition, problem)
+            log.info(
+                "%s: the last upload did not finish; the next leader will repeat it: %r", archiver.partition, problem
+            )
 
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):

@@ -288,7 +288,7 @@ class Backups:
 
     def _record_error(self, problem: Exception) -> None:
         self._bucket.counters.backup_errors += 1
-        log.warning("backup in the bucket not updated, retrying: %s", problem)
+        log.warning("cannot update the backup in the bucket, retrying: %s", problem)
 
     async def _write_all(self, there: Container[str], *, topics_only: bool) -> None:
         """Writes one by one, so that the event loop never waits for all of them. A section that cannot be replaced, for
@@ -465,7 +465,7 @@ class Backups:
             info = await self._store.put(key, packed, if_absent=last.etag is None, if_match=last.etag)
         except PreconditionFailed:
             self._put.pop(due.name, None)  # the next round reads the other node's section
-            log.info("%s in %s: another node has written it in the meantime", key, self._store.url)
+            log.info("%s in %s: another broker has written it in the meantime", key, self._store.url)
             return
         self._put[due.name] = _Put(info.etag, due.epoch, history, body, due.made_of, time_ms)
         self._bucket.counters.backups += 1
@@ -489,7 +489,9 @@ class Backups:
             info = await self._store.head(key)
             section = Section.parse(await self._store.get(key, etag=info.etag), key)
             if section.epoch > due.epoch and (due.topic_id is None or section.is_of(due.topic_id)):
-                raise PreconditionFailed(f"{key} was written in epoch {section.epoch}, this node is in {due.epoch}")
+                raise PreconditionFailed(
+                    f"{key} was written in epoch {section.epoch}, but this broker is in epoch {due.epoch}"
+                )
             return _Put(info.etag, due.epoch, await self._runtime.in_thread(partial(history_of, section)))
         except NotFound:
             await self._bucket.fence.verify()  # a section in the wrong store would pass for proof of its identity

@@ -274,7 +274,7 @@ class TierCompaction:
                 end = read_header(batch).next_offset
                 yield batch
         if end != wanted:
-            raise BadSegment(f"compacted, the segment would end at offset {end}, not {wanted}")
+            raise BadSegment(f"after compaction, the segment would end at offset {end}, not {wanted}")
 
     async def _compacted(
         self, run: _CompactionRun, part: _MergedSegments, rules: Rules, unfinished: set[int]

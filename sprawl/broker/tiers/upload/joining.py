@@ -137,7 +137,7 @@ class SegmentJoining:
             await self._publish([entry.segment for entry in sources], leader_epoch)
         except _Unjoinable as problem:
             self._left_out.add(problem.segment_id)
-            log.warning("%s: segment %s in the tier is not joined: %s", self._partition, problem.segment_id, problem)
+            log.warning("%s: cannot merge segment %s in the tier: %s", self._partition, problem.segment_id, problem)
         except BaseException:
             self._not_before = self._runtime.clock.monotonic() + _SET_ASIDE
             raise

@@ -57,9 +57,9 @@ async def turn_pages_on(quorum: MetadataQuorum, catalogs: Catalogs, size: int, i
         if any(catalog.pages or 0 < size < catalog.length for catalog in catalogs.all()):
             try:
                 await quorum.propose([FeatureLevelRecord(name=_FEATURE, feature_level=1)])
-                log.info("cloud tier: the catalog gets pages; versions before 0.6.0 cannot run this cluster any more")
+                log.info("cloud tier: enabling catalog pages; versions before 0.6.0 can no longer run this cluster")
             except ApiError as problem:
-                log.info("cloud tier: pages not turned on, retrying: %s", problem)
+                log.info("cloud tier: cannot enable catalog pages, retrying: %s", problem)
 
 
 def entries_to_page(chain: Sequence[Entry], size: int, damaged: Collection[int] = ()) -> Sequence[Entry]:
@@ -133,7 +133,7 @@ class CatalogPaging:
                 self._next_page = self._clock.monotonic() + _SET_ASIDE
             else:
                 self._next_opening = self._clock.monotonic() + _SET_ASIDE
-            log.warning("%s: page of the catalog not changed, retrying: %s", self._partition, problem)
+            log.warning("%s: cannot update a catalog page, retrying: %s", self._partition, problem)
 
     async def open(self, page: Entry, leader_epoch: int) -> None:
         """Puts the segments of a page back into the catalog. Raises `StoreError`, and as `write`."""

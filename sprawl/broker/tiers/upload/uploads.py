@@ -123,7 +123,9 @@ class Uploads:
         info = await self._bucket.store.put_stream(name + LOG, self._inspected(pieces, builder), if_absent=True)
         manifest = builder.finish(self._origin(partition, leader_epoch), segment, producers)
         if info.size != manifest.segment.size or info.crc32c not in (None, manifest.crc32c):
-            raise BadSegment(f"the store has other bytes of {name + LOG}: {info.size} of {manifest.segment.size}")
+            raise BadSegment(
+                f"the stored copy of {name + LOG} differs from the upload: {info.size} of {manifest.segment.size} bytes"
+            )
         packed = await self._runtime.in_thread(manifest.pack)
         await self._bucket.store.put(name + MANIFEST, packed, if_absent=True)
         await self._bucket.fence.verify(name + LOG, name + MANIFEST)

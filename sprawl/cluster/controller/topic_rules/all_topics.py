@@ -36,7 +36,7 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
             yield from needs(topic, name, Capability.OWN_TOPIC_SETTINGS)
         if name in SWITCHES and value:
             if topic.name in STATE_TOPICS:
-                yield RuleViolation(name, f"{name}: the records of {topic.name} have no schemas.")
+                yield RuleViolation(name, f"{name}: the records of {topic.name} do not use schemas.")
             yield from needs(topic, name, Capability.SCHEMA_VALIDATION, ErrorCode.INVALID_CONFIG)
     if topic.own.protection:
         yield from needs(topic, PROTECTION, Capability.DELETE_PROTECTION, ErrorCode.INVALID_CONFIG)
@@ -47,7 +47,7 @@ def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iter
         if by is not Actor.LINK:  # a mirror has the shape of its source
             yield from _beyond_limits(before, after)
     elif by is Actor.UNDELETE and after.own.protection is False:
-        message = f"The protection of {after.name} was lifted for its deletion, and holds again."
+        message = f"The delete protection of {after.name} was disabled for its deletion, and is enabled again."
         yield RuleViolation(PROTECTION, message, adjustment={PROTECTION: None})
 
 
@@ -58,15 +58,15 @@ def _beyond_limits(before: JudgedTopic | None, after: JudgedTopic) -> Iterator[R
         yield RuleViolation(
             "too many partitions",
             f"Topic '{after.name}' would have {after.partitions} partitions, but sprawl.topic.partitions.max is "
-            f"{maximum}: ask for fewer.",
+            f"{maximum}: request fewer partitions.",
             ErrorCode.POLICY_VIOLATION,
         )
     minimum = after.broker.sprawl_topic_replicas_min
     if before is None and after.replicas < minimum and not after.own.is_diskless:
         yield RuleViolation(
             "too few replicas",
-            f"Topic '{after.name}' would have {after.replicas} replica(s), but sprawl.topic.replicas.min is {minimum}: "
-            f"ask for a replication factor of at least {minimum}.",
+            f"Topic '{after.name}' would have {after.replicas} replica(s), but sprawl.topic.replicas.min is "
+            f"{minimum}: use a replication factor of at least {minimum}.",
             ErrorCode.POLICY_VIOLATION,
         )
 
@@ -80,8 +80,8 @@ def of_deletion(topic: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
     elif name in STATE_TOPICS and is_protected(name, topic.own) and by is not Actor.LINK:
         yield RuleViolation(
             PROTECTION,
-            f"Topic '{name}' is protected from deletion, because it holds {STATE_TOPICS[name].holds}. To give them "
-            f"up, set {PROTECTION}=false on the topic first.",
+            f"Topic '{name}' is protected from deletion, because it holds {STATE_TOPICS[name].holds}. To delete it "
+            f"anyway, set {PROTECTION}=false on the topic first.",
             ErrorCode.POLICY_VIOLATION,
         )
     elif topic.own.protection:

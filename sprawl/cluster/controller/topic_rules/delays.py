@@ -51,7 +51,7 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
     target = topic.own.delivers_to
     if not target:
         if DELIVER_AFTER in topic.own:
-            message = f"{DELIVER_AFTER} needs {DELIVER_TO}, too: the topic that gets the records."
+            message = f"{DELIVER_AFTER} also requires {DELIVER_TO}, the topic that receives the records."
             yield RuleViolation(DELIVER_AFTER, message)
         return
     yield from needs(topic, DELIVER_TO, Capability.DELAY_TOPICS)
@@ -74,9 +74,9 @@ def _why_no_target(topic: JudgedTopic, target: str) -> str:
     if target == topic.name:
         return f"{DELIVER_TO}={target}: a delay topic cannot deliver to itself."
     if target not in topic.image.topics:
-        return f"{DELIVER_TO}={target}: there is no such topic. Create it first."
+        return f"{DELIVER_TO}={target}: the topic does not exist. Create it first."
     if target in INTERNAL_TOPICS:
-        return f"{DELIVER_TO}={target}: only the cluster's nodes write to this topic."
+        return f"{DELIVER_TO}={target}: only brokers may write to this topic."
     if following := topic_settings(topic.image, target).delivers_to:
         return f"{DELIVER_TO}={target}: this is a delay topic itself. Deliver to {following} instead."
     if delaying := next(delay_topics_of(topic.image, topic.name), None):
@@ -88,11 +88,11 @@ def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iter
     if before is None:
         partner = partner_of(after)
         if partner is not None and len(partner.partitions) != after.partitions:
-            step = "Add partitions to the smaller topic" if by.is_repair else "Leave out the number"
+            step = "Add partitions to the smaller topic" if by.is_repair else "Omit the partition count"
             yield RuleViolation(
                 "partitions of partner",
-                f"A delay topic has as many partitions as its target: {partner.name} has {len(partner.partitions)}, "
-                f"not {after.partitions}. {step}.",
+                f"A delay topic must have as many partitions as its target: {partner.name} has "
+                f"{len(partner.partitions)}, not {after.partitions}. {step}.",
                 ErrorCode.INVALID_PARTITIONS,
             )
     elif problem := _why_records_would_change(before, after):
@@ -108,16 +108,16 @@ def _why_records_would_change(before: JudgedTopic, after: JudgedTopic) -> str:
         only_new = f"{DELIVER_TO} and {DELIVER_AFTER} can be set only when a topic is created."
         return only_new if wanted.delivers_to or has_other_delay else ""
     if not wanted.delivers_to:
-        return f"{DELIVER_TO} cannot be removed, because nobody would deliver the waiting records of {after.name}."
+        return f"{DELIVER_TO} cannot be removed, because the pending records of {after.name} would never be delivered."
     if has_other_delay:
         return (
-            f"{DELIVER_AFTER} cannot be changed, because it decides when the waiting records are due. Create another "
-            "delay topic, or give records the header deliverAfter."
+            f"{DELIVER_AFTER} cannot be changed, because it determines when pending records are due. Create another "
+            "delay topic, or set the deliverAfter header on records."
         )
     if set(wanted.values.get(_POLICY, ())) != set(present.values.get(_POLICY, ())):
         return (
-            f"{_POLICY} of a delay topic cannot be changed, because it decides which waiting records are cancelled. "
-            "Create another delay topic."
+            f"{_POLICY} of a delay topic cannot be changed, because it determines which pending records are "
+            "canceled. Create another delay topic."
         )
     return ""
 
@@ -128,7 +128,9 @@ def _other_partitions(before: JudgedTopic, after: JudgedTopic) -> Iterator[RuleV
     if target is not None and len(target.partitions) == after.partitions:
         return
     if after.partitions != before.partitions:
-        message = f"{after.name} is a delay topic and has as many partitions as its target: add them to {name}."
+        message = (
+            f"{after.name} is a delay topic, so its partition count follows its target: add the partitions to {name}."
+        )
         yield RuleViolation("grows alone", message, ErrorCode.INVALID_PARTITIONS)
     elif target is not None and name != before.own.delivers_to:
         counts = f"this topic has {len(target.partitions)} partitions, but {after.name} has {after.partitions}"

@@ -29,8 +29,8 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
         if topic.broker.sprawl_diskless_node and not topic.is_internal:
             yield RuleViolation(
                 "no volume",
-                "This node has no volume (sprawl.diskless.node=true), so all its topics are diskless: leave out "
-                "diskless.enable=false.",
+                "This broker has no persistent volume (sprawl.diskless.node=true), so all its topics are diskless: "
+                "remove diskless.enable=false.",
             )
         return
     if unable := brokers_without(topic.image, Capability.DISKLESS):
@@ -40,18 +40,18 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
             "and diskless.storage.system.enable=true, or unregister it.",
         )
     if topic.is_internal:
-        yield RuleViolation("diskless internal", "Internal topics stay on the disk: diskless.enable is not theirs.")
+        yield RuleViolation("diskless internal", "diskless.enable is not supported for internal topics.")
     if not topic.broker.diskless_storage_system_enable:
         yield RuleViolation(
             "diskless is off",
             "Diskless topics are disabled in the broker: diskless.enable needs diskless.storage.system.enable=true, "
-            "remote.log.storage.system.enable=true and sprawl.tier.url on every node.",
+            "remote.log.storage.system.enable=true and sprawl.tier.url on every broker.",
         )
     if not topic.own.is_tiered or topic.config.remote_log_copy_disable:
         yield RuleViolation(
             "diskless without uploads",
-            "A diskless topic has its records in the cloud tier only: it needs remote.storage.enable=true and "
-            "remote.log.copy.disable=false.",
+            "A diskless topic stores its records only in the cloud tier, so it requires remote.storage.enable=true "
+            "and remote.log.copy.disable=false.",
         )
 
 

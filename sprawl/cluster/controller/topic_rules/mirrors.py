@@ -25,10 +25,13 @@ def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iter
         yield RuleViolation(LINK, f"{LINK} cannot be set: use `sprawl-admin link`.")
     if before is None or not before.own.linked.is_mirror:
         return
-    follows = f"follows another cluster through the link {before.own.linked.link!r}"
+    follows = f"mirrors another cluster through the link {before.own.linked.link!r}"
     if followed := ", ".join(sorted(changed & FOLLOWED)):
-        message = f"{followed} of {after.name} cannot be changed here, because the topic {follows}: change it there."
+        message = (
+            f"{followed} of {after.name} cannot be changed here, because the topic {follows}: change it on the "
+            "source cluster."
+        )
         yield RuleViolation("followed setting", message, ErrorCode.POLICY_VIOLATION)
     if after.partitions != before.partitions:
-        message = f"{after.name} {follows}: add the partitions there."
+        message = f"{after.name} {follows}: add the partitions on the source cluster."
         yield RuleViolation("mirror grows", message, ErrorCode.POLICY_VIOLATION)

@@ -30,21 +30,21 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
 
 def _why_no_table(topic: JudgedTopic) -> str:
     if topic.is_internal:
-        return "internal topics have no tables."
+        return "internal topics cannot have tables."
     if is_installing("tables"):
         return f"{why_unavailable('table', 'tables')}."
     nodes = kept_settings(topic.image).values()
     if not can_write_tables() or not all(node.writes_tables for node in nodes):
-        return f"it needs an extra on every node: {install_advice('tables')}."
+        return f"it requires an optional dependency on every broker: {install_advice('tables')}."
     if (topic.broker.seeds and not topic.broker.table_url) or (
         len(nodes) > 1 and not all(node.tables for node in nodes)
     ):
-        return "several nodes need a common place for tables: set sprawl.table.url on every node."
+        return "multiple brokers need shared storage for tables: set sprawl.table.url on every broker."
     return ""
 
 
 def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
     if by is Actor.UNDELETE and after.own.has_table:
         mode = after.config.sprawl_table_mode
-        message = f"The topic's table does not come back: set {TABLE_MODE}={mode} to write its records to one."
+        message = f"The topic's table is not restored: set {TABLE_MODE}={mode} to write its records to a new table."
         yield RuleViolation("table was deleted", message, adjustment={TABLE_MODE: None})

@@ -34,12 +34,12 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
     if not config.remote_storage_enable:
         return
     if topic.is_internal:
-        yield RuleViolation("tiered internal", "Internal topics stay on the disk: remote.storage.enable is not theirs.")
+        yield RuleViolation("tiered internal", "remote.storage.enable is not supported for internal topics.")
     if not topic.broker.remote_log_storage_system_enable:
         yield RuleViolation(
             "no tier",
             "Tiered storage is disabled in the broker: remote.storage.enable needs "
-            "remote.log.storage.system.enable=true, and sprawl.tier.url, on every node.",
+            "remote.log.storage.system.enable=true, and sprawl.tier.url, on every broker.",
         )
     elif unable := brokers_without_tier(topic.image):
         yield RuleViolation(
@@ -73,7 +73,7 @@ def _above(config: TopicConfig, name: str, limit_name: str, limit: int) -> Itera
         shown = "-1, no limit" if value == -1 else value
         yield RuleViolation(
             (name, value, limit),
-            f"{name} ({shown}) must not be above {limit_name} ({limit}). Change either, or set {name}={derived}: "
-            "then it follows the other.",
+            f"{name} ({shown}) must not exceed {limit_name} ({limit}). Change either one, or set {name}={derived} to "
+            "use the same value as the other.",
             adjustment={name: str(derived)},
         )

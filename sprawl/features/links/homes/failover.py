@@ -29,7 +29,7 @@ async def plan_failover(context: DecisionContext, topics: Sequence[str], nodes: 
     plan = {}
     for topic in topics:
         aborted = [
-            f"partition {index}: the open transaction from offset {stable[topic][index]} on will be aborted"
+            f"partition {index}: the open transaction from offset {stable[topic][index]} onward will be aborted"
             for index, end in enumerate(ends[topic])
             if stable[topic][index] < end
         ]
@@ -64,6 +64,6 @@ async def ends_of(
     ends: dict[str, list[int]] = {topic: [] for topic in topics}
     for (topic, index), latest in sorted(answers.items()):
         if latest.error_code:
-            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"The leader of {topic}-{index} does not answer.")
+            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"The leader of {topic}-{index} does not respond.")
         ends[topic].append(latest.offset)
     return ends

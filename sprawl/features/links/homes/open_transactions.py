@@ -60,7 +60,7 @@ async def _abort(image: MetadataImage, topic: str, index: int, nodes: BrokerRequ
         check(bounds[topic, index].error_code, f"partition {index} has no leader in its new epoch")
         answer = await nodes.ask(DescribeProducersRequest(topics=place), DescribeProducersResponse, partition.leader)
         (described,) = answer.topics[0].partitions
-        check(described.error_code, f"partition {index} does not tell its producers")
+        check(described.error_code, f"partition {index} did not report its producers")
         markers = [
             _marker(producer, place)
             for producer in described.active_producers
@@ -71,7 +71,7 @@ async def _abort(image: MetadataImage, topic: str, index: int, nodes: BrokerRequ
             return ""
         written = await nodes.ask(WriteTxnMarkersRequest(markers=markers), WriteTxnMarkersResponse, partition.leader)
         for marker in written.markers:
-            check(marker.topics[0].partitions[0].error_code, f"partition {index} does not take a marker")
+            check(marker.topics[0].partitions[0].error_code, f"partition {index} rejected a transaction marker")
     except (ApiError, ClientError) as problem:
         return str(problem)
     return ""

@@ -88,7 +88,9 @@ class HomeOrders:
         try:
             answers = await asyncio.gather(*(self._ask_leader(node, LOW_PRODUCERS, NoQuery()) for node in nodes))
         except ClientError as problem:
-            raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, f"A node does not tell its producers: {problem}") from None
+            raise ApiError(
+                ErrorCode.BROKER_NOT_AVAILABLE, f"A broker did not report its producers: {problem}"
+            ) from None
         return [producer for answer in answers for producer in answer]
 
     def _chosen(self, order: HomeOrder, waiting: Collection[str], done: Collection[str]) -> tuple[list[str], list[str]]:

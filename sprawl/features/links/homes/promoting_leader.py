@@ -61,7 +61,7 @@ class PromotingLeader:
         """Waits until all in-sync replicas have the source's records. Holds producers if the question says so."""
         mirror = self._follower.mirrors.get(key)
         if mirror is None or not mirror.partition.leading:
-            return NotReady("its leader does not follow the source now")
+            return NotReady("its leader is not fetching from the source")
         partition = mirror.partition
         leader_epoch = partition.leader_epoch
         try:
@@ -85,7 +85,7 @@ class PromotingLeader:
             lag = max(mirror.source_end - partition.high_watermark, 0)
             missing = f"{lag} records are still missing on in-sync replicas here" if lag else "the source is slow"
             why = mirror.problem or missing
-            return NotReady(f"not all records came within {HOLD_SECONDS:g} s: {why}")
+            return NotReady(f"the mirror did not catch up within {HOLD_SECONDS:g} s: {why}")
         transactional = any(producer.coordinator_epoch >= 0 for _, producer in partition.log.producers.items())
         return ReadyToPromote(leader_epoch, end, transactional)
 
@@ -108,7 +108,9 @@ class PromotingLeader:
                 await self._raise_epochs({key: partition.leader_epoch + 1})
             except (ApiError, ClientError) as problem:
                 if reason != str(problem):
-                    log.warning("%s: producers still wait for a new leader epoch, retrying: %s", partition, problem)
+                    log.warning(
+                        "%s: producers are still waiting for a new leader epoch, retrying: %s", partition, problem
+                    )
                 reason = str(problem)
             await sleep(_PAUSE)
 
@@ -133,7 +135,7 @@ class PromotingLeader:
             if not error:
                 return latest.offset
             if not error.retriable:
-                raise _NotReadyError(f"the source does not tell where it ends: {error.name}")
+                raise _NotReadyError(f"the source did not report its end offset: {error.name}")
             self._follower.locate_again(key)
             await sleep(_PAUSE)
 
@@ -144,10 +146,10 @@ class PromotingLeader:
             if broker is not None and await self._source.ends_at((partition.topic, partition.index), broker, end):
                 return
         except (ApiError, ClientError) as problem:
-            raise _NotReadyError(f"the source does not tell whether it ends at offset {end}: {problem}") from None
+            raise _NotReadyError(f"the source did not confirm that it ends at offset {end}: {problem}") from None
         raise _NotReadyError(
-            f"the source may have records from offset {end} on: they are not committed yet, or a producer still writes "
-            "there. Try again"
+            f"the source may have records from offset {end} onward: they are not committed yet, or a producer still "
+            "writes there. Try again"
         )
 
     async def _check(self, mirror: MirrorPartition, question: PreparePartitions, end: int) -> None:
@@ -155,20 +157,20 @@ class PromotingLeader:
         partition = mirror.partition
         quiet = question.quiet
         if partition.last_stable_offset < partition.high_watermark and not question.force:
-            raise _NotReadyError(f"a transaction is open from offset {partition.last_stable_offset} on")
+            raise _NotReadyError(f"a transaction is open from offset {partition.last_stable_offset} onward")
         if not quiet:
             return
         direct = mirror.arrivals.direct(quiet, end, self._clock.monotonic())
         rate = direct / quiet if direct is not None else mirror.arrivals.rate(self._clock.monotonic())
         if rate:
             raise _NotReadyError(
-                f"{rate:.3g} records/s came to the source directly in the last {quiet} s: move or stop their "
+                f"the source received {rate:.3g} records/s directly in the last {quiet} s: move or stop their "
                 "producers, or use --quiet"
             )
         if direct is None:
             newest = await partition.whole_log.max_timestamp_offset()
             if newest is not None and newest[1] > self._clock.wall_ms() - quiet * 1000:
                 raise _NotReadyError(
-                    f"its newest record is less than {quiet} s old, and its leader has not followed it for so long: "
-                    "wait, or use --quiet"
+                    f"its newest record is less than {quiet} s old, and its leader has not been mirroring it for "
+                    "that long: wait, or use --quiet"
                 )

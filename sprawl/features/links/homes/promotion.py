@@ -22,10 +22,11 @@ from sprawl.features.links.source import SourceCluster
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import ListTransactionsRequest, ListTransactionsResponse
 
-_NOT_FORWARDED: Final = "no way back: the source gets no new records unless the link has writes=forward"
+_NOT_FORWARDED: Final = "no rollback: the source gets no new records unless the link has writes=forward"
 _TRANSACTIONS: Final = (
-    "no way back from the next transaction on, and there were some lately: the source gets neither its records nor "
-    "the offsets that it commits, so an application that goes back processes its input again from the promotion on"
+    "no rollback after the next transaction, and the topic has had transactions recently: neither transactional "
+    "records nor their offsets reach the source, so an application that moves back reprocesses its input since the "
+    "promotion"
 )
 
 
@@ -44,7 +45,10 @@ class Promotion:
             for there in (await self._source.metadata(following)).topics:
                 here = image.topics[there.name or ""]
                 if there.topic_id != here.id or len(there.partitions) != len(here.partitions):
-                    why = "it has another id or more partitions at the source: wait until the link has seen it"
+                    why = (
+                        "it has a different ID or more partitions at the source: wait until the link has detected "
+                        "the change"
+                    )
                     problems[here.name] = why
         candidates = [topic for topic in following if topic not in problems]
         answers = await asyncio.gather(*(self._check(image, topic) for topic in candidates))
@@ -53,7 +57,7 @@ class Promotion:
     def _problem_of_state(self, image: MetadataImage, topic: str) -> str:
         mirror = linked_topic(image, topic)
         if mirror.stop_reason:
-            return f"it no longer follows: {mirror.stop_reason}; `link failover` promotes it"
+            return f"it has stopped mirroring: {mirror.stop_reason}; `link failover` promotes it"
         if mirror.stale and not self._order.force:
             return f"{mirror.stale}: use `link refresh`, or --force"
         return ""
@@ -104,7 +108,7 @@ class Promotion:
                 names |= {transaction.transactional_id for transaction in answer.transaction_states}
         except ClientError:
             return refusal.problem
-        return f"{refusal.problem} (transactional id {', '.join(sorted(names))})" if names else refusal.problem
+        return f"{refusal.problem} (transactional ID {', '.join(sorted(names))})" if names else refusal.problem
 
     async def _left_behind(self, topic: str, ends: Sequence[int]) -> str:
         """Asks the source once more, because a forgotten producer may have written meanwhile."""
@@ -113,11 +117,11 @@ class Promotion:
             leaders = {(topic, part.partition_index): Leader(part.leader_id) for part in there.partitions}
             answers = await offsets_of(self._source, leaders, LATEST)
             for code in (there.error_code, *(answer.error_code for answer in answers.values())):
-                check(code, "the source does not tell its ends")
+                check(code, "the source did not report its end offsets")
         except (ApiError, ClientError) as problem:
             return f"promoted, but the source may have later records ({problem}): use `link verify`"
         late = [
-            f"partition {index} from offset {ends[index]} on"
+            f"partition {index} from offset {ends[index]} onward"
             for (_, index), latest in answers.items()
             if index < len(ends) and latest.offset > ends[index]
         ]
@@ -133,7 +137,7 @@ class Promotion:
             if result.error_code or values.keys() != set(RETENTION):
                 raise ApiError(
                     ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-                    f"The source does not tell the retention of {result.resource_name}.",
+                    f"The source did not report the retention of {result.resource_name}.",
                 )
             retention[result.resource_name] = values
         return retention

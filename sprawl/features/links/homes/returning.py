@@ -31,7 +31,7 @@ class TopicReturn:
 
     async def _problem(self, image: MetadataImage, topic: str) -> str:
         if linked_topic(image, topic).state is MirrorState.FAILED_OVER:
-            return "there is no way back from a failover: `link refresh --force` copies it anew"
+            return "a failover cannot be rolled back: `link refresh --force` copies the topic again"
         checked = await self._leaders.prepare(image.topics[topic], WayBackOpen, hold=False)
         return checked.problem if isinstance(checked, NotReady) else ""
 

@@ -28,7 +28,7 @@ class ReturningLeader:
         """Waits until the former source has the committed records. With `hold`, holds producers and waits for all."""
         written = self._writer.partitions.get(key)
         if written is None or not written.partition.leading:
-            return NotReady("its leader does not write it back now")
+            return NotReady("its leader is not writing it back")
         partition = written.partition
         try:
             async with asyncio.timeout(HOLD_SECONDS):
@@ -43,7 +43,7 @@ class ReturningLeader:
                 await self._writer.until_written(written, partition.log.log_end_offset)
                 source_epoch = await self._writer.leader_epoch_there(written)
         except ClientError as problem:
-            return NotReady(f"the former source does not answer: {problem}")
+            return NotReady(f"the former source does not respond: {problem}")
         except TimeoutError:
             return NotReady(_missing(written))
         return NotReady(written.stopped) if written.stopped else ReadyToReturn(held_in, source_epoch)
@@ -54,5 +54,5 @@ def _missing(written: WrittenPartition) -> str:
         return written.stopped
     end = written.partition.log.log_end_offset
     lag = "an unknown number of" if written.end is None else end - written.end
-    why = written.problem or "it takes them more slowly than producers write: wait, or pause the producers"
+    why = written.problem or "it accepts records more slowly than producers write them: wait, or pause the producers"
     return f"{lag} records are still missing at the former source: {why}"

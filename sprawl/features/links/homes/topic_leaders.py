@@ -80,7 +80,7 @@ class TopicLeaders:
         answers: dict[int, Ready | NotReady] = {}
         async with self._turns:
             if self._clock.monotonic() > until:
-                return NotReady(f"not checked within {_SECONDS:g} s: name fewer topics")
+                return NotReady(f"not checked within {_SECONDS:g} s: specify fewer topics")
             asking = [self._ask(leader, topic, indexes, ready, hold=hold) for leader, indexes in led.items()]
             for of_leader in await asyncio.gather(*asking):
                 answers |= of_leader
@@ -103,7 +103,7 @@ class TopicLeaders:
             answers = await self._ask_leader(leader, PREPARE, question)
             return {index: parse_readiness(answer, ready) for index, answer in zip(indexes, answers, strict=True)}
         except (ApiError, ClientError, msgspec.ValidationError) as problem:
-            return dict.fromkeys(indexes, NotReady(f"node {leader} does not answer: {problem}"))
+            return dict.fromkeys(indexes, NotReady(f"broker {leader} does not respond: {problem}"))
 
     async def commit(
         self,
@@ -125,7 +125,7 @@ class TopicLeaders:
             partitions = () if topic is None else topic.partitions
             leaders = [(partition.leader, partition.leader_epoch) for partition in partitions]
             if leaders != answered or link_settings(context.image, link) != link_settings(before, link):
-                why = "a leader or the link has changed meanwhile: repeat the command"
+                why = "a leader or the link changed in the meantime: repeat the command"
                 raise ApiError(ErrorCode.POLICY_VIOLATION, why)
             return decide(context)
 

@@ -34,12 +34,12 @@ def refusal_finding(group: str, error: ErrorCode) -> LinkFinding:
     """Explains why the source does not tell the positions of a group."""
     subject = f"group {group}"
     if error.retriable:
-        return LinkFinding.of(FindingKind.UNCHECKED, subject, f"the source answers {error.name}", "try again")
+        return LinkFinding.of(FindingKind.UNCHECKED, subject, f"the source returned {error.name}", "try again")
     if error is ErrorCode.GROUP_AUTHORIZATION_FAILED:
-        text = "its positions are not copied, because the link's user lacks DESCRIBE on it at the source"
+        text = "its offsets are not copied, because the link's user lacks DESCRIBE on it at the source"
         remedy = "grant that permission, or add the group to groups.exclude"
     else:
-        text = f"its positions are not copied, because the source answers {error.name}"
+        text = f"its offsets are not copied, because the source returned {error.name}"
         remedy = "set them with `group seek` when the group moves, and add it to groups.exclude"
     return LinkFinding.of(FindingKind.GROUP_NOT_COPIED, subject, text, remedy)
 
@@ -56,8 +56,8 @@ def group_findings(compared: ComparedGroup) -> Iterator[LinkFinding]:
 def _sides(compared: ComparedGroup) -> Iterator[LinkFinding]:
     group = compared.group
     if group.has_members and compared.members_here:
-        text = "has members on both sides, which do the same work twice"
-        yield _finding(FindingKind.GROUP_ON_BOTH_SIDES, compared, [], text, "stop the members on one side")
+        text = "has members in both clusters, which process the same records twice"
+        yield _finding(FindingKind.GROUP_ON_BOTH_SIDES, compared, [], text, "stop the members in one cluster")
         return
     reading = [
         at
@@ -83,11 +83,11 @@ def _transactions(compared: ComparedGroup) -> Iterator[LinkFinding]:
     ]
     if skipping:
         text = "the source has offsets that it committed in transactions here, but not the output of these transactions"
-        remedy = "if it goes back, first set its offsets there to those at which it left"
+        remedy = "before it moves back, reset its offsets at the source to those at which it migrated"
         yield _finding(FindingKind.WAY_BACK_BROKEN, compared, skipping, text, remedy)
     else:
-        text = "commits in transactions here, whose output does not reach the source; so its offsets stay here, too"
-        remedy = "if it goes back, delete its local state: it processes everything again that came after it left"
+        text = "commits offsets in transactions here, so neither its output nor its offsets reach the source"
+        remedy = "if it moves back, delete its local state, because it reprocesses everything since it migrated"
         yield _finding(FindingKind.GROUP_IN_TRANSACTIONS, compared, list(compared.here), text, remedy)
 
 
@@ -107,26 +107,28 @@ def _positions(compared: ComparedGroup) -> Iterator[LinkFinding]:
             (skipping if is_copy else ahead).append(at)
     seek = "share seek" if compared.group.kind == SHARE else "group seek"
     if unknown:
-        text = f"the end of {_partitions(unknown)} is not known now, so its position is not copied"
+        text = f"the end offset of {_partitions(unknown)} is currently unknown, so its offset is not copied"
         yield _finding(FindingKind.UNCHECKED, compared, unknown, text, "try again")
     if missing:
-        text = f"has no position here in {_partitions(missing)}, and would skip or repeat records"
+        text = f"has no committed offset here in {_partitions(missing)}, and would skip or repeat records"
         yield _finding(FindingKind.GROUP_NOT_COPIED, compared, missing, text, f"set it with `{seek}`")
     if behind:
         text = f"would read records again here: {_offsets(compared, behind)}"
-        remedy = f"set its positions with `{seek}`; if you want them so, add the group to groups.exclude"
+        remedy = f"set its offsets with `{seek}`; if the difference is intended, add the group to groups.exclude"
         yield _finding(FindingKind.GROUP_DIFFERS, compared, behind, text, remedy)
     if skipping:
         text = f"would skip records here: {_offsets(compared, skipping)}"
-        yield _finding(FindingKind.GROUP_DIFFERS, compared, skipping, text, f"set its positions with `{seek}`")
+        yield _finding(FindingKind.GROUP_DIFFERS, compared, skipping, text, f"set its offsets with `{seek}`")
     if compared.setbacks and not compared.group.has_members:
         former = some_names([f"{at.topic}-{at.partition} from {offset}" for at, offset in compared.setbacks.items()])
-        text = f"was set back here to the source's positions, and would read records again: {former}"
-        remedy = f"if it reads here, stop its consumers at the source, and set its positions with `{seek}`"
+        text = f"was rewound here to the source's offsets, and would read records again: {former}"
+        remedy = (
+            f"if it consumes from this cluster, stop its consumers at the source, and set its offsets with `{seek}`"
+        )
         yield _finding(FindingKind.GROUP_DIFFERS, compared, list(compared.setbacks), text, remedy)
     if ahead:
         text = f"has read further here than at the source: {_offsets(compared, ahead)}"
-        yield _finding(FindingKind.NOTE, compared, ahead, text, "if it goes back now, it reads these records again")
+        yield _finding(FindingKind.NOTE, compared, ahead, text, "if it moves back now, it reads these records again")
 
 
 def _unread(compared: ComparedGroup) -> Iterator[LinkFinding]:
@@ -142,16 +144,19 @@ def _unread(compared: ComparedGroup) -> Iterator[LinkFinding]:
         text = (
             f"has not read {sum(missing.values()):,} records of {_partitions(list(missing))} that only the source has"
         )
-        remedy = "let it read them there; or copy them with `link refresh`, without `start` and an own retention"
+        remedy = (
+            "let it consume them at the source, or copy them with `link refresh` after removing `start` and the "
+            "topic's own retention"
+        )
         finding = _finding(FindingKind.RECORDS_MISSING, compared, list(missing), text, remedy)
         yield finding.acceptable(",".join(finding.topics), MoveStep.MOVE_CLIENTS, MoveStep.PROMOTE, MoveStep.DELETE)
 
 
 def _deleted(compared: ComparedGroup) -> Iterator[LinkFinding]:
     if gone := deleted_at_source(compared.at_source, compared.here):
-        text = f"still has positions in {_partitions(gone)} here that were deleted at the source"
+        text = f"still has offsets in {_partitions(gone)} here that were deleted at the source"
         finding = _finding(
-            FindingKind.GROUP_DIFFERS, compared, gone, text, "if that was on purpose, delete them here, too"
+            FindingKind.GROUP_DIFFERS, compared, gone, text, "if that was intended, delete them here too"
         )
         yield finding.acceptable(",".join(finding.topics), MoveStep.MOVE_CLIENTS)
 

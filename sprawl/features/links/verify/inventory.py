@@ -132,12 +132,12 @@ class SourceInventory:
                 answer = await all_topics(self._source)
             check_source(answer, self._image.cluster_id)  # a cluster is always equal to itself
         except (ApiError, ClientError, TimeoutError) as problem:
-            text = f"nothing is compared, because the source does not answer: {str(problem) or 'timed out'}"
+            text = f"nothing is compared, because the source does not respond: {str(problem) or 'timed out'}"
             findings.append(self._of_link(FindingKind.SOURCE_UNREACHABLE, text, "remove the cause, and try again"))
             return self._result
         for description in self._source.wrong_addresses.values():
-            text = f"{description}, so the link uses the brokers that it knows"
-            findings.append(self._of_link(FindingKind.WRONG_ADDRESS, text, "name them with `link alter --from`"))
+            text = f"{description}, so the link uses the brokers that it has already discovered"
+            findings.append(self._of_link(FindingKind.WRONG_ADDRESS, text, "specify them with `link alter --from`"))
         topics = [topic for topic in answer.topics if not topic.is_internal and (not only or topic.name in only)]
         await self._observe_partitions(topics)
         starts = asyncio.create_task(self._starts(), name=f"first offsets of link {self._link}")
@@ -169,7 +169,7 @@ class SourceInventory:
             async with asyncio.timeout(_PART_SECONDS):
                 return await work
         except (ApiError, ClientError, TimeoutError) as problem:
-            reason = str(problem) or f"no answer within {_PART_SECONDS:g} s"
+            reason = str(problem) or f"no response within {_PART_SECONDS:g} s"
             return [unchecked(aspect, subject, f"not compared: {reason}")]
 
     def _of_link(self, kind: FindingKind, text: str, remedy: str) -> LinkFinding:
@@ -203,7 +203,7 @@ class SourceInventory:
         sizes = await local_sizes(self._source, [broker.node_id for broker in answer.brokers])
         if sizes is None:
             text = "topics and groups that the link's user may not see cannot be listed"
-            remedy = "grant it DESCRIBE on the cluster if the source has that permission"
+            remedy = "grant the link's user DESCRIBE on the source cluster, if the source supports that permission"
             finding = LinkFinding.of(FindingKind.UNCHECKED, "hidden topics", text, remedy, aspect=LinkAspect.TOPICS)
             return [finding.acceptable("", MoveStep.DELETE)]
         unlisted = [name for name in sizes.keys() - _names(answer.topics) if is_followed(self._source.settings, name)]
@@ -270,7 +270,7 @@ class SourceInventory:
             findings += self._comparison.of_partitions(name, by_topic[name])
         if unknown:
             partitions = some_names([f"{name}-{index}" for name, index in unknown])
-            text = f"a leader does not tell the offsets of {partitions}: {', '.join(sorted(self._offset_errors))}"
+            text = f"a leader did not report the offsets of {partitions}: {', '.join(sorted(self._offset_errors))}"
             findings.append(unchecked(LinkAspect.RECORDS, "records", text, sorted({name for name, _ in unknown})))
         return findings
 
@@ -321,7 +321,10 @@ class SourceInventory:
         answer = await self._ask_node(node, only_there)
         self._result.groups += answer.groups
         if only_there and answer.groups and not answer.knows_starts:
-            text = "the node runs an older version, which does not find groups that need records from before the copy"
+            text = (
+                "the broker runs an older version, which cannot detect groups that need records from before the "
+                "mirror's start"
+            )
             answer.findings.append(unchecked(LinkAspect.GROUPS, f"groups of node {node}", text))
         return answer.findings
 
@@ -334,7 +337,7 @@ class SourceInventory:
                 remedy = "grant that permission, or add the group to groups.exclude"
                 findings.append(LinkFinding.of(FindingKind.GROUP_NOT_COPIED, subject, text, remedy))
             elif isinstance(needed, ErrorCode):
-                text = f"its settings are not copied, because the source answers {needed.name}"
+                text = f"its settings are not copied, because the source returned {needed.name}"
                 finding = LinkFinding.of(
                     FindingKind.UNCHECKED, subject, text, "compare them with `config describe group`"
                 )
@@ -409,7 +412,10 @@ class SourceInventory:
     async def _transactional_producers(self) -> list[LinkFinding]:
         listed = [name for names in (await self._transactional_ids()).values() for name in names]
         ids = [name for name in listed if not name.startswith(PROGRESS_GROUP)]  # a Sprawl source's own
-        text = f"{some_names(sorted(ids))} cannot write to mirrors, and what they write here has no way back"
+        text = (
+            f"{some_names(sorted(ids))} cannot write to mirrors, and their writes to this cluster cannot be rolled "
+            "back to the source"
+        )
         remedy = "stop them, promote their topics, and start them here"
         return [LinkFinding.of(FindingKind.NOTE, "transactional producers", text, remedy)] if ids else []
 
@@ -431,7 +437,7 @@ class SourceInventory:
         except ClientError:
             described = None  # managed services may close the connection
         if not described or isinstance(described, ErrorCode):
-            text = f"not compared, because the source does not tell them; one of them is {TRANSACTION_TIMEOUT}"
+            text = f"not compared, because the source did not report them; they include {TRANSACTION_TIMEOUT}"
             remedy = "grant the link's user DESCRIBE_CONFIGS on the cluster"
             return [
                 LinkFinding.of(FindingKind.UNCHECKED, _BROKERS, text, remedy, aspect=LinkAspect.SETTINGS).acceptable("")
@@ -477,7 +483,7 @@ def _timeouts_in(answer: DescribeTransactionsResponse) -> list[int]:
 
 def _not_enforced() -> LinkFinding:
     text = "the source enforces ACLs, but this cluster has no authorizer, so all clients may do everything here"
-    return LinkFinding.of(FindingKind.ACLS_DIFFER, "ACLs", text, "set authorizer.class.name on all nodes")
+    return LinkFinding.of(FindingKind.ACLS_DIFFER, "ACLs", text, "set authorizer.class.name on all brokers")
 
 
 def _not_copied(subject: str, what: str, way: str) -> LinkFinding:
@@ -486,10 +492,10 @@ def _not_copied(subject: str, what: str, way: str) -> LinkFinding:
 
 def _group_setting(subject: str, name: str, there: str, here: str | None) -> LinkFinding:
     if here is None:
-        remedy = "the link copies it within ten seconds; if this cluster refuses that value, set another for the group"
+        remedy = "the link copies it within ten seconds; if this cluster rejects that value, set another for the group"
         return LinkFinding.of(
             FindingKind.GROUP_DIFFERS, subject, f"{name} is {there} at the source, and not set here", remedy
         )
     text = f"{name} is {there} at the source and {here} here"
-    remedy = "a value that was set here stays until the source's changes"
+    remedy = "a value that was set here is kept until the source's value changes"
     return LinkFinding.of(FindingKind.GROUP_DIFFERS, subject, text, remedy).acceptable(text, MoveStep.MOVE_CLIENTS)

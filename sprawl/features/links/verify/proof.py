@@ -123,7 +123,7 @@ class RecordProof:
             ]
         if left := len(_unfinished(optional, reading)):
             text = f"the last batches of {left:,} partitions were not read in the first seconds"
-            findings.append(LinkFinding.of(FindingKind.NOTE, "records", text, "only --quick leaves them out"))
+            findings.append(LinkFinding.of(FindingKind.NOTE, "records", text, "only --quick skips them"))
         return findings
 
     async def prepare(self, inventory: LinkVerification, *, is_whole: bool) -> None:

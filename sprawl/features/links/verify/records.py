@@ -87,13 +87,13 @@ class RecordReading:
                     await self._advance(comparison)
             except TimeoutError:
                 if not (self._has_read or self.is_throttled):  # otherwise the next request goes on with it
-                    self._fail(comparison, "no answer in time")
+                    self._fail(comparison, "no response in time")
             except (ApiError, ClientError, ProtocolError, SilentSideError) as problem:
                 self._fail(comparison, str(problem))
 
     def _fail(self, comparison: RangeComparison, reason: str) -> None:
         offsets = comparison.offsets
-        text = f"partition {offsets.partition} is not compared from offset {comparison.equal_until} on: {reason}"
+        text = f"partition {offsets.partition} is not compared from offset {comparison.equal_until} onward: {reason}"
         self.failures[comparison] = unchecked(LinkAspect.RECORDS, f"topic {offsets.topic}", text, [offsets.topic])
 
     async def _advance(self, comparison: RangeComparison) -> None:
@@ -141,7 +141,7 @@ class RecordReading:
                 comparison.skip_to(first)
                 self.deleted_here |= {comparison} if is_here else set()
                 return None
-        check(data.error_code, f"{side.value} refuses")
+        check(data.error_code, f"{side.value} rejected the request")
         aborted = [(entry.producer_id, entry.first_offset) for entry in data.aborted_transactions or ()]
         return SideAnswer(
             bytes(data.records or b""), data.last_stable_offset if committed else data.high_watermark, aborted
@@ -156,7 +156,7 @@ _MISMATCHES: Final[Mapping[RecordMismatch, str]] = {
 
 def difference_finding(image: MetadataImage, difference: RecordDifference) -> LinkFinding:
     topic = image.topics_by_id[difference.topic_id].name
-    how = _MISMATCHES.get(difference.mismatch, f"has another {difference.mismatch} at the source")
+    how = _MISMATCHES.get(difference.mismatch, f"has a different {difference.mismatch} at the source")
     text = f"offset {difference.offset} of partition {difference.partition} {how}"
     promotion = promoted_at(image, topic, difference.partition)
     if promotion is not None and difference.offset >= promotion:
@@ -164,5 +164,5 @@ def difference_finding(image: MetadataImage, difference: RecordDifference) -> Li
         remedy = f"a producer has written there since offset {promotion}: copy its records with `topic consume`"
     else:
         kind = FindingKind.RECORDS_DIFFER
-        remedy = "later offsets were not compared; if the source is right, use `link refresh`"
+        remedy = "later offsets were not compared; if the source is correct, use `link refresh`"
     return LinkFinding.of(kind, f"topic {topic}", text, remedy, (topic,))

@@ -131,9 +131,9 @@ class SettingComparison:
             if weight is _SettingWeight.FOLLOWS:
                 remedy = "the link copies it within ten seconds while it runs"
             elif name == _REPLICAS:
-                remedy = "add nodes if there are too few, and replicas with `topic alter --replicas`"
+                remedy = "add brokers if there are too few, then add replicas with `topic alter --replicas`"
             elif is_allowed(name, there):
-                remedy = "it is not copied, and `config alter topic` sets it"
+                remedy = "it is not copied; set it with `config alter topic`"
             else:
                 remedy = "topics here cannot have that value"
             kind = FindingKind.NOTE if weight is _SettingWeight.HARMLESS else FindingKind.SETTING_DIFFERS
@@ -181,7 +181,7 @@ def broker_findings(
             name == TRANSACTION_TIMEOUT and longest_transaction_ms is not None and longest_transaction_ms <= here
         )
         values = f"{described[name].value} at the source and {text_of(here) or 'empty'} here"
-        remedy = "set it on all nodes"
+        remedy = "set it on all brokers"
         if name == _AUTO_CREATION or is_unused:
             yield LinkFinding.of(FindingKind.NOTE, f"setting {name}", f"is {values}", f"{remedy} if clients need it")
         else:

@@ -79,7 +79,7 @@ class TopicComparison:
         name = topic.name or ""
         linked = linked_topic(self._image, name)
         if topic.error_code:
-            text = f"the source answers {error_code(topic.error_code).name}"
+            text = f"the source returned {error_code(topic.error_code).name}"
             yield unchecked(LinkAspect.TOPICS, f"topic {name}", text, [name])
         elif self.is_linked(topic):
             yield from self._of_linked(topic, described)
@@ -92,7 +92,7 @@ class TopicComparison:
             remedy = _REMEDIES[MirrorState.RECREATED]
             yield _finding(FindingKind.TOPIC_STOPPED, name, "was created again at the source", remedy)
         elif linked.state is MirrorState.EXCLUDED:
-            yield _finding(FindingKind.TOPIC_PENDING, name, "does not follow again yet", "wait ten seconds")
+            yield _finding(FindingKind.TOPIC_PENDING, name, "has not resumed mirroring yet", "wait ten seconds")
         else:
             yield _stopped(name, linked)
 
@@ -100,8 +100,8 @@ class TopicComparison:
         name = topic.name or ""
         reason = why_not_copied(self._image, self._link, topic, described, self._settings)
         if not reason:
-            remedy = "wait ten seconds; `link describe` has the reason if it does not come"
-            return _finding(FindingKind.TOPIC_PENDING, name, "is not here yet", remedy)
+            remedy = "wait ten seconds; if it does not appear, `link describe` shows the reason"
+            return _finding(FindingKind.TOPIC_PENDING, name, "is not mirrored yet", remedy)
         here = self._image.topics.get(name)
         if here is not None and here.id == topic.topic_id:
             text = f"is neither copied nor compared: {reason}, which came from the source earlier"
@@ -123,11 +123,13 @@ class TopicComparison:
         linked = linked_topic(self._image, name)
         is_mirror = linked.is_mirror
         if linked.state is MirrorState.FAILED_OVER:
-            text = "failed over, so positions of groups in it are no longer copied, and are not compared"
-            finding = LinkFinding.of(FindingKind.UNCHECKED, f"topic {name}", text, "stop its clients there", (name,))
+            text = "failed over, so its group offsets are no longer copied or compared"
+            finding = LinkFinding.of(
+                FindingKind.UNCHECKED, f"topic {name}", text, "stop its clients at the source", (name,)
+            )
             yield finding.acceptable(str(topic.topic_id), MoveStep.DELETE)
         elif lacks := missing_rights(topic, self._settings):
-            yield _finding(FindingKind.RIGHT_MISSING, name, lacks, "grant that there")
+            yield _finding(FindingKind.RIGHT_MISSING, name, lacks, "grant that permission at the source")
         elif described is None or isinstance(described, ErrorCode):
             yield unchecked(LinkAspect.SETTINGS, f"topic {name}", why_unknown(described), [name])
         if isinstance(described, Mapping):
@@ -141,7 +143,9 @@ class TopicComparison:
             remedy = "add the partitions here, and copy the records that they have there with `topic consume`"
             yield _finding(FindingKind.RECORDS_ONLY_AT_SOURCE, name, counts, remedy)
         elif there < here and self._goes_back(linked):
-            yield _finding(FindingKind.WAY_BACK_BROKEN, name, counts, "for a way back, add the partitions there, too")
+            yield _finding(
+                FindingKind.WAY_BACK_BROKEN, name, counts, "to allow a rollback, add the partitions at the source too"
+            )
 
     def of_topics_here(self, at_source: Collection[str]) -> Iterator[LinkFinding]:
         """`at_source`: the names of all topics that the source shows."""
@@ -156,7 +160,7 @@ class TopicComparison:
                 yield _stopped(name, topic)
         yield from self._gaps()
         if promoted and self._settings.writes != FORWARD:
-            text = f"new records of {some_names(promoted)} do not reach the source, so there is no way back"
+            text = f"new records of {some_names(promoted)} do not reach the source, so a rollback is not possible"
             yield LinkFinding.of(FindingKind.NOTE, f"link {self._link}", text, "set writes=forward", tuple(promoted))
         elif promoted:
             yield from self._only_here(at_source)
@@ -171,8 +175,8 @@ class TopicComparison:
             if self._image.topics[name].id in earlier_ids:
                 earlier.append(name)
             else:
-                text = "exists only here, so its clients cannot go back"
-                yield _finding(FindingKind.TOPIC_ONLY_HERE, name, text, f"if they need no way back, {_EXCLUDE}")
+                text = "exists only here, so its clients cannot move back to the source"
+                yield _finding(FindingKind.TOPIC_ONLY_HERE, name, text, f"if they need no rollback, {_EXCLUDE}")
         if earlier:
             text = f"{some_names(earlier)}: only here since before the promotion, and not written back"
             yield LinkFinding.of(FindingKind.NOTE, "topics", text, "", tuple(earlier))
@@ -184,7 +188,7 @@ class TopicComparison:
                 self._image.topics_by_id[gap.topic_id].name,
                 f"the source deleted records of partition {gap.partition} before they were copied, between offsets "
                 f"{gap.first} and {gap.last}",
-                "tell the owners of its consumers, then use `link verify --accept-gaps`",
+                "notify the owners of its consumers, then use `link verify --accept-gaps`",
             )
 
     def of_excluded(self, names: Sequence[str]) -> Iterator[LinkFinding]:
@@ -193,7 +197,8 @@ class TopicComparison:
         others = [name for name in names if not is_service_topic(name) and name != _SCHEMAS]
         if _SCHEMAS in names:
             text = (
-                "is not copied, so the registry here lacks the schemas of copied records, and gives their ids to others"
+                "is not copied, so this cluster's registry lacks the schemas of mirrored records, and may assign "
+                "their IDs to other schemas"
             )
             finding = _finding(FindingKind.TOPIC_NOT_COPIED, _SCHEMAS, text, "add it to topics.include")
             yield finding.acceptable("", MoveStep.DELETE)
@@ -203,7 +208,7 @@ class TopicComparison:
                 "the link's settings exclude them",
                 "change topics.include or topics.exclude if clients need them",
             ),
-            (of_service, "they belong to the source itself", "to copy one, add its very name to topics.include"),
+            (of_service, "they are internal topics of the source", "to copy one, add its exact name to topics.include"),
         ):
             if left_out:
                 text = f"{some_names(left_out)}: not copied, because {reason}"
@@ -234,7 +239,7 @@ class TopicComparison:
         newer = count({index: bounds.source_end - bounds.end for index, bounds in partitions.items()})
         if newer and is_mirror:
             remedy = "wait; `link describe` shows the lag and its reason"
-            yield _finding(FindingKind.RECORDS_BEHIND, topic, f"{newer} are not here yet", remedy)
+            yield _finding(FindingKind.RECORDS_BEHIND, topic, f"{newer} are not mirrored yet", remedy)
         elif newer:
             text = f"at least {newer} were written at the source after the promotion, and are not here"
             remedy = "stop their producer, and copy them with `topic consume`"
@@ -242,10 +247,10 @@ class TopicComparison:
         lacking = count({index: bounds.end - bounds.written_back for index, bounds in partitions.items()})
         if lacking and is_mirror:
             text = f"the source does not have {lacking}, which are here"
-            remedy = f"if that stays, {_REMEDIES[MirrorState.DIVERGED]}"
+            remedy = f"if this persists, {_REMEDIES[MirrorState.DIVERGED]}"
             yield _finding(FindingKind.RECORDS_DIFFER, topic, text, remedy)
         elif lacking and self._settings.writes == FORWARD:
-            text = f"{lacking} have not reached the source, so clients cannot go back now"
+            text = f"{lacking} have not reached the source, so clients cannot move back yet"
             yield _finding(FindingKind.WAY_BACK_BEHIND, topic, text, "`link describe` shows the reason")
         older = count({index: bounds.start - bounds.source_start for index, bounds in partitions.items()})
         if older:
@@ -259,11 +264,14 @@ class TopicComparison:
         if config.compacts and own.follows_retention:
             return _finding(FindingKind.RECORDS_MISSING, topic, f"is compacted, but {text}", _REFRESH)
         if self._settings.start_ms is not None and not config.compacts:
-            return _finding(FindingKind.NOTE, topic, f"{text}, because of the link's start", "")
+            return _finding(FindingKind.NOTE, topic, f"{text}, because of the link's `start` setting", "")
         if not linked_topic(self._image, topic).is_mirror and config.deletes:
-            return _finding(FindingKind.NOTE, topic, f"{text}, because each side deletes old records by itself", "")
+            return _finding(FindingKind.NOTE, topic, f"{text}, because each cluster applies its own retention", "")
         finding = _finding(
-            FindingKind.RECORDS_MISSING, topic, text, "without an own retention, `link refresh` copies them"
+            FindingKind.RECORDS_MISSING,
+            topic,
+            text,
+            "remove the topic's own retention, then copy them with `link refresh`",
         )
         return finding.acceptable("older", MoveStep.PROMOTE, MoveStep.DELETE)
 
@@ -277,7 +285,7 @@ def _stopped(name: str, topic: LinkedTopic) -> LinkFinding:
 
 
 def hidden_topic(name: str) -> LinkFinding:
-    text = "is not copied, because the link's user may not see it"
+    text = "is not copied, because the link's user is not authorized to describe it"
     return _finding(FindingKind.TOPIC_NOT_COPIED, name, text, f"grant READ and DESCRIBE_CONFIGS there, or {_EXCLUDE}")
 
 
@@ -290,12 +298,12 @@ def way_back_findings(written_back: Sequence[WrittenBackPartition]) -> list[Link
     findings = []
     for (topic, has_other_records), partitions in stopped.items():
         indexes = some_names([str(partition.partition) for partition in partitions])
-        text = f"partition {indexes} has no way back: {partitions[0].stopped}"
+        text = f"partition {indexes} cannot be rolled back: {partitions[0].stopped}"
         if has_other_records:
             remedy = "`link describe` shows the command that copies these records"
             findings.append(_finding(FindingKind.RECORDS_ONLY_AT_SOURCE, topic, text, remedy))
         else:
-            remedy = "if no topic needs one, use `link alter --set writes=refuse`"
+            remedy = "if no topic needs a rollback, use `link alter --set writes=refuse`"
             findings.append(_finding(FindingKind.WAY_BACK_BEHIND, topic, text, remedy))
     return findings
 

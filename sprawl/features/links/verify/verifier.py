@@ -154,7 +154,7 @@ class LinkVerifier:
         try:
             await self.verify(name, by_operator=False)
         except ApiError as problem:
-            log.debug("link %s not verified: %s", name, problem)  # it was deleted, or `link describe` has the reason
+            log.debug("cannot verify link %s: %s", name, problem)  # it was deleted, or `link describe` has the reason
         except Exception:
             log.exception("link %s not verified; this is a bug", name)
 

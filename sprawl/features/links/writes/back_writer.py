@@ -152,7 +152,7 @@ class BackWriter:
                 try:
                     await self._locate()
                 except ClientError as problem:
-                    log.debug("the former source does not tell its leaders, retrying: %s", problem)
+                    log.debug("the former source did not report its leaders, retrying: %s", problem)
                     for written in self.partitions.values():
                         if written.broker < 0:
                             written.problem = str(problem)
@@ -180,7 +180,7 @@ class BackWriter:
         for partition in (await self._source.metadata([name])).topics[0].partitions:
             if partition.partition_index == index:
                 return partition.leader_epoch
-        raise ClientError(f"it does not know {written.partition}")
+        raise ClientError(f"it has no partition {written.partition}")
 
     # -- the ends at the former source ------------------------------------------------------------------------------
 
@@ -234,7 +234,10 @@ class BackWriter:
             if not is_unchanged(written):
                 return
             if end.error_code:
-                self._lose(written, f"its leader there does not tell the end: {error_code(end.error_code).name}")
+                self._lose(
+                    written,
+                    f"its leader at the former source did not report the end offset: {error_code(end.error_code).name}",
+                )
             elif await self._continues(written, end.offset) and is_unchanged(written):
                 self._resume(written, end.offset)
 
@@ -271,7 +274,7 @@ class BackWriter:
 
     def _resume(self, written: WrittenPartition, end: int) -> None:
         if written.stopped:
-            log.info("%s: written back again, because both clusters have the same records now", written.partition)
+            log.info("%s: write-back resumed, because both clusters have the same records again", written.partition)
         written.way_back.resume(end)
         written.lag.mark_written(end)
         written.stopped = ""
@@ -409,7 +412,7 @@ class BackWriter:
         except (ClientError, TimeoutError) as problem:
             producer.close()
             for written in rounds:
-                self._lose(written, str(problem) or f"the former source has not answered within {_ROUND_SECONDS:g} s")
+                self._lose(written, str(problem) or f"the former source has not responded within {_ROUND_SECONDS:g} s")
             return
         for written, sent in rounds.items():
             if written.broker == broker:  # otherwise it was left meanwhile
@@ -426,7 +429,9 @@ class BackWriter:
             written.lag.mark_written(sent.last.next_offset)
             self._observe_progress()
         elif error:
-            self._lose(written, f"the former source answers {error.name}: {answer.error_message or 'without a reason'}")
+            self._lose(
+                written, f"the former source returned {error.name}: {answer.error_message or 'without a reason'}"
+            )
         else:
             self._lose(written, f"offset {sent.last.base_offset} here became {answer.base_offset} there")
 
@@ -435,7 +440,7 @@ class BackWriter:
         progress.set()
 
     def _lose(self, written: WrittenPartition, problem: str) -> None:
-        log.debug("%s: not written back yet, retrying: %s", written.partition, problem)
+        log.debug("%s: write-back failed, retrying: %s", written.partition, problem)
         written.lose(problem)
         self._due.set()
 
@@ -479,4 +484,4 @@ def _reject(code: int) -> None:
     """Raises `ApiError` for an error of the former source."""
     if code:
         error = error_code(code)
-        raise ApiError(error, f"the former source answers {error.name}")
+        raise ApiError(error, f"the former source returned {error.name}")

@@ -203,7 +203,10 @@ class ForwardQueue(Generic[B]):
         is_stuck = not self.in_flight and now > self.progress_at + WAIT_LIMIT_SECONDS
         if not is_stuck and now <= self.waiting[0].deadline:
             return []
-        reason = f"the source does not take records now: {self.problem or 'it is slow, or its leader is not known yet'}"
+        reason = (
+            "the source currently does not accept records: "
+            f"{self.problem or 'it is slow, or its leader is not known yet'}"
+        )
         return self.reject_waiting(ErrorCode.LEADER_NOT_AVAILABLE, reason)
 
     def close(self, code: ErrorCode, reason: str) -> list[BatchRefusal[B]]:

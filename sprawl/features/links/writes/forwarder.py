@@ -186,7 +186,7 @@ class WriteForwarder:
         self._channels.clear()
         self._latest_channels.clear()
         for writes in list(self._mirrors.values()):
-            writes.reject_all("the link stops: retry")
+            writes.reject_all("the link is stopping: retry")
         self._observe_answers()
 
     def _end_holds(self) -> bool:
@@ -203,7 +203,7 @@ class WriteForwarder:
             if not queue.waiting:
                 del self._waiting[stream]
             elif not writes.partition.leading:
-                writes.reject(queue.reject_waiting(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node no longer leads it"))
+                writes.reject(queue.reject_waiting(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this broker no longer leads it"))
             elif stream.may_send() and writes.partition.replica.has_leader_lease:
                 broker = self._follower.broker_of(writes.key)
                 if broker is None:
@@ -293,7 +293,7 @@ class WriteForwarder:
             error = error_code(answer.error_code)
             if error in NOT_TAKEN:
                 self._follower.locate_again(writes.key)
-            reason = f"the source answers {error.name}: {answer.error_message or 'without a reason'}"
+            reason = f"the source returned {error.name}: {answer.error_message or 'without a reason'}"
             writes.reject(stream.queue.refused(batch, error, reason))
             return
         stream.queue.confirmed(batch, self._clock.monotonic())

@@ -91,7 +91,10 @@ class MirrorWrites:
         now = self._clock.monotonic()
         queue = self.queues.get(sender)
         if queue is not None and queue.is_full:
-            why = f"{self.partition}: {MAX_WAITING_BYTES >> 20} MB of this producer wait for the source: slow down"
+            why = (
+                f"{self.partition}: {MAX_WAITING_BYTES >> 20} MB from this producer are waiting to be forwarded to "
+                "the source: reduce its rate"
+            )
             refusal = ApiError(ErrorCode.LEADER_NOT_AVAILABLE, why)
             self.partition.rejected.observe(batch.header, refusal, now)
             raise refusal
@@ -126,7 +129,7 @@ class MirrorWrites:
         replica = self.partition.replica
         while self.confirmed:
             if not replica.leads_in(self.confirmed[0].leader_epoch):
-                why = "a new leader epoch began before the source had answered: retry"
+                why = "a new leader epoch began before the source had responded: retry"
                 self.reject([BatchRefusal(self.confirmed.popleft(), ErrorCode.NOT_LEADER_OR_FOLLOWER, why)])
             elif replica.has_leader_lease:
                 self.confirmed.popleft().answer.settle(None)

@@ -60,7 +60,7 @@ def _obstacle(header: BatchHeader, due: int) -> str:
 
 
 def _deleted(offset: int) -> str:
-    return f"records from offset {offset} on were deleted here before they were written back"
+    return f"records from offset {offset} onward were deleted here before they were written back"
 
 
 def _is_compacted(header: BatchHeader) -> bool:

@@ -48,7 +48,7 @@ def projected(array: pa.Array, kind: pa.DataType) -> pa.Array:
     if pa.types.is_nested(array.type) != pa.types.is_nested(kind) or (
         pa.types.is_struct(array.type) != pa.types.is_struct(kind)
     ):
-        raise pa.ArrowInvalid(f"{array.type} is no {kind}")
+        raise pa.ArrowInvalid(f"{array.type} is not a {kind}")
     if pa.types.is_struct(kind):
         parts = dict(zip((each.name for each in array.type), array.flatten(), strict=True))
         found = [

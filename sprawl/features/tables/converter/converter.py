@@ -281,7 +281,7 @@ class Converter:
                     fatal, records = rest.split(1)
                     self._collect(take.partition, before)
                     self._convert_waiting()
-                    self._add(take.partition, fatal, self._invalid_value("it ends the process that converts records"))
+                    self._add(take.partition, fatal, self._invalid_value("it crashes the record converter process"))
             self._collect(take.partition, records)
         epochs = [header.partition_leader_epoch for _, header in headers(batches.batches) if header.base_offset < end]
         return TakenRecords(end, epochs[-1] if epochs else -1, rows)

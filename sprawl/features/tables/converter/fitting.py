@@ -302,14 +302,14 @@ def _integer(value: Any, allowed: range) -> int:
     if isinstance(value, Decimal) and value == int(value):
         value = int(value)
     if type(value) is not int or value not in allowed:
-        raise ValueError("no integer of this size")
+        raise ValueError("not an integer of this size")
     return value
 
 
 def _decimal(value: Any, kind: pa.DataType) -> Decimal:
     number = _exact(value).quantize(Decimal(1).scaleb(-kind.scale), context=_MANY_DIGITS)
     if number.is_nan() or (number and number.adjusted() >= kind.precision - kind.scale):
-        raise ValueError("no number of this size")
+        raise ValueError("not a number of this size")
     return number
 
 

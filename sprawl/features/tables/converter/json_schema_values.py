@@ -60,11 +60,11 @@ class JsonSchemaValues:
         try:
             value = json.loads(framed.data, parse_float=_number)
         except (ValueError, RecursionError) as problem:
-            raise SchemaError(f"it is no JSON: {problem}") from None
+            raise SchemaError(f"it is not valid JSON: {problem}") from None
         if value is None:
             return {}, ""
         if self._is_object and not isinstance(value, dict):
-            raise SchemaError("it is no object, as its schema demands")
+            raise SchemaError("it is not an object, which its schema requires")
         return (value if self._is_object else {WHOLE: value}), ""
 
     def _kind(self, schema: Any, root: Any, around: tuple[int, ...]) -> pa.DataType:

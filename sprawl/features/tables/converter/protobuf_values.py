@@ -103,7 +103,7 @@ class ProtobufValues:
         try:
             return self._message(message.DESCRIPTOR)[1](message), name
         except (ValueError, TypeError, OverflowError, json_format.Error, RecursionError) as problem:
-            raise SchemaError(f"it is no {name}: {problem}") from None
+            raise SchemaError(f"it is not a {name}: {problem}") from None
 
     def _message(self, descriptor: Descriptor) -> tuple[ValueType, Reader]:
         if descriptor.full_name not in self._messages:

@@ -216,7 +216,7 @@ def parse_type(text: str) -> pa.DataType:
     if match := _FIXED.fullmatch(text):
         return pa.binary(int(match[1]))
     if text not in _PRIMITIVES:
-        raise ValueError(f"{text} is no type: use {', '.join(_PRIMITIVES)}, decimal(P,S) or fixed[L]")
+        raise ValueError(f"{text} is not a type: use {', '.join(_PRIMITIVES)}, decimal(P,S) or fixed[L]")
     return _PRIMITIVES[text]
 
 

@@ -229,4 +229,4 @@ def _reader(schema: KnownSchema) -> SchemaReader | SchemaError:
     except Exception as problem:  # noqa: BLE001 - each further process would end by this schema, too
         return SchemaError(f"it has no columns: {problem!r}")
     kind = UnknownSchema if schema.is_unknown else SchemaError
-    return kind(schema.problem or f"schemas of type {schema.kind} are not known")
+    return kind(schema.problem or f"schemas of type {schema.kind} are not supported")

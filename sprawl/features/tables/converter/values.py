@@ -210,7 +210,7 @@ class ValueColumns:
     def _document(self, value: bytes) -> tuple[Any, str]:
         """Returns the JSON of a value without a schema, or the reason why it is invalid."""
         if self._mode is TableMode.VALUE_SCHEMA_ID_PREFIX:
-            return None, "it names no schema"
+            return None, "it has no schema reference"
         if self._mode is TableMode.KEY_VALUE:
             return None, ""
         try:

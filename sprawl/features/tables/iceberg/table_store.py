@@ -95,7 +95,7 @@ class TableDirectory:
             if if_absent and there:
                 raise PreconditionFailed(f"{key} already exists in {self.url}")
             if if_match is not None and (not there or self._info(key).etag != if_match):
-                raise PreconditionFailed(f"{key} in {self.url} was changed since")
+                raise PreconditionFailed(f"{key} in {self.url} was changed since it was read")
             self._files.write_atomic(path, data)
             if if_absent or if_match is not None:
                 return self._info(key, data)

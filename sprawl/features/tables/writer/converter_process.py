@@ -42,7 +42,7 @@ class ConverterProcess:
                 await worker.stop()
                 raise
         if not answer and message:
-            raise OSError("the process that converts records was started again")
+            raise OSError("the record converter process was restarted")
         return answer
 
     async def forget(self, topic: str) -> None:

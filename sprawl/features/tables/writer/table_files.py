@@ -88,7 +88,7 @@ class TableFiles:
             files = await topic.rows.files(base)
             if not files:
                 return base
-            log.info("table at %s: columns need other types; writing %d files again", topic.rows.location, len(files))
+            log.info("table at %s: column types have changed; rewriting %d files", topic.rows.location, len(files))
             renewed = await self._renewed(topic.rows, base, files, unfitted)
             if renewed is not None:
                 removed, added, rest = renewed

@@ -227,7 +227,7 @@ class TableWriter:
             if self._schedule.is_due(batch, now) or (all_read and batch.has_news):
                 committed = await self._commit(topic, base, batch)
                 if committed is None:
-                    log.info("table of %s: another writer was quicker", self._reader.topic)
+                    log.info("table of %s: another writer committed first", self._reader.topic)
                     return False
                 self._schedule.record_commit(batch, now)
                 batch = self._batch = UnwrittenBatch(batch.positions, now)
@@ -335,7 +335,7 @@ class TableWriter:
             self._mark_waiting()
             if str(problem) != self._registry_problem:
                 self._registry_problem = str(problem)
-                log.warning("table of %s waits for a schema: %s", self._reader.topic, problem)
+                log.warning("table of %s is waiting for a schema: %s", self._reader.topic, problem)
             batch.began = -math.inf  # the records before it need not wait
             await sleep(_REGISTRY_PAUSE)
 
@@ -345,7 +345,8 @@ class TableWriter:
             gap = Gap(partition, before.offset, fetched.start - 1)
             batch.gaps.append(gap)
             reason = (
-                f"records {gap.first} to {gap.last} of partition {partition} were deleted before they were in the table"
+                f"records {gap.first} to {gap.last} of partition {partition} were deleted before they were written "
+                "to the table"
             )
             log.warning("table of %s: %s", self._reader.topic, reason)
             self._record_event("table-gap", self._reader.topic, reason)

@@ -206,8 +206,8 @@ class TopicReader:
                         end = (await self._offsets(EARLIEST, [one.partition]))[one.partition]
                     if end < positions[one.partition].offset:
                         raise LostRecords(
-                            f"{self.topic}-{one.partition} lost its records from offset {end} on in an "
-                            f"unclean election; they were read up to {positions[one.partition].offset}",
+                            f"{self.topic}-{one.partition} lost its records from offset {end} onward in an unclean "
+                            f"election; they were read up to {positions[one.partition].offset}",
                             LogSplit(one.partition, one.leader_epoch, end),
                         )
             self._checked.update({each: epochs[each] for each in changed})

@@ -101,5 +101,5 @@ def test_a_topology_is_the_same_after_its_way_through_a_message() -> None:
     assert read_topology(topology_message(REGROUPING)) == REGROUPING
     broken = topology_message(REGROUPING)
     broken.subtopologies[1].copartition_groups[0].source_topics = [9]
-    with pytest.raises(ApiError, match=r"\[9\] of 1"):
+    with pytest.raises(ApiError, match=r"\[9\], but there are only 1"):
         read_topology(broken)

@@ -119,7 +119,7 @@ def test_reset_loses_what_its_plan_lists_and_the_new_bucket_can_be_restored():
     ("settings", "configs", "reason"),
     [
         (SOON | {"diskless.storage.system.enable": "true"}, DISKLESS, "diskless topics"),
-        (WITH_SECOND, {}, "second region may have the records"),
+        (WITH_SECOND, {}, "second region may still have the lost records"),
     ],
     ids=["diskless", "second region"],
 )

@@ -263,7 +263,7 @@ def test_a_node_that_loads_the_catalog_is_not_available_and_no_other_may_stop() 
             await asyncio.sleep(10)
             for member, question in questions:
                 answer = await ask(member, question)
-                assert answer.verdict is StopVerdict.WAIT and "broker 3 still loads the catalog" in answer.reason
+                assert answer.verdict is StopVerdict.WAIT and "broker 3 is still loading the catalog" in answer.reason
         await asyncio.sleep(2)
         assert [(await ask(*question)).verdict for question in questions] == [StopVerdict.YES] * 3
 

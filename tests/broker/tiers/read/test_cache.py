@@ -75,7 +75,7 @@ async def test_a_disk_that_takes_nothing_costs_only_the_cache(tmp_path: Path, ca
     await held.put(("id", 1), chunk(1))
     assert held.get_now(("id", 1)) == chunk(1)
     assert held.disk_bytes == 0
-    assert "not cached" in caplog.text
+    assert "cannot cache" in caplog.text
 
 
 async def test_many_at_once_keep_the_budget(tmp_path: Path) -> None:

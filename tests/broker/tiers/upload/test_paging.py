@@ -81,7 +81,7 @@ def test_a_page_is_void_if_one_of_its_segments_was_replaced() -> None:
     late, repaired = written(catalog.chain[2:8]), segment(4, 5, "repaired")
     catalog.apply(record("copy-started", repaired))
     catalog.apply(record("copy-finished", repaired, replaces="id4"))
-    assert catalog.apply(late) == "the segments of the page have changed since"
+    assert catalog.apply(late) == "the page's segments have changed"
 
 
 def test_a_growing_catalog_keeps_few_entries_and_fills_each_page_in_eight_writes() -> None:

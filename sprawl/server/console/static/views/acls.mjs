@@ -83,9 +83,9 @@ export function Acls() {
     <//>
     <${AccessTabs} active="rules" />
     ${off
-      ? html`<${Empty} title="Access control is off">
-          Every client may do everything. To change that, set authorizer.class.name=StandardAuthorizer and super.users on all
-          nodes.
+      ? html`<${Empty} title="Authorization is disabled">
+          Every client has full access. To restrict it, set authorizer.class.name=StandardAuthorizer and super.users on all
+          brokers.
         <//>`
       : html`<div class="bar-of-tools"><${Search} label="Search ACLs" value=${search} onInput=${setSearch} /></div>
           <${Loaded} live=${live} what="ACLs">

@@ -95,7 +95,7 @@ function History() {
       ${(changes) =>
         changes.length
           ? html`<${Table} columns=${COLUMNS} rows=${changes.toReversed()} label="Earlier alerts" />`
-          : html`<${Empty} title="No earlier alerts">Starts and ends of alerts appear here.<//>`}
+          : html`<${Empty} title="No earlier alerts">Alerts appear here when they fire and resolve.<//>`}
     <//>
   <//>`;
 }

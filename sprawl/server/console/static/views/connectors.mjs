@@ -49,7 +49,7 @@ function Configure({ connector, close, changed }) {
   };
   return html`<${FormDialog} title=${connector ? "Change the configuration" : "Add a connector"} verb="Save" act=${save} close=${close} ready=${name !== ""}>
     ${!connector && html`<${Field} label="Name"><input value=${name} onInput=${(event) => setName(event.target.value)} spellcheck="false" autocomplete="off" /><//>`}
-    <${Field} label="Configuration" note="JSON. Leave (hidden) where a secret stays as it is. Kafka Connect checks the rest.">
+    <${Field} label="Configuration" note="JSON. Keep (hidden) to leave a secret unchanged. Kafka Connect validates the configuration.">
       <textarea rows="16" value=${text} onInput=${(event) => setText(event.target.value)} spellcheck="false"></textarea>
     <//>
   <//>`;
@@ -116,5 +116,5 @@ export function Connector({ at: [, name] }) {
       <p>${dialog === "restart" ? "The connector and all its tasks start again, from their last committed offsets." : dialog === "pause" ? "Its tasks stop copying records until you resume them." : "Its tasks continue where they stopped."}</p>
     <//>`}
     ${dialog === "config" && html`<${Configure} connector=${found} close=${close} changed=${live.refresh} />`}
-    ${dialog === "delete" && html`<${DeleteDialog} what="connector" name=${name} act=${remove} close=${close}>Its tasks stop. Records that it has copied stay.<//>`}`;
+    ${dialog === "delete" && html`<${DeleteDialog} what="connector" name=${name} act=${remove} close=${close}>Its tasks stop. Records that it has already copied are kept.<//>`}`;
 }

@@ -26,7 +26,7 @@ function Undelete({ topic, close }) {
   const verb = warnings ? "Undelete anyway" : "Undelete";
   return html`<${FormDialog} key=${verb} title=${`Undelete topic ${visible(topic.name)}?`} verb=${verb} act=${undelete} close=${close} ready=${name.trim() !== ""} stays>
     <p>Its ${plural(topic.partitions, "partition")} are restored with their records, settings and group offsets.</p>
-    <${Field} label="Name" note="If a new topic has the former name, choose another one or swap both">
+    <${Field} label="Name" note="If the original name is in use, choose another one, or swap the two topics">
       <input value=${name} onInput=${(event) => (setName(event.target.value), setWarnings(null))} autocomplete="off" spellcheck="false" />
     <//>
     <label>

@@ -20,7 +20,7 @@ const State = ({ state }) => html`<${Badge} tone=${{ Stable: "good", Empty: "qui
 /** An unknown part is no 0: the sum of the others is marked. */
 const GroupLag = ({ lag }) =>
   lag?.unknown_partitions
-    ? html`<span title=${`${plural(lag.unknown_partitions, "partition")} did not answer`}>≥ ${count(lag.records)}</span>`
+    ? html`<span title=${`${plural(lag.unknown_partitions, "partition")} did not respond`}>≥ ${count(lag.records)}</span>`
     : count(lag?.records);
 
 const Topics = ({ names }) =>
@@ -198,7 +198,7 @@ function whyWaiting(row, members) {
   const holder = row.member
     ? `with ${visible(members.find((each) => each.id === row.member)?.client_id ?? row.member)} for ${duration(row.held_seconds)}`
     : row.pause_seconds === null
-      ? "no consumer has it"
+      ? "not acquired by any consumer"
       : `pauses for ${duration(row.pause_seconds)}`;
   return `waits for offset ${row.behind}: ${holder}`;
 }
@@ -220,7 +220,7 @@ function Waiting({ id, members }) {
       rows.length
         ? html`<${Panel}><${Table} columns=${columns} rows=${rows} label="Waiting records" /><//>
             <p class="muted">At most the 100 oldest records of each partition.</p>`
-        : html`<${Empty} title="No waiting records">Records wait for earlier ones of their key, or pause after a delivery that failed.<//>`}
+        : html`<${Empty} title="No waiting records">Records appear here while an earlier record with their key blocks them, or while they back off after a failed delivery.<//>`}
   <//>`;
 }
 
@@ -290,8 +290,8 @@ function Seek({ group, close, changed }) {
         <input value=${given.partitions} onInput=${set("partitions")} inputmode="numeric" autocomplete="off" />
       <//>`}
     </div>
-    <p role="status">${plan.rows ? consequence(plan.rows) : plan.error ? visible(plan.error.message) : complete ? "Counting records…" : "Choose a time, and numbers of partitions."}</p>
-    ${busy && html`<p>The group has ${plural(group.members.length, "member")}. It is paused for the move, which may take a minute.</p>`}
+    <p role="status">${plan.rows ? consequence(plan.rows) : plan.error ? visible(plan.error.message) : complete ? "Counting records…" : "Enter a valid time and partition numbers."}</p>
+    ${busy && html`<p>The group has ${plural(group.members.length, "member")}. It is paused during the reset, which may take a minute.</p>`}
   <//>`;
 }
 
@@ -304,7 +304,7 @@ function Pause({ group, close, changed }) {
   };
   return html`<${FormDialog} title="Pause the group" verb="Pause" act=${act} close=${close}>
     <div class="fields">
-      <${Field} label="Minutes" note="Empty: until a resume">
+      <${Field} label="Minutes" note="Empty: until resumed">
         <input type="number" min="1" value=${minutes} onInput=${(event) => setMinutes(event.target.value)} />
       <//>
       <${Field} label="Reason"><input maxlength="500" value=${reason} onInput=${(event) => setReason(event.target.value)} /><//>

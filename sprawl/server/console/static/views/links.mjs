@@ -58,13 +58,13 @@ const CHANGES = {
   resume: ["Resume", "The link continues where it stopped.", ["POST", "/resume", {}]],
   forward: [
     "Forward writes",
-    "Producers may then write here, too. The link writes their records, and the offsets of groups, to the source.",
+    "Producers can then write to this cluster too. The link forwards their records and group offsets to the source.",
     ["PATCH", "", { settings: { writes: "forward" } }],
   ],
-  promote: ["Promote", "This cluster becomes the home of these topics. Producers that write here need not stop."],
-  return: ["Return", "The source becomes the home of these topics again. Producers that write here need not stop."],
+  promote: ["Promote", "This cluster becomes the primary for these topics. Producers that write here can keep running."],
+  return: ["Return", "The source becomes the primary for these topics again. Producers that write here can keep running."],
   refresh: ["Copy again", "The copies of these topics are deleted, and copied again if the source still has them."],
-  failover: ["Fail over", "For a source that is lost: this cluster becomes the home of all topics. This cannot be undone."],
+  failover: ["Fail over", "Use this only if the source is lost. This cluster becomes the primary for all topics. This cannot be undone."],
 };
 const PLAN = [
   { title: "Topic", kind: "lead", by: (row) => row.topic, of: (row) => html`<${Name}>${row.topic}<//>` },
@@ -164,8 +164,8 @@ function NewLink({ close, done }) {
     await ask("POST", "/v1/links", { name: fields.name, settings, plan: false });
     done();
   };
-  return html`<${FormDialog} title="Follow another cluster" verb="Follow" act=${create} close=${close} ready=${Boolean(fields.name && fields.source && fields.topics)}>
-    <p class="muted">Its topics will be here at the same offsets, and stay current. Clients can read them, and write at the source. The source is not changed.</p>
+  return html`<${FormDialog} title="Mirror another cluster" verb="Follow" act=${create} close=${close} ready=${Boolean(fields.name && fields.source && fields.topics)}>
+    <p class="muted">Its topics are mirrored continuously, with the same offsets. Clients can consume here, and produce to the source. The source is not changed.</p>
     <${Field} label="Brokers" note="host:port, comma-separated"><input value=${fields.source} onInput=${set("source")} spellcheck="false" autocomplete="off" /><//>
     <${Field} label="Topics" note="a regular expression"><input value=${fields.topics} onInput=${set("topics")} spellcheck="false" autocomplete="off" /><//>
     <${Field} label="Name of the link"><input value=${fields.name} onInput=${set("name")} spellcheck="false" autocomplete="off" /><//>
@@ -177,7 +177,7 @@ export function Links() {
   const live = useLive("/v1/links", 10);
   const [adding, setAdding] = useState(false);
   const allowed = useRights()("cluster", "alter");
-  return html`<${Heading} title="Links"><button ...${allowed} onClick=${() => setAdding(true)}>Follow a cluster</button><//>
+  return html`<${Heading} title="Links"><button ...${allowed} onClick=${() => setAdding(true)}>Mirror a cluster</button><//>
     <${Loaded} live=${live} what="the links">
       ${(links) =>
         links.length
@@ -208,7 +208,7 @@ export function Link({ at }) {
     <${Loaded} live=${live} what="the link">
       ${(link) => html`<${Facts}>
           <${Fact} label="Source">${visible(link.settings["bootstrap.servers"])}<//>
-          <${Fact} label="Topics that follow">${count(link.topics.filter((row) => !row.stopped).length)}<//>
+          <${Fact} label="Mirrored topics">${count(link.topics.filter((row) => !row.stopped).length)}<//>
           <${Fact} label="Promoted">${count(link.promoted.length)}<//>
           <${Fact} label="Last checked">${ago(link.looked_at)}<//>
         <//>
@@ -235,7 +235,7 @@ export function Link({ at }) {
           <${Table} columns=${[
             { title: "Topic", kind: "lead", by: (row) => row.topic, of: (row) => html`<${Name}>${row.topic}<//>` },
             { title: "Reason", kind: "long", of: (row) => visible(row.reason) },
-          ]} rows=${link.left_out} label="Topics that are not followed" />
+          ]} rows=${link.left_out} label="Topics that are not mirrored" />
         <//>`}`}
     <//>
     ${CHANGES[dialog?.action] && html`<${Change} address=${address} ...${dialog} close=${close} done=${live.refresh} />`}

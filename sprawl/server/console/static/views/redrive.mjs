@@ -16,7 +16,7 @@ export function useOriginal(record, letter) {
     if (!needed) return undefined;
     const control = new AbortController();
     const position = { partition: Number(letter.partition), offset: Number(letter.offset) };
-    const missing = (reason) => setOriginal({ record: null, note: `The letter has no copy, and the original ${reason}` });
+    const missing = (reason) => setOriginal({ record: null, note: `The dead letter has no copy of the record, and the original ${reason}` });
     ask("POST", path`/v1/topics/${letter.topic}/search`, { order: "oldest", positions: [position], limit: 1 }, control.signal).then(
       ({ records: [first], unavailable }) => {
         if (first?.offset === position.offset) setOriginal({ record: first, note: "Key, value and headers are read from there." });
@@ -46,6 +46,6 @@ export function Redrive({ topic, records, close }) {
   }
   const topics = [...new Set(records.map((record) => letterOf(record.headers).topic))];
   return html`<${FormDialog} title=${`Send ${plural(records.length, "dead letter")} back?`} verb="Send back" act=${send} close=${close} stays>
-    <p>The records are written to <bdi>${visible(topics.join(", "))}</bdi> again, and all groups that read there get them. The letters stay here.</p>
+    <p>The records are written to <bdi>${visible(topics.join(", "))}</bdi> again, and all groups that consume there receive them. The dead letters are not deleted.</p>
   <//>`;
 }

@@ -160,7 +160,7 @@ function Add({ newest, close, changed }) {
       <textarea class="short" rows="2" value=${references} onInput=${(event) => setReferences(event.target.value)} spellcheck="false"></textarea>
     <//>
     <div role="status">
-      ${schema.trim() && reasons?.length === 0 && html`<p><${Badge} tone="good">It may follow the newest version.<//></p>`}
+      ${schema.trim() && reasons?.length === 0 && html`<p><${Badge} tone="good">It is compatible with the latest version.<//></p>`}
       ${reasons?.map((each) => html`<p class="error">${visible(each)}</p>`)}
     </div>
   <//>`;
@@ -182,7 +182,7 @@ export function Schemas() {
         const rows = [...known.values()].filter((each) => each.subject.toLowerCase().includes(wanted));
         if (!rows.length && all.length) return html`<${Empty} title="No such schema">Search for another part of the subject.<//>`;
         if (!rows.length && !may.seeAllTopics) return html`<${Empty} title="No visible schemas">A subject belongs to the topic in its name. Requires the permission describe, read or write on that topic.<//>`;
-        if (!rows.length) return html`<${Empty} title="No schemas">Producers with a schema add theirs here: set schema.registry.url to the address of this page's server.<//>`;
+        if (!rows.length) return html`<${Empty} title="No schemas">To let producers register their schemas here, set schema.registry.url to this broker's HTTP address.<//>`;
         return html`<${Panel} title=${plural(rows.length, "subject")} note=${isPart ? "there are more: search for the beginning of a name" : ""}><${Table} columns=${COLUMNS} rows=${rows} label="Subjects" keyOf=${(row) => row.subject} /><//>`;
       }}
     <//>

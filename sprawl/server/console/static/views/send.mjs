@@ -151,7 +151,7 @@ export function Send({ topic, from, close, sent }) {
     const placed = await ask("POST", target, { records: [record] });
     sent(placed?.[0]);
   };
-  const none = state.value.format === "none" ? "No value deletes the key from a compacted topic." : "";
+  const none = state.value.format === "none" ? "A tombstone deletes the key from a compacted topic." : "";
   return html`<${FormDialog} title=${from ? "Send a message again" : "Send a message"} verb="Send" act=${send} close=${close} ready=${!problem}>
     <${Part} key=${`key ${schemas.length}`} title="Key" part=${state.key} change=${change("key")} known=${known("key")} rows="1" note=${from ? "" : "Empty: no key"} />
     <${Part} key=${`value ${schemas.length}`} title="Value" part=${state.value} change=${change("value")} known=${known("value")} rows="9" autofocus note=${none} />

@@ -47,7 +47,7 @@ function Edit({ setting, topic, path, what, close, changed }) {
     changed();
   };
   return html`<${FormDialog} title=${`Change ${setting.name}`} verb="Save" act=${() => send(value)} close=${close}>
-    <p class="muted">Applies to ${what} at once.</p>
+    <p class="muted">Applies to ${what} immediately.</p>
     <${Field} label="Value" note=${inWords(setting.name, value)}>
       <input value=${value} onInput=${(event) => setValue(event.target.value)} autocomplete="off" spellcheck="false" />
     <//>

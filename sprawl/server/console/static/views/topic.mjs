@@ -176,7 +176,7 @@ function Due({ topic, may }) {
       ${!records && !problems.length && html`<${Empty} title="No waiting records">Send records with the header deliverAt or deliverAfter.<//>`}
       ${asking &&
       html`<${FormDialog} title="Deliver all records now" verb="Deliver" act=${deliver} close=${() => setAsking(false)} ready=${true}>
-        <p><${Name}>${topic.delivers_to}<//> gets ${plural(records, "record")} at once. This cannot be undone.</p>
+        <p><${Name}>${topic.delivers_to}<//> gets ${plural(records, "record")} immediately. This cannot be undone.</p>
       <//>`}`}
   <//>`;
 }
@@ -189,8 +189,8 @@ function Grow({ topic, close, changed }) {
   };
   return html`<${FormDialog} title="Add partitions" verb="Add" act=${grow} close=${close} ready=${wanted > topic.partitions}>
     <p>
-      The topic has ${plural(topic.partitions, "partition")}. Partitions cannot be removed again, and new records with the
-      same key may go to another partition than old ones.
+      The topic has ${plural(topic.partitions, "partition")}. Partitions cannot be removed later, and existing keys may
+      map to different partitions.
     </p>
     <${Field} label="New number of partitions">
       <input type="number" min=${topic.partitions + 1} value=${wanted} onInput=${(event) => setWanted(event.target.value)} />

@@ -28,7 +28,7 @@ const MARKS = {
   diskless: "Its records are in the object store only.",
   tiered: "Old records are in the cloud tier.",
   table: "Is an Iceberg table, too.",
-  mirror: "Follows a topic of another cluster.",
+  mirror: "Mirrors a topic of another cluster.",
 };
 
 const marksOf = (topic) => [...(topic.internal ? ["internal"] : []), ...(topic.marks ?? [])];

@@ -46,7 +46,7 @@ function Progress({ id, partitions }) {
   });
   if (lag.error) return html`<p class="error">The group's progress is unknown: ${visible(lag.error.message)}</p>`;
   return html`<p role="status">
-    ${standing.length ? `The group has not moved yet in ${plural(standing.length, "partition")}. Start its consumers if they are stopped.` : "The group is making progress again."}
+    ${standing.length ? `The group has made no progress yet in ${plural(standing.length, "partition")}. Start its consumers if they are stopped.` : "The group is making progress again."}
   </p>`;
 }
 
@@ -121,6 +121,6 @@ export function Verdicts({ id }) {
           <ul class="findings">${live.data.toSorted(byGravity).map((verdict) => html`<${Verdict} key=${verdict.topic} verdict=${verdict} choose=${setCure} />`)}</ul>
           <p class="below"><a href="#/help/verdicts">About lag diagnoses</a></p>
         <//>`
-      : html`<p class="muted">No diagnosis: ${visible(live.error?.message ?? "the coordinator has not seen the group read a topic that you may describe.")}</p>`}
+      : html`<p class="muted">No diagnosis: ${visible(live.error?.message ?? "the coordinator has not seen the group read a topic that you are authorized to describe.")}</p>`}
     ${cure && html`<${CureDialog} id=${id} cure=${cure} close=${() => setCure(null)} />`}`;
 }
