@@ -152,6 +152,7 @@ kubernetes: $(TOOLS) ## drain and resize the Helm chart's pods under a producer 
 bench: $(TOOLS) ## measure the hot paths, and compare with Apache Kafka (needs Java and Maven)
 	$(BIN)/python -m tools.bench.lockstep --compiled
 	$(COMPILED_BUILD) && $(WITH_BUILD) $(BIN)/python -m tools.bench.versus_kafka $(ARGS)
+	$(COMPILED_BUILD) && $(WITH_BUILD) $(BIN)/python -m tools.bench.replay small-batches --seconds 30
 
 docs: $(TOOLS) ## generate pages of docs/, and the site in build/site
 	$(BIN)/python -m tools.docs

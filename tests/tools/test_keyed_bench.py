@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from tools.bench.versus_kafka.keyed import BUSY, KeyedCase, highest_rate, parse_cases
+from tools.bench.versus_kafka.keyed import HIGHEST, KeyedCase, highest_rate, parse_cases
 from tools.bench.versus_kafka.keyed_report import KeyedReport
 from tools.keyed.load import KeyedLoad, KeyedResult
 from tools.keyed.overload import consumer_delays
@@ -21,12 +21,9 @@ def test_the_search_ends_if_no_rate_is_kept():
     assert highest_rate(lambda rate: False, 40_000, 1.5) == 0
 
 
-def test_a_load_names_its_cores_and_rates():
+def test_a_load_names_its_rates():
     assert parse_cases("tls") == [KeyedCase(KeyedLoad(tls=True))]
-    assert parse_cases("java@pinned:700,busy") == [
-        KeyedCase(KeyedLoad(700, pinned=True)),
-        KeyedCase(KeyedLoad(pinned=True), BUSY),
-    ]
+    assert parse_cases("java:700,highest") == [KeyedCase(KeyedLoad(700)), KeyedCase(KeyedLoad(), HIGHEST)]
 
 
 def test_the_tables_show_medians_ranges_and_missed_aims():

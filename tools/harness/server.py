@@ -189,14 +189,6 @@ def family(*pids: int) -> list[psutil.Process]:
     return firsts + [child for first in firsts for child in first.children(recursive=True)]
 
 
-def pin(pids: Sequence[int], cores: Sequence[int]) -> None:
-    """Confines all threads to the cores. New threads inherit them."""
-    for process in family(*pids):
-        for thread in process.threads():
-            with suppress(ProcessLookupError):  # the thread has ended
-                os.sched_setaffinity(thread.id, cores)
-
-
 def cpu_seconds(processes: Sequence[psutil.Process]) -> float:
     return sum(times.user + times.system for times in (each.cpu_times() for each in processes))
 

@@ -39,8 +39,6 @@ class KeyedLoad:
     replicas: int = 1
     codec: str = "none"
     tls: bool = False
-    pinned: bool = False
-    """True gives the broker one core for each node, and the clients the other cores."""
 
     def words(self, topic: str, settings: Mapping[str, str]) -> dict[str, object]:
         counts = {name: getattr(self, name) for name in ("rate", "partitions", "producers", "consumers", "size")}

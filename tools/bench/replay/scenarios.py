@@ -8,17 +8,18 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ProcessPoolExecutor
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
+from sprawl.base.wire.produce_window import MEMORY_SECONDS
 from tools.bench.replay.client import ReplayLoad, ReplayResult, replay
 from tools.bench.replay.volume import disk_writes
 from tools.bench.versus_kafka.contenders import Contender
 from tools.bench.versus_kafka.jvm import CompilerWatch
 from tools.bench.versus_kafka.meter import percentiles
-from tools.harness.server import pin
+from tools.harness.server import family
 
 Figures = dict[str, float]
 Round = Callable[[float], Figures]
@@ -32,6 +33,7 @@ FULL_BATCHES: Final = ReplayLoad(batch_bytes=16_000, batches_per_request=12, pro
 QUIET: Final = ReplayLoad(batch_bytes=200, batches_per_request=1, producers=1, bytes_per_second=5000)
 IMPORT: Final = ReplayLoad(batch_bytes=1_000_000, batches_per_request=1, producers=1, in_flight=32)
 """librdkafka's defaults."""
+_STATE_UPDATES: Final = replace(FULL_BATCHES, batches_per_request=1, producers=1, bytes_per_second=10e6)
 _PARTITIONS: Final = 96
 _LEAD_IN_SECONDS: Final = 5.0
 _BOUNDED: Final = {"segment.bytes": str(8 << 20), "retention.bytes": "1", "file.delete.delay.ms": "0"}
@@ -124,7 +126,10 @@ def small_batches(target: ReplayTarget, per_request: int = SMALL_BATCHES.batches
 
 
 def _pin(brokers: Sequence[int], broker_cores: Sequence[int], client_cores: Sequence[int]) -> None:
-    pin(brokers, broker_cores)
+    for process in family(*brokers):
+        for thread in process.threads():
+            with suppress(ProcessLookupError):  # the thread has ended
+                os.sched_setaffinity(thread.id, broker_cores)
     os.sched_setaffinity(0, client_cores)
 
 
@@ -134,7 +139,7 @@ def imports(target: ReplayTarget, count: int = 1) -> Iterator[Round]:
     load = replace(IMPORT, producers=count)
 
     def measure(seconds: float) -> Figures:
-        time.sleep(_PROTECTION_SECONDS)
+        time.sleep(MEMORY_SECONDS + 1)  # until the quiet producer of the last round no longer counts
         lone = target.replay(archive, load, seconds / 4)
         target.flush()
         idle = target.replay(payments, QUIET, seconds / 4)
@@ -150,10 +155,6 @@ def imports(target: ReplayTarget, count: int = 1) -> Iterator[Round]:
 
     with target.topic(1) as payments, target.topic(12, _BOUNDED_IMPORT) as archive:
         yield measure
-
-
-_PROTECTION_SECONDS: Final = 11.0
-"""Sprawl limits imports until ten seconds after a quiet producer's last request."""
 
 
 @contextmanager
@@ -179,8 +180,6 @@ def background(target: ReplayTarget, count: int = 1000) -> Iterator[Round]:
     with target.topic(1) as payments:
         yield measure
 
-
-_STATE_UPDATES: Final = replace(FULL_BATCHES, batches_per_request=1, producers=1, bytes_per_second=10e6)
 
 SCENARIOS: Final[dict[str, Callable[..., AbstractContextManager[Round]]]] = {
     "partitions": partitions,

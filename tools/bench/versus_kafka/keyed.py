@@ -23,10 +23,9 @@ from tools.bench.kafka_dist import KafkaDist, obtain
 from tools.bench.versus_kafka.contenders import Contender
 from tools.bench.versus_kafka.jvm import FINISHED_PART, CompilerWatch
 from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
-from tools.bench.versus_kafka.keyed_report import BESIDE, CONSUMED_WITHIN_MS, SPRAWL, KeyedReport, load_title
+from tools.bench.versus_kafka.keyed_report import BESIDE, CONSUMED_WITHIN_MS, SPRAWL, KeyedReport
 from tools.certificates import Authority
 from tools.harness.ports import leased_port
-from tools.harness.server import pin
 from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
 from tools.keyed.load import JAVA, LIBRDKAFKA, KeyedClients, KeyedLoad, KeyedResult
 
@@ -46,9 +45,6 @@ LOADS: Final = {
 }
 HIGHEST: Final = "highest"
 """Stands for the highest rate at which a broker's 99th percentile stays below `CONSUMED_WITHIN_MS`."""
-BUSY: Final = "busy"
-"""Stands for the rate at which Kafka takes `_BUSY_CORES` for each node."""
-_BUSY_CORES: Final = 0.9
 _IDLE_CORES: Final = 0.15
 _SPRAWLS: Final = (SPRAWL, BESIDE)
 _HOST: Final = "127.0.0.1"
@@ -66,16 +62,16 @@ _LOWEST_RATE: Final = 100
 class KeyedCase:
     load: KeyedLoad
     search: str | None = None
-    """`HIGHEST` or `BUSY`; None keeps the rate of the load."""
+    """`HIGHEST`, or None for the rate of the load."""
 
 
 def parse_cases(text: str) -> list[KeyedCase]:
-    """Reads `LOAD[@pinned][:RATE,...]`."""
+    """Parses `LOAD[:RATE,...]`."""
     name, _, rates = text.partition(":")
     try:
-        load = replace(LOADS[name.removesuffix("@pinned")], pinned=name.endswith("@pinned"))
+        load = LOADS[name]
         return [
-            KeyedCase(load, rate) if rate in (HIGHEST, BUSY) else KeyedCase(replace(load, rate=int(rate or load.rate)))
+            KeyedCase(load, rate) if rate == HIGHEST else KeyedCase(replace(load, rate=int(rate or load.rate)))
             for rate in rates.split(",")
         ]
     except (KeyError, ValueError):
@@ -166,8 +162,8 @@ class KeyedComparison:
         return {"listeners": f"{listeners},SSL://{_HOST}:{port}", "ssl.keystore.location": self._key_file}
 
     def _warm(self, broker: Contender, loads: Sequence[KeyedLoad]) -> None:
-        """Repeats the loads until the broker's compilers rest. That also warms the JVM of the clients."""
-        light_loads = dict.fromkeys(replace(load, rate=_WARM_RATE, pinned=False) for load in loads)
+        """Repeats the loads until the broker's JIT compilers are idle, which also warms the clients' JVM."""
+        light_loads = dict.fromkeys(replace(load, rate=_WARM_RATE) for load in loads)
         compilers = CompilerWatch(broker.server.pids)
         began = time.monotonic()
         with ExitStack() as stack:
@@ -198,8 +194,6 @@ class KeyedComparison:
                 self._measure(broker, topic, replace(load, rate=_WARM_RATE) if case.search else load, 1.0, "warm-up")
             if case.search == HIGHEST:
                 self._search_highest(topics, load)
-            elif case.search == BUSY:
-                self._compare(topics, self._busy_load(brokers[0], topics[brokers[0]], load))
             else:
                 self._compare(topics, load)
 
@@ -208,25 +202,6 @@ class KeyedComparison:
             for broker in topics if number % 2 else reversed(list(topics)):
                 result = self._measure(broker, topics[broker], load, self._options.seconds, f"round {number}")
                 self.report.add(load, broker.name, result)
-
-    def _busy_load(self, kafka: Contender, topic: str, load: KeyedLoad) -> KeyedLoad:
-        """Searches from below, because at high rates batches grow, and the CPU time can fall again."""
-        cores = {}
-        busy_cores = _BUSY_CORES * load.replicas
-
-        def has_time(rate: int) -> bool:
-            result = self._try_rate(kafka, topic, load, rate)
-            if math.isinf(result.consumed_p99):
-                return False
-            cores[rate] = result.cores
-            return result.cores < busy_cores
-
-        highest_rate(has_time, _WARM_RATE, _WIDE_STEP)
-        rate = min(cores, key=lambda rate: abs(cores[rate] - busy_cores), default=_LOWEST_RATE)
-        load = replace(load, rate=rate)
-        tries = ", ".join(f"{used:.2f} at {tried:,}" for tried, used in sorted(cores.items()))
-        self.report.notes.append(f"{load_title(load)} is nearest to {busy_cores:.1f} cores. Kafka took {tries}.")
-        return load
 
     def _search_highest(self, topics: Mapping[Contender, str], load: KeyedLoad) -> None:
         """Later searches start at the result of the one before, and so need two or three tries."""
@@ -257,9 +232,6 @@ class KeyedComparison:
         os.sync()  # otherwise the kernel writes one broker's records during the other's turn
         words = load.words(topic, self._client_settings(broker, load))
         clients = self._clients[load.client]
-        cores = sorted(os.sched_getaffinity(0))
-        pin(broker.server.pids, cores[-load.replicas :] if load.pinned else cores)
-        pin([clients.pid], cores[: -load.replicas] if load.pinned else cores)
         compilers = CompilerWatch(broker.server.pids)
         compilers.compiling_part()
         result = clients.measure(load, words, broker.cpu, seconds=seconds, grace_seconds=grace_seconds)
@@ -301,15 +273,14 @@ def main() -> None:
         "loads",
         nargs="*",
         type=parse_cases,
-        metavar="LOAD[@pinned][:RATE,...]",
-        help=f"any of {', '.join(LOADS)} (default: all). @pinned gives each node one core, and the clients the others. "
-        f"A rate is a number, `{BUSY}` (Kafka takes {_BUSY_CORES} cores) or `{HIGHEST}` (99th percentile below "
-        f"{CONSUMED_WITHIN_MS} ms)",
+        metavar="LOAD[:RATE,...]",
+        help=f"any of {', '.join(LOADS)} (default: all). A rate is in records/s, or `{HIGHEST}` for the highest rate "
+        f"with a p99 below {CONSUMED_WITHIN_MS} ms",
     )
     parser.add_argument("--rounds", type=int, default=6, help="counted rounds of each load")
     parser.add_argument("--seconds", type=float, default=3.0, help="counted seconds of a round")
     parser.add_argument("--searches", type=int, default=3, help="searches for the highest rate")
-    parser.add_argument("--warm", type=float, default=600.0, help="seconds to wait for Kafka's compilers to rest")
+    parser.add_argument("--warm", type=float, default=600.0, help="maximum seconds of JIT warm-up for Kafka")
     parser.add_argument("--java-version", help="the version of the Java clients (default: Kafka's)")
     parser.add_argument("--sprawl-only", action="store_true", help="no Kafka: to profile Sprawl under the same loads")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting for Sprawl")
@@ -321,10 +292,6 @@ def main() -> None:
     parser.add_argument("--directory", type=Path, help="where the brokers keep their data (default: the system's)")
     options = parser.parse_args()
     cases = [case for named in options.loads or map(parse_cases, [*LOADS, f"java:{HIGHEST}"]) for case in named]
-    if options.sprawl_only and any(case.search == BUSY for case in cases):
-        parser.error(f"the rate `{BUSY}` needs Kafka: leave out --sprawl-only, or name a number")
-    if any(case.load.pinned and case.load.replicas >= len(os.sched_getaffinity(0)) for case in cases):
-        parser.error("@pinned needs a core for each node, and one more for the clients")
     with tempfile.TemporaryDirectory(prefix="keyed-", dir=options.directory) as directory:
         comparison = KeyedComparison(options, obtain(), Path(directory))
         try:

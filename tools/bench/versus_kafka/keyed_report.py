@@ -29,7 +29,6 @@ _COLUMNS: Final = {
 _FIGURES: Final = _COLUMNS | {"memory_mb": "MB", "client_cores": "clients' cores", "compiling_percent": "compiling, %"}
 _LATENCIES: Final = {"consumed_p50": "median", "consumed_p99": "99th percentile"}
 _SHARED_AIMS: Final = dict.fromkeys(_LATENCIES, 1.0)
-_PINNED_AIMS: Final = dict.fromkeys(_LATENCIES, 0.5)
 _FIRST_CPU_AIM: Final = {"cpu_per_record": 0.6}
 _CPU_AIM: Final = {"cpu_per_record": 0.75}
 """Highest ratios to Kafka."""
@@ -108,8 +107,6 @@ class KeyedReport:
 
 
 def _aims(load: KeyedLoad) -> Mapping[str, float]:
-    if load.pinned:
-        return _PINNED_AIMS
     if load == KeyedLoad(load.rate, load.client):
         return _SHARED_AIMS | (_FIRST_CPU_AIM if load == KeyedLoad() else _CPU_AIM)
     return _SHARED_AIMS | (_CPU_AIM if load.tls or load.replicas > 1 or load.partitions >= 1000 else {})
@@ -124,8 +121,6 @@ def load_title(load: KeyedLoad) -> str:
         parts.append(load.codec.upper())
     if load.tls:
         parts.append("TLS")
-    if load.pinned:
-        parts.append("pinned")
     return ", ".join(parts)
 
 
