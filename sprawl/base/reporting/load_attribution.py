@@ -15,14 +15,13 @@ from typing import Final, NamedTuple
 
 from sprawl.base.contract.loads import ClientShare, LoadAttribution, LoadLimit, PartitionShare, TopicShare
 from sprawl.base.reporting.consumer_traffic import ConsumerCounts, catch_up_bytes
+from sprawl.base.reporting.node_load import MIN_DISK_BYTES
 from sprawl.base.reporting.producer_traffic import BATCH_BYTES, REQUEST_BYTES, ProducerCounts
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 
 _LISTED: Final = 10
 _MAX_SECONDS_PER_BYTE: Final = 20 * 2.2e-9
 """Twenty times the CPU time of a saturated, compiled broker. Traffic cannot explain CPU time beyond this price."""
-_MIN_DISK_BYTES: Final = 2_000_000
-"""Bytes per second below which traffic cannot explain a saturated disk."""
 
 
 class PartitionCounts(NamedTuple):
@@ -46,6 +45,10 @@ class TrafficPeriod:
     consumers: Sequence[ConsumerCounts] = ()
     previous: Mapping[tuple[str, int], PartitionCounts] = field(default_factory=dict)
     """The period before, because a burst may be written in one period and read in the next."""
+
+    @property
+    def stored_rate(self) -> float:
+        return sum(counts.bytes_in + counts.replicated_bytes for counts in self.partitions.values()) / self.seconds
 
     def written(self, partition: tuple[str, int]) -> int:
         periods = (self.partitions.get(partition, _IDLE), self.previous.get(partition, _IDLE))
@@ -121,7 +124,7 @@ def attributing(
             yield
 
     traffic = sum(topics.values())
-    minimum = _MIN_DISK_BYTES if limit is LoadLimit.DISK else (cores or 0.0) / _MAX_SECONDS_PER_BYTE
+    minimum = MIN_DISK_BYTES if limit is LoadLimit.DISK else (cores or 0.0) / _MAX_SECONDS_PER_BYTE
     total = max(traffic, minimum * seconds, 1.0)
     clients = []
     catching_up = 0.0

@@ -19,6 +19,8 @@ RELIEVED: Final = 0.8
 """Load below which a broker has spare capacity. An overload ends only here, so that its alert does not flap."""
 DISK_LIMITED: Final = 0.5
 """Disk pressure from which the disk is a cause of overload."""
+MIN_DISK_BYTES: Final = 2_000_000
+"""Bytes per second below which traffic cannot explain a saturated disk."""
 _FULL_DISK_PRESSURE: Final = 0.6
 _CLIENTS_SHOWN: Final = 10
 
@@ -64,15 +66,19 @@ def percentile_ms(seconds: Sequence[float], percent: int) -> float | None:
     return round(sorted(seconds)[len(seconds) * percent // 100] * 1000, 2) if seconds else None
 
 
-def disk_load(pressure: float | None) -> float:
-    """Returns the load of a broker's disk, where 1 is overloaded."""
-    return (pressure or 0.0) / _FULL_DISK_PRESSURE
+def disk_load(pressure: float | None, stored_rate: float, *, is_late: bool) -> float:
+    """Returns the load of a broker's disk, where 1 is overloaded.
+
+    Light traffic shares its fsyncs, so a slow disk harms it only if responses exceed the latency target (`is_late`)."""
+    load = (pressure or 0.0) / _FULL_DISK_PRESSURE
+    return load if is_late else min(load, stored_rate / MIN_DISK_BYTES)
 
 
 def limiting_resource(use: LoopUse, pressure: float | None) -> LoadLimit:
     """Compares the disk with CPU time rather than busy time, because a blocking write also keeps the loop busy."""
     cpu = (use.cores or 0.0) / use.allowed_cores
-    return LoadLimit.DISK if (pressure or 0.0) >= DISK_LIMITED and disk_load(pressure) >= cpu else LoadLimit.CPU
+    is_disk = pressure is not None and pressure >= max(DISK_LIMITED, cpu * _FULL_DISK_PRESSURE)
+    return LoadLimit.DISK if is_disk else LoadLimit.CPU
 
 
 def is_overloaded(load: NodeLoad) -> bool:

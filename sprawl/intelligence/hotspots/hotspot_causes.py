@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -108,7 +107,7 @@ def _skew(
 
 
 def _add_partitions(topic: str, count: int) -> str:
-    return shlex.join(["sprawl-admin", "topic", "alter", topic, "--partitions", str(count)])
+    return f"sprawl-admin topic alter {topic} --partitions {count}"
 
 
 def _without_causes(hotspot: Hotspot, sample: PartitionSample) -> str:

@@ -128,8 +128,11 @@ class NodeLoadMetrics:
             full = fullness(use.used, latency, delay.lone_batch_seconds / seconds, producers, seconds, within_ms / 1000)
         self.cpu_load = None if full is None else round(full, 3)
         pressure = self._disk_pressure()
+        partitions = yield from self._counting_partitions()
+        period = TrafficPeriod(seconds, partitions, producers, consumers, self._previous)
+        self._previous = partitions
         if full is not None:
-            full = max(full, disk_load(pressure))
+            full = max(full, disk_load(pressure, period.stored_rate, is_late=answer * 1000 > within_ms))
         load = NodeLoad(
             busy=None if use.busy is None else round(use.busy, 3),
             cores=None if use.cores is None else round(use.cores, 3),
@@ -150,9 +153,6 @@ class NodeLoadMetrics:
             pause_ms=round(delay.pause * 1000, 1),
             disk_pressure=None if pressure is None else round(pressure, 3),
         )
-        partitions = yield from self._counting_partitions()
-        period = TrafficPeriod(seconds, partitions, producers, consumers, self._previous)
-        self._previous = partitions
         if full is not None:
             attribution, clients = yield from attributing(period, limiting_resource(use, pressure), use.cores)
             attribution.causes = load_causes(load, attribution, clients, period, brokers)

@@ -85,7 +85,7 @@ class ModeledBroker:
         disk_use = stored / SECONDS / self.disk_bytes
         pressure = min(max(disk_use - 0.8, 0) * 4, 1.0)
         use = LoopUse(min(work, 1), min(work, 1) * self.cores, allowed_cores=self.cores)
-        full = max(min(max(work, 1 + 5 * (work - 1)), 2), disk_load(pressure))
+        full = max(min(max(work, 1 + 5 * (work - 1)), 2), disk_load(pressure, period.stored_rate, is_late=False))
         load = NodeLoad(busy=use.busy, cores=use.cores, full=full, compiled=self.compiled, disk_pressure=pressure)
         attribution, clients = finish(attributing(period, limiting_resource(use, pressure), use.cores))
         attribution.causes = load_causes(load, attribution, clients, period, self.brokers)

@@ -11,7 +11,7 @@ from sprawl.base.contract.loads import LoadLimit, NodeLoad
 from sprawl.base.reporting.consumer_traffic import ConsumerCounts
 from sprawl.base.reporting.load_attribution import PartitionCounts, TrafficPeriod, attributing
 from sprawl.base.reporting.load_causes import load_diagnosis, remedy
-from sprawl.base.reporting.node_load import RELIEVED
+from sprawl.base.reporting.node_load import RELIEVED, disk_load
 from sprawl.base.runtime.cooperative import finish
 from tests.base.reporting.modeled_broker import MB, ModeledBroker, Writer, scaled_to, skewed
 
@@ -133,6 +133,11 @@ def test_saturated_disk_blames_bytes_rather_than_batches_or_the_cpu() -> None:
     assert (disk.kind, importer.client_ids) == (Kind.DISK, ("uploader",))
     broker.follow(importer)
     assert broker.load().disk_pressure == 0
+
+
+def test_slow_disk_overloads_light_traffic_only_if_it_misses_the_latency_target() -> None:
+    assert disk_load(0.9, 50_000, is_late=False) < 0.1
+    assert disk_load(0.9, 50_000, is_late=True) > 1
 
 
 @pytest.mark.parametrize("client_id", ["", "*", "line\nbreak"])

@@ -6,10 +6,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
+from sprawl.base.contract.calls import NodeAnswers
 from sprawl.base.reporting.node_load import LoopUse
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import RequestContext
@@ -18,6 +19,7 @@ from sprawl.intelligence.feature import IntelligenceFeature
 from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.present import Present
 from sprawl.intelligence.load.report import pack, parse
+from sprawl.storage.files.volume import PressureGauge
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
@@ -109,9 +111,9 @@ async def test_query_is_no_traffic_of_a_partition(tmp_path: Path) -> None:
         assert api.world.built[0].records.partitions.find("orders", 0).bytes_out == 0
 
 
-@pytest.mark.parametrize("pressure", [0.0, 0.9])
+@pytest.mark.parametrize("disk_wait", [0.0, 30.0])
 async def test_hotspots_doctor_and_alert_give_one_explanation(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pressure: float
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, disk_wait: float
 ) -> None:
     """An import fills the broker evenly, before there is any minute report or forecast."""
     monkeypatch.setattr("sprawl.node.alerts.load.BUSY_SECONDS", 0.0)
@@ -119,23 +121,35 @@ async def test_hotspots_doctor_and_alert_give_one_explanation(
     async with with_orders(tmp_path) as api:
         world = api.world
         monkeypatch.setattr("sprawl.base.reporting.load_attribution._MAX_SECONDS_PER_BYTE", 1.0)
-        monkeypatch.setattr(world.watch.load, "_disk_pressure", lambda: pressure)
         world.loop_use = LoopUse(busy=0.97, cores=0.6, longest_lag=0.2, usual_lag=0.1)
         await world.watch.measure()
         records = bytes(build_batch([Record(0, world.runtime.clock.wall_ms(), None, bytes(900_000), [])]))
         batches = [PartitionProduceData(index=index, records=records) for index in range(3)]
         request = ProduceRequest(acks=-1, topic_data=[TopicProduceData(name="orders", partition_data=batches)])
         await world.client.request(request, version=9, expect=ProduceResponse)
+        volume = world.built[0].logs.volume
+        volume._gauge = PressureGauge()  # without the real waits of the test's host
+        volume.record_wait(world.runtime.clock.monotonic() - disk_wait)
         await world.watch.measure()
         answer, [alert] = await api.get("/v1/hotspots"), await api.get("/v1/alerts?of=cluster")
         [finding] = [finding for finding in await api.get("/v1/doctor") if finding["check"] == "load"]
     (broker,) = answer["brokers"]
-    assert broker["attribution"]["limit"] == ("disk" if pressure else "cpu")
-    assert broker["attribution"]["causes"][0]["kind"] == ("disk" if pressure else "heavy-producer")
+    assert broker["attribution"]["limit"] == ("disk" if disk_wait else "cpu")
+    assert broker["attribution"]["causes"][0]["kind"] == ("disk" if disk_wait else "heavy-producer")
     assert broker["diagnosis"]["cause"] == alert["cause"] == finding["message"]
     assert broker["diagnosis"]["step"] == alert["step"] == finding["step"]
     rows = sorted((row["partition"], row["fills_leader"], row["diagnosis"]["level"]) for row in answer["hotspots"])
     assert rows == [(index, True, "warning") for index in range(3)]
+
+
+async def test_silent_broker_is_not_reported_as_having_spare_capacity(tmp_path: Path) -> None:
+    async with with_orders(tmp_path) as api:
+        api.world.loop_use = LoopUse(busy=0.01, cores=0.01, longest_lag=0.0, usual_lag=0.0)
+        await api.world.watch.measure()
+        assert "spare capacity" in (await api.get("/v1/hotspots"))["summary"]
+        with patch.object(api.world.built[0].metadata.calls, "ask", AsyncMock(return_value=NodeAnswers({}, [2]))):
+            answer = await api.get("/v1/hotspots")
+    assert (answer["silent_brokers"], "spare capacity" in answer["summary"]) == ([2], False)
 
 
 async def test_only_reads_beyond_the_writes_are_attributed_to_a_consumer(tmp_path: Path) -> None:
