@@ -69,8 +69,8 @@ _TICK_SECONDS: Final = 1.0
 _DIRECTORY_REQUESTS: Final = 4
 """Disk requests for creating or removing a partition's files."""
 _TOO_MANY_FILES: Final = (
-    "too many open files: this node keeps the rest for connections. Raise its limit (ulimit -n, LimitNOFILE), or "
-    "spread the partitions over more nodes"
+    "too many open files: the broker reserves the rest for connections. Raise its limit (ulimit -n, LimitNOFILE), or "
+    "spread the partitions over more brokers"
 )
 _SLOW_TICK_SECONDS: Final = 30.0
 """Time between looks at all logs. With 10,000 logs, a look takes tens of milliseconds."""
@@ -312,7 +312,7 @@ class LogManager:
             place=place if unverified else None,
         )
         if lost is not None:
-            log_.error("%s: %s; refusing new records until it is repaired", path, lost)
+            log_.error("%s: %s; rejecting new records until it is repaired", path, lost)
             found.damaged = lost
         recorded = saved_start(self._files, path)
         if not found.segments:
@@ -414,7 +414,7 @@ class LogManager:
                 async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=self._scarce.is_set()):
                     await self._disk.run(partial(remove_kept, self._files, path))
             except OSError as error:
-                log_.error("%s: not removed, retrying at the next start: %s", path, error)
+                log_.error("%s: cannot remove it, retrying at the next start: %s", path, error)
         if paths:
             await self._store.flush()  # the partition may return from other replicas, and must not find a checkpoint
 
@@ -446,7 +446,7 @@ class LogManager:
         self._forget(directory)
         aside = await self._disk.run(lambda: set_aside(self._files, directory.path, directory.topic_id, STRAY))
         log_.warning(
-            "%s: its replica was deleted or moved while this node was down; renamed to %s", directory.path, aside
+            "%s: its replica was deleted or moved while the broker was offline; renamed to %s", directory.path, aside
         )
 
     async def discard(self, directory: PartitionDirectory) -> None:
@@ -468,7 +468,7 @@ class LogManager:
                 async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=self._scarce.is_set()):
                     await self._runtime.in_disk_thread(work)
             except OSError as error:
-                log_.error("deleted files not removed, retrying at the next start: %s", error)
+                log_.error("cannot remove deleted files, retrying at the next start: %s", error)
 
         task = asyncio.create_task(remove(), name="remove deleted files")
         self._removals.add(task)
@@ -497,7 +497,7 @@ class LogManager:
             try:
                 await self._wait_for_free_space()
             except OSError as error:
-                log_.error("index of the logs: does not open, retrying: %s", error)
+                log_.error("log index: cannot open it, retrying: %s", error)
             now_ms, now = clock.wall_ms(), clock.monotonic()
             due = list(self._aging)
             self._aging = {log: None for log in due if log.config.has_short_ages and not log.closed}
@@ -589,10 +589,10 @@ class LogManager:
             await self._store.try_flush()
         if self._store.broken is not None and not self._store.busy:
             self._store.reopen()
-            log_.warning("index of the logs: open again")
+            log_.warning("log index: open again")
         full = [log for log in self._full if log.full and not log.closed]
         if full:
-            log_.warning("the disk has room again: %d logs accept records", len(full))
+            log_.warning("the disk has free space again: %d logs accept records", len(full))
         self._full.clear()
         for log in full:
             log.flusher.room_again()
@@ -615,7 +615,7 @@ class LogManager:
         if not any([self._write_ahead.give_up_free_file(), self._reserve.give_up()]):
             return False
         minimum = self._settings.disk_reserve_bytes
-        log_.error("the disk is full: all logs refuse records until more than %d bytes are free", minimum)
+        log_.error("the disk is full: all logs reject records until more than %d bytes are free", minimum)
         self._reject_records()
         for log in self.logs:
             log.no_room()
@@ -633,7 +633,7 @@ class LogManager:
                 await log.checkpoints.sync_and_store(may_wait=in_background)
             except (ApiError, OSError) as error:
                 if not log.closed:  # or else it was deleted meanwhile
-                    log_.error("%s: no checkpoint written, the next start takes longer: %s", log, error)
+                    log_.error("%s: cannot write a checkpoint, so the next start takes longer: %s", log, error)
 
         async def store_in_background(log: Log) -> None:
             async with self.volume.background(log.flusher.unsynced_bytes):
@@ -681,7 +681,7 @@ class LogManager:
         try:
             self._files.write_atomic(f"{self.directory}/{_CLEAN_SHUTDOWN}", json.dumps(ends).encode())
         except OSError as error:
-            log_.warning("clean shutdown not recorded, the next start takes longer: %s", error)
+            log_.warning("cannot record the clean shutdown, so the next start takes longer: %s", error)
 
 
 @asynccontextmanager

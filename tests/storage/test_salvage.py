@@ -82,7 +82,7 @@ async def test_start_tells_once_that_the_oldest_segment_is_gone(disk, caplog):
     for _ in range(2):
         async with disk.log() as log:
             assert (log.log_start_offset, log.damaged) == (8, None)
-    assert caplog.text.count("offsets 0 to 7 are gone") == 1
+    assert caplog.text.count("offsets 0 to 7 are missing;") == 1
 
 
 async def test_log_with_other_replicas_is_left_to_its_repair(disk):

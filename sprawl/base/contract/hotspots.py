@@ -89,7 +89,7 @@ class NodePeak(Struct):
     """The predicted peak of a broker within 30 minutes."""
 
     full: Annotated[float | None, "1 is full; null: unknown."] = None
-    network: Annotated[float | None, "Used part of `sprawl.capacity.network.bytes`; null: unknown or not set."] = None
+    network: Annotated[float | None, "Utilization of `sprawl.capacity.network.bytes`; null: unknown or not set."] = None
     full_at: Annotated[
         int | None,
         "When steady growth fills the broker, in milliseconds since 1970; null: not within 12 hours.",
@@ -98,7 +98,7 @@ class NodePeak(Struct):
 
 class HotKey(Struct):
     key: Annotated[str | None, "Text, or JSON if it has a schema; null: hidden. Bytes that are no UTF-8 are `\\xff`."]
-    share: Annotated[float, "Part of the sample's bytes, or of its records if the partition is hot by batches."]
+    share: Annotated[float, "Share of the sample's bytes, or of its records if the partition is hot by batches."]
 
 
 class HotClient(Struct):
@@ -106,7 +106,7 @@ class HotClient(Struct):
     principal: str
     host: str
     writes: Annotated[bool, "False: it reads."]
-    share: Annotated[float, "Part of the partition's writes, or of its reads."]
+    share: Annotated[float, "Share of the partition's writes, or of its reads."]
 
 
 class HotspotCause(Struct):
@@ -130,7 +130,7 @@ class Hotspot(CourseOfPartition):
     text: Annotated[str, "All of this in one line, without keys and clients."]
     traffic: Annotated[float | None, "Bytes or batches per second within the last minute; null: unknown."] = None
     peak_at: Annotated[int | None, "Start of the forecast's highest step; null: no further rise is expected."] = None
-    topic_share: Annotated[float | None, "Part of its topic's traffic; null: not far above the other partitions."] = (
+    topic_share: Annotated[float | None, "Share of its topic's traffic; null: not far above the other partitions."] = (
         None
     )
     cause: Annotated[HotspotCause | None, "Null: not sampled, for the reason in `no_cause`."] = None

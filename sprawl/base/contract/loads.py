@@ -15,14 +15,14 @@ from sprawl.base.contract.stores import StoreDescription
 
 OVERDUE_FACTOR: Final = 2
 """A backup is overdue at this multiple of `sprawl.tier.backup.age.ms`."""
-WhyUnknown = Annotated[str | None, "Reason why all figures of this node are null; otherwise null."]
+WhyUnknown = Annotated[str | None, "Reason why all figures of this broker are null; otherwise null."]
 
 
 class ClientLoad(Struct, kw_only=True):
-    client_id: Annotated[str | None, "Null: all clients that were too many to count one by one."]
+    client_id: Annotated[str | None, "The client ID; null for the aggregate of clients beyond the tracking limit."]
     principal: str
     host: Annotated[str, "Address of one of the client's connections."]
-    cost: Annotated[float, "Estimated part of the work that all producers give this node, 0 to 1."]
+    cost: Annotated[float, "Estimated share of the broker's total produce load, from 0 to 1."]
     batches_per_second: float
     bytes_per_second: float
     batch_bytes: Annotated[float, "Mean size of a batch."]
@@ -112,36 +112,53 @@ class LoadAttribution(Struct, kw_only=True):
 class NodeLoad(Struct, kw_only=True):
     """None: unknown. For latencies: there was no such request."""
 
-    busy: Annotated[float | None, "Part of the time in which the event loop did not wait for events, 0 to 1."] = None
-    cores: Annotated[float | None, "Part of a core that the event loop has used."] = None
-    batches_per_second: Annotated[float | None, "From producers, as are records and bytes."] = None
+    busy: Annotated[float | None, "Fraction of time in which the event loop was busy, from 0 to 1."] = None
+    cores: Annotated[float | None, "Fraction of a CPU core that the event loop has used."] = None
+    batches_per_second: Annotated[float | None, "Produce traffic only, as for records and bytes."] = None
     records_per_second: float | None = None
     bytes_per_second: float | None = None
     produce_p50_ms: Annotated[
-        float | None, "Median time from reading a Produce request to its response. An overloaded node reads late."
+        float | None,
+        (
+            "Median time from reading a Produce request to its response. It excludes the time for which an "
+            "overloaded broker has not read the request yet."
+        ),
     ] = None
-    produce_p99_ms: Annotated[float | None, "Its 99th percentile. Latencies are null without such requests."] = None
-    commit_p99_ms: Annotated[float | None, "The same for commits of offsets."] = None
+    produce_p99_ms: Annotated[float | None, "p99 of the Produce latency. Latencies are null without such requests."] = (
+        None
+    )
+    commit_p99_ms: Annotated[float | None, "p99 of the OffsetCommit latency."] = None
     loop_lag_ms: Annotated[float | None, "Longest delay of a timer, and so of a request before it is read."] = None
-    clients: Annotated[list[ClientLoad], "The ten costliest producers, in order."] = field(default_factory=list)
+    clients: Annotated[list[ClientLoad], "The ten most expensive producers, in order."] = field(default_factory=list)
     compiled: Annotated[bool | None, "False if the data path runs as plain Python, which takes more CPU time."] = False
     wait_ms: Annotated[
         float | None,
-        "Mean time until the node starts a Produce request, estimated for full sockets. Null without requests.",
+        "Mean time until the broker starts a Produce request, estimated for full sockets. Null without requests.",
     ] = None
     full: Annotated[
         float | None,
-        "Traffic as a part of the most that the node serves within `within_ms`; overloaded from 1, and at most 2. "
-        "Null for nodes of version 0.3.0 or earlier, as are `wait_ms` and the next two.",
+        (
+            "Traffic as a fraction of the broker's maximum throughput within `within_ms`. The broker is overloaded "
+            "from 1, and the value is capped at 2. Null for brokers of version 0.3.0 or older, as are `wait_ms` and "
+            "the next two."
+        ),
     ] = None
     highest_records_per_second: Annotated[
-        float | None, "Estimated rate from producers at which the node is full. Null with too little traffic to tell."
+        float | None,
+        (
+            "Estimated produce rate at which the broker reaches its capacity. Null if there is too little traffic "
+            "for an estimate."
+        ),
     ] = None
     within_ms: Annotated[int | None, "The setting `sprawl.capacity.latency.ms`."] = None
     paced_producers: Annotated[
-        int | None, "Connections that the node makes gather their records. Null for nodes of version 0.4.0 or earlier."
+        int | None,
+        (
+            "Connections that the broker paces, so that they send larger batches. Null for brokers of version 0.4.0 "
+            "or older."
+        ),
     ] = None
-    pause_ms: Annotated[float | None, "Mean pause that pacing asks of a producer with each response."] = None
+    pause_ms: Annotated[float | None, "Mean throttle time per Produce response due to pacing."] = None
     disk_pressure: Annotated[
         float | None, "Fraction of the time in which acknowledgments waited for a saturated disk. Null before 0.7.0."
     ] = None

@@ -60,46 +60,46 @@ class NodeLoadMetrics:
         """The load without the disk. The balancer's cost model is fitted to it."""
         registry.gauge(
             "sprawl_loop_busy_ratio",
-            "Part of the time in which the event loop did not wait for events, including its wait for a core.",
+            "Fraction of time in which the event loop was busy, including time spent waiting for a CPU core.",
             lambda: loop_use().busy,
         )
         registry.gauge(
             "sprawl_node_full_ratio",
-            "Traffic of this node as a part of the most that it serves within sprawl.capacity.latency.ms.",
+            "Broker traffic as a fraction of the maximum throughput within sprawl.capacity.latency.ms.",
             lambda: self.latest.full,
         )
         registry.gauge(
             "sprawl_produce_wait_seconds",
-            "Mean time for which a Produce request waits until this node starts it.",
+            "Mean time that a Produce request is queued before processing starts.",
             lambda: None if self.latest.wait_ms is None else self.latest.wait_ms / 1000,
         )
         registry.gauge(
             "sprawl_paced_producers",
-            "Connections that this node makes gather their records, because it is short of time. This is no quota.",
+            "Connections that the broker paces under high load, so that they send larger batches. This is not a quota.",
             lambda: self.latest.paced_producers,
         )
         registry.gauge(
             "sprawl_produce_pause_seconds",
-            "Mean pause that pacing asks of a producer with each response.",
+            "Mean throttle time per Produce response due to pacing.",
             lambda: None if self.latest.pause_ms is None else self.latest.pause_ms / 1000,
         )
         for name in (
             "kafka_network_socketserver_networkprocessoravgidle_percent",
             "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
         ):
-            registry.gauge(name, "Idle part of the event loop, 0 to 1.", self._idle)
+            registry.gauge(name, "Fraction of time in which the event loop was idle, from 0 to 1.", self._idle)
         registry.counter(
             "sprawl_produced_batches_total", "Batches that producers have sent.", lambda: producers.batches
         )
         for name, field, text in (
-            ("cost_ratio", "cost", "Estimated part of the work that all producers give this node"),
-            ("batches_per_second", "batches_per_second", "Batches a second"),
+            ("cost_ratio", "cost", "Estimated share of the broker's total produce load"),
+            ("batches_per_second", "batches_per_second", "Batches per second"),
             ("batch_bytes", "batch_bytes", "Mean size of a batch"),
             ("batch_records", "batch_records", "Mean number of records in a batch"),
         ):
             rows = partial(self._client_rows, attrgetter(field))
             registry.table(
-                f"sprawl_producer_{name}", f"{text}, for the costliest producers.", ("user", "client_id"), rows
+                f"sprawl_producer_{name}", f"{text}, for the most expensive producers.", ("user", "client_id"), rows
             )
 
     def measuring(self, brokers: int) -> Generator[None, None, NodeLoad]:

@@ -38,7 +38,10 @@ class LogDamage:
             log.index.forget_written()
             self.update_markers()
             log_.error(
-                "%s is damaged from offset %d on; refusing new records until it is repaired: %s", log, offset, error
+                "%s is damaged from offset %d onward; rejecting new records until it is repaired: %s",
+                log,
+                offset,
+                error,
             )
         log.damaged_from = min(log.damaged_from, offset)
         log.damaged_segments.add(error.segment)
@@ -60,7 +63,7 @@ class LogDamage:
         log.damaged_from = max(start, log.log_start_offset)
         log.is_cut_short = True
         self.update_markers()
-        log_.error("%s is damaged; refusing new records until it is repaired: %s", log, log.damaged)
+        log_.error("%s is damaged; rejecting new records until it is repaired: %s", log, log.damaged)
 
     async def healed(self, base_offset: int) -> None:
         """Records that the damaged segment with this base offset was replaced by an intact one. Raises `OSError`."""
@@ -80,7 +83,7 @@ class LogDamage:
     def truncated(self, end_offset: int) -> None:
         log = self._log
         if log.damaged is not None and end_offset <= log.damaged_from:
-            log_.warning("%s: damaged part truncated; accepting records again from offset %d on", log, end_offset)
+            log_.warning("%s: damaged part truncated; accepting records again from offset %d", log, end_offset)
             self._mark_intact()
 
     def emptied(self, end_offset: int) -> None:
@@ -113,5 +116,5 @@ class LogDamage:
                 if only_replica_in is not None:
                     mark_no_other_replica(files, log.directory, only_replica_in)
         except OSError as error:
-            log_.error("%s: the next start may not know whether the log is damaged: %s", log, error)
+            log_.error("%s: cannot record the damage state of the log for the next start: %s", log, error)
         self._sync.names_changed()

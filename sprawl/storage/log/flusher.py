@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 log_ = logging.getLogger("sprawl.storage.flusher")
 
-DISK_FULL: Final = "the disk is full: delete records or add disk space; then the node accepts records again"
+DISK_FULL: Final = "the disk is full: delete records or add disk space, and the broker accepts records again"
 _METADATA_TOPIC: Final = "__cluster_metadata"
 _NOT_BY_SYNC: Final = (Durability.MEMORY, Durability.STORE)
 """Durabilities for which a sync of the files means nothing."""
@@ -318,7 +318,7 @@ class LogFlusher:
     def _reject_if_unwritten(self) -> None:
         log = self.log
         if log.closed:
-            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} was closed meanwhile")
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} was closed in the meantime")
         if log.failed is not None or self._refused_by_disk:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log}: {log.failed or DISK_FULL}")
 
@@ -338,7 +338,7 @@ class LogFlusher:
         log.no_room()
         kept = tail.unwritten_bytes if self.durability is Durability.MEMORY else tail.logged_bytes
         if kept and is_news:
-            log_.error("%s: %s; %d bytes wait in memory until there is room", log, DISK_FULL, kept)
+            log_.error("%s: %s; %d bytes are kept in memory until there is free space", log, DISK_FULL, kept)
         if removed := tail.unwritten_bytes - kept:
             log_.error(
                 "%s: %s; %d bytes are removed from the log, and their producers get an error", log, DISK_FULL, removed

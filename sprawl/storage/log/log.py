@@ -315,7 +315,7 @@ class Log:
         offset = self.log_end_offset
         if leader_epoch != (latest := self.epochs.latest):
             if leader_epoch < latest:
-                newer = f"{self} has records of leader epoch {latest}, and refuses records of epoch {leader_epoch}"
+                newer = f"{self} has records of leader epoch {latest}, and rejects records of epoch {leader_epoch}"
                 raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, newer)
             self.epochs.assign(leader_epoch, offset)
         if self.rules.log_append_time:
@@ -352,7 +352,7 @@ class Log:
                 raise ValueError(f"{self}: {reason}")
             if header.base_offset != due and not (gap and header.base_offset > due):
                 raise ValueError(
-                    f"{self}: a batch at offset {header.base_offset} cannot follow; the next offset is {due}"
+                    f"{self}: a batch at offset {header.base_offset} is out of sequence; the next offset is {due}"
                 )
             if header.attributes & CONTROL and header.producer_id >= 0:
                 read_marker(buffer, pos, header)
@@ -471,7 +471,7 @@ class Log:
         if self.damaged is not None:
             raise ApiError(
                 ErrorCode.KAFKA_STORAGE_ERROR,
-                f"{self} is damaged and refuses records until it is repaired: {self.damaged}",
+                f"{self} is damaged and rejects records until it is repaired: {self.damaged}",
             )
         if self.truncation.running is not None:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self} is being truncated: retry")

@@ -170,7 +170,9 @@ class LogReader:
         log = self._log
         if log.log_start_offset <= offset <= log.log_end_offset:
             if log.damaged is not None and offset == log.log_end_offset:
-                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is damaged from here on: {log.damaged}")
+                raise ApiError(
+                    ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is damaged from this offset onward: {log.damaged}"
+                )
             if offset < log.local_start_offset:
                 raise ApiError(
                     ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE,

@@ -70,7 +70,12 @@ class LogStart:
                     await self._write(record_start, start)
                 except OSError as error:
                     if not is_retry:
-                        log_.error("%s: new start not stored, so a restart brings records back: %s", log, error)
+                        log_.error(
+                            "%s: cannot store the new log start offset, so deleted records reappear after a restart: "
+                            "%s",
+                            log,
+                            error,
+                        )
                     return error
                 log.stored_start_offset = start
             log.owner.log_changed()

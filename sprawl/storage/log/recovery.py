@@ -145,7 +145,7 @@ async def recover(
         log.warning("%s: removed an incomplete write of %d bytes at the end", directory, found.cut_bytes)
     if found.damaged:
         log.error(
-            "%s: %s; serving the records before, refusing new ones until it is repaired", directory, found.damaged
+            "%s: %s; serving the earlier records, and rejecting new ones until it is repaired", directory, found.damaged
         )
     return found
 
@@ -154,7 +154,7 @@ def _forget_gone_segments(directory: str, index: LogIndex, first: int) -> None:
     """Ignores missing oldest segments, because retention may have removed them just before a crash."""
     if gone := index.closed_before(first):
         log.warning(
-            "%s: the files with offsets %d to %d are gone; going on without them", directory, gone[0], first - 1
+            "%s: the files with offsets %d to %d are missing; continuing without them", directory, gone[0], first - 1
         )
     for base in gone:
         index.forget_segment(base)
@@ -179,7 +179,9 @@ async def _complete_swaps(files: FileSystem, directory: str, index: LogIndex, se
         index.write(index.closed(base, facts))
         for left in [segment for segment in segments if base < segment.base_offset < facts.next_offset]:
             log.info(
-                "%s: removed offsets from %d on, because the previous segment has them too", directory, left.base_offset
+                "%s: removed offsets from %d onward, because the previous segment has them too",
+                directory,
+                left.base_offset,
             )
             left.file.close()
             files.remove(left.file.path)

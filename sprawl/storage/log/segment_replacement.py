@@ -155,7 +155,7 @@ class SegmentReplacement:
         try:
             await self._log.generation.void()
         except (ApiError, OSError) as error:
-            log_.warning("%s: segments not replaced, retrying later: %s", self._log, error)
+            log_.warning("%s: cannot replace segments, retrying later: %s", self._log, error)
             return False
         return True
 

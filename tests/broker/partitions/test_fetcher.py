@@ -129,7 +129,7 @@ async def test_a_mirror_fills_no_gap_that_a_full_disk_has_left(tmp_path):
 async def test_an_old_batch_behind_a_new_one_is_refused(tmp_path):
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         send(found)
-        with pytest.raises(ValueError, match="offset 0 cannot follow"):
+        with pytest.raises(ValueError, match="offset 0 is out of sequence"):
             await append_fetched(found, single_records(1, 0, 2))
         assert found.log.log_end_offset == 1
 

@@ -226,7 +226,7 @@ async def test_a_failed_sync_is_the_end_of_the_log(disk: Disk) -> None:
 async def test_nothing_of_an_older_leader_epoch_is_appended(disk: Disk) -> None:
     async with disk.log() as log:
         append(log, epoch=7)
-        with pytest.raises(ApiError, match="refuses records of epoch 6") as refused:
+        with pytest.raises(ApiError, match="rejects records of epoch 6") as refused:
             append(log, epoch=6)
         assert refused.value.code is ErrorCode.KAFKA_STORAGE_ERROR
         assert log.log_end_offset == 1
