@@ -350,7 +350,7 @@ def test_the_worst_group_comes_first_and_is_cured_by_a_plan(page: Browser) -> No
         page.click("dialog button", "Cancel")
         page.click("button", "Resume at the oldest record")
         page.click("dialog .primary:enabled")
-        page.shows("has not moved yet in 1 partition")
+        page.shows("has made no progress yet in 1 partition")
         lags[1]["committed_offset"] += 1
         page.shows("The group is making progress again")
         assert [body.get("plan") for body in bodies] == [True, True, None]

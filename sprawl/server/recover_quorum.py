@@ -142,7 +142,7 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
     yield "  and their atomic commits may be incomplete. Transactional producers must initialize again."
     if plan.bucket is not None:
         taken = sum(part.from_bucket for part in plan.partitions)
-        yield f"Bucket: {plan.bucket.store.url} adds {taken} offsets to the logs of this host"
+        yield f"Bucket: {plan.bucket.store.url} supplies {taken} offsets that this host's logs lack"
         for (group, topic, index), offset in sorted(plan.logs.moved_offsets.items()):
             yield f"  Group {group!r} is rewound to offset {offset} of {topic}-{index}, as in a restore."
     elif plan.obstacles:

@@ -452,7 +452,7 @@ class PeriodicTasks:
                 names = ", ".join(map(str, sorted(wrong)))
                 log.warning("brokers with wrong clocks (%s): other replicas lead %d partitions", names, count)
         except ApiError as problem:
-            log.warning("brokers with wrong clocks still lead partitions, retrying: %s", problem)
+            log.warning("cannot move leaderships away from brokers with wrong clocks, retrying: %s", problem)
 
     async def _return_leaders(self) -> None:
         """Lets preferred leaders lead again after failures and moves."""

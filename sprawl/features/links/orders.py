@@ -120,7 +120,7 @@ class LinkOrders:
         if wanted.sasl_mechanism == AWS_MSK_IAM:
             require(image, Capability.AWS_MSK_IAM)
         if wanted.forwards and not LinkSettings.accepted(before).forwards and has_older_ids(image):
-            first = "This cluster has producer IDs that the source may also allocate: set writes=forward later."
+            first = "Cannot set writes=forward yet, because the source may allocate producer IDs that are in use here."
             if reason := why_not_forwarded(await self.homes.low_ids()) if image.features.get(LINKS) else first:
                 raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
 

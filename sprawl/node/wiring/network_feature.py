@@ -154,7 +154,7 @@ class NetworkFeature(NodeFeature):
         except ApiError as refusal:
             log.debug("broker %d is reachable, but runs an older version or is still starting: %s", broker, refusal)
         except ClientError as problem:
-            log.debug("broker %d does not respond a probe: %s", broker, problem)
+            log.debug("broker %d does not respond to a probe: %s", broker, problem)
             return False
         return True
 

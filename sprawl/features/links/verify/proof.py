@@ -110,7 +110,7 @@ class RecordProof:
         reading, findings = await self._read(source, comparisons)
         await self._controller.commit(lambda context: self._changes(context.image, comparisons, reading, gone))
         if late := sorted({comparison.offsets.topic for comparison in _unfinished(needed, reading)}):
-            text = "the source has records from after the promotion, which were not compared in the first seconds"
+            text = "the source has records from after the promotion, which the quick check had no time to compare"
             findings += [
                 LinkFinding.of(
                     FindingKind.UNCHECKED,
@@ -122,7 +122,7 @@ class RecordProof:
                 )
             ]
         if left := len(_unfinished(optional, reading)):
-            text = f"the last batches of {left:,} partitions were not read in the first seconds"
+            text = f"the quick check had no time to read the last batches of {left:,} partitions"
             findings.append(LinkFinding.of(FindingKind.NOTE, "records", text, "only --quick skips them"))
         return findings
 
