@@ -118,7 +118,8 @@ class ActiveTopic(TopicSummary, kw_only=True):
     retention_ms: Omittable[_RetentionMs] = UNSET
     retention_bytes: Omittable[_RetentionBytes] = UNSET
     bytes: Annotated[
-        int | None, "Size on the leaders' disks. Sizes, counts and rates are null unless all leaders respond."
+        int | None,
+        "Size on the leaders' disks. Null unless all leaders respond, as are `records`, `newest` and the rates.",
     ] = None
     records: Annotated[int | None, "Offsets between the oldest record and the end, over all partitions."] = None
     newest: Annotated[int | None, "Time of the newest record, in milliseconds since 1970; null: no records."] = None

@@ -191,7 +191,7 @@ async def test_plain_json_must_fit_the_newest_schema(tmp_path: Path) -> None:
         assert "orders-value" in await shop.refusal(b"{}")
         await shop.register("orders-value", JSON, "JSON")
         assert "'price' is a required property" in await shop.refusal(b"{}")
-        assert 'price: it breaks {"type": "number"}' in await shop.refusal(b'{"price": "1"}')
+        assert 'price: it violates {"type": "number"}' in await shop.refusal(b'{"price": "1"}')
         await shop.register("orders-value", '{"title": "Order"}', "JSON")
         assert not await shop.refusal(b"{}")
 
