@@ -41,6 +41,9 @@ MKFS_OPTIONS: Final = {
 }
 """The ext4 journal has the size that a large volume gets. Nothing is left to initialize after the mount."""
 
+_QUEUE_SETTINGS: Final = {"write_cache": "write through", "max_sectors_kb": str(MAX_TRANSFER // 1024)}
+"""AWS counts a request of more than 256 KiB as several."""
+
 
 @dataclass(slots=True)
 class VolumeLimits:
@@ -79,8 +82,9 @@ def emulated_volume(mount_point: Path, file_system: str, size: int, limits: Volu
         device = _run("losetup", "--find", "--show", "--direct-io=on", image)
         stack.callback(_run, "losetup", "--detach", device)
         queue = Path("/sys/block", Path(device).name, "queue")
-        (queue / "write_cache").write_text("write through")
-        (queue / "max_sectors_kb").write_text(str(MAX_TRANSFER // 1024))  # AWS counts larger requests as several
+        for name, value in _QUEUE_SETTINGS.items():
+            stack.callback((queue / name).write_text, (queue / name).read_text())  # they outlast the detach
+            (queue / name).write_text(value)
         _run(f"mkfs.{file_system}", "-q", *MKFS_OPTIONS[file_system], device)
         _run("mount", device, mount_point)
         stack.callback(_run, "umount", mount_point)
