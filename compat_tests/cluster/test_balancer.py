@@ -47,7 +47,7 @@ def test_leaders_leave_a_node_that_carries_too_much(tmp_path: Path) -> None:
         ask(cluster.bootstrap, "balancer", "pause")
         first, *_ = ask(cluster.bootstrap, "balancer", "history")
         assert (first["what"], first["from"], first["topic"], first["goal"]) == ("leader", 1, "orders", "network")
-        assert "node 1 would use up to" in first["reason"]
+        assert first["reason"].startswith("broker 1 ")
 
         undone = ask(cluster.bootstrap, "balancer", "undo", "--yes")
         assert {(each["topic"], each["to"]) for each in undone} == {("orders", 1)}

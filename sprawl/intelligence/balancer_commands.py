@@ -13,7 +13,7 @@ from sprawl.admin.options import Confirmed, NodeTarget, Output, OutputOption, fo
 from sprawl.admin.output import Cells
 from sprawl.admin.session import ask
 from sprawl.admin.times import utc
-from sprawl.base.contract.balancer import BalancerState, MadeMoves, MoveRow, NewPlan, PlanApproval
+from sprawl.base.contract.balancer import BalancerState, MadeMoves, MoveRow, NewPlan, PinOrder, PlanApproval
 
 app = CommandSet()
 
@@ -28,20 +28,21 @@ def balancer_status(where: NodeTarget, output: OutputOption = None) -> None:
     plan, size = state.plan, state.size
     if state.looked_at is None and state.mode != "off":
         click.echo(
-            "the balancer has not looked at the cluster yet: it needs two nodes, and a new controller first waits for "
-            "sprawl.balancer.interval.ms. `sprawl-admin balancer plan` looks now",
+            "The balancer has not evaluated the cluster yet. It requires two brokers, and runs once per "
+            "sprawl.balancer.interval.ms. To evaluate now, run `sprawl-admin balancer plan`.",
             err=True,
         )
     facts = {
         "mode": state.mode,
         "paused": state.paused,
         "controller": state.controller,
-        "looked at": utc(state.looked_at),
-        "foreseen by": state.foreseen_by,
-        "held": state.held,
-        "worst": state.worst,
-        "plan": f"{plan.id}, {len(plan.moves)} moves: sprawl-admin balancer apply" if plan else None,
-        "size": f"{size.nodes} nodes, {size.advised} advised: {size.reason}" if size else None,
+        "evaluated": utc(state.looked_at),
+        "forecast": state.foreseen_by,
+        "no moves": state.held,
+        "peak load": None if state.worst is None else f"{state.worst:.0%}",
+        "plan": f"{plan.id}, {len(plan.moves)} moves. Approve with: sprawl-admin balancer apply" if plan else None,
+        "size": f"{size.nodes} brokers, {size.advised} recommended: {size.reason}" if size else None,
+        "pinned": ", ".join(state.pinned) or None,
     }
     show(state, output, state.nodes, facts=facts)
 
@@ -55,7 +56,7 @@ def balancer_plan(where: NodeTarget, output: OutputOption = None) -> None:
     state = ask(where, "POST", "/v1/balancer/plan", answer=BalancerState)
     plan = NewPlan(state.plan.id, state.held, state.plan.moves) if state.plan else NewPlan(None, state.held, [])
     if not plan.moves:
-        click.echo(f"nothing is to be moved{': ' if plan.held else ''}{plan.held}", err=True)
+        click.echo(f"No moves planned{': ' if plan.held else '.'}{plan.held}", err=True)
         if for_people(output):
             return
     show(plan, output, plan.moves, columns=_move_cells)
@@ -64,18 +65,18 @@ def balancer_plan(where: NodeTarget, output: OutputOption = None) -> None:
 @app.command("apply")
 def balancer_apply(
     where: NodeTarget,
-    plan: Annotated[str, Argument(help="Id of the plan. Default: the waiting plan.")] = "",
+    plan: Annotated[str, Argument(help="ID of the plan. Default: the pending plan.")] = "",
     yes: Confirmed = False,
     output: OutputOption = None,
 ) -> None:
-    """Approve a plan. The balancer makes its moves now.
+    """Approve a plan and execute its moves.
 
     Example: `sprawl-admin balancer apply --yes`
     """
     if not plan:
         waiting = ask(where, "GET", "/v1/balancer", answer=BalancerState).plan
         if waiting is None:
-            click.echo("no plan waits for approval", err=True)
+            click.echo("No plan is waiting for approval.", err=True)
             if not for_people(output):
                 show_rows([], output)
             return
@@ -84,7 +85,7 @@ def balancer_apply(
             for move in waiting.moves:
                 click.echo(f"{move.place}: {move.reason}", err=True)
     if not yes:
-        click.confirm(f"Make the moves of plan {plan}?", abort=True)
+        click.confirm(f"Execute plan {plan}?", abort=True)
     _done(ask(where, "POST", "/v1/balancer/approve", PlanApproval(plan), answer=MadeMoves), output)
 
 
@@ -106,7 +107,7 @@ def balancer_pause(where: NodeTarget) -> None:
     Example: `sprawl-admin balancer pause`
     """
     ask(where, "POST", "/v1/balancer/pause", answer=BalancerState)
-    click.echo("the balancer is paused")
+    click.echo("Balancer paused.")
 
 
 @app.command("resume")
@@ -116,7 +117,27 @@ def balancer_resume(where: NodeTarget) -> None:
     Example: `sprawl-admin balancer resume`
     """
     mode = ask(where, "POST", "/v1/balancer/resume", answer=BalancerState).mode
-    click.echo(f"the balancer is running again in mode {mode}")
+    click.echo(f"Balancer resumed in mode {mode}.")
+
+
+@app.command("pin")
+def balancer_pin(where: NodeTarget, topic: Annotated[str, Argument(help="Topic name.")]) -> None:
+    """Keep a topic's leaders in place. In mode `leaders`, moving them then requires approval.
+
+    Example: `sprawl-admin balancer pin orders`
+    """
+    ask(where, "POST", "/v1/balancer/pins", PinOrder(topic, pinned=True), answer=BalancerState)
+    click.echo(f"Pinned topic {topic}.")
+
+
+@app.command("unpin")
+def balancer_unpin(where: NodeTarget, topic: Annotated[str, Argument(help="Topic name.")]) -> None:
+    """Allow automatic leader moves for a topic that was pinned or manually assigned.
+
+    Example: `sprawl-admin balancer unpin orders`
+    """
+    ask(where, "POST", "/v1/balancer/pins", PinOrder(topic, pinned=False), answer=BalancerState)
+    click.echo(f"Unpinned topic {topic}.")
 
 
 @app.command("history")
@@ -125,7 +146,7 @@ def balancer_history(
     limit: Annotated[int, Option("--limit", "-n", help="Number of latest entries.", min=1, max=1000)] = 50,
     output: OutputOption = None,
 ) -> None:
-    """List past moves with reason, forecast and actual load.
+    """List past moves with their reasons, and the predicted and measured load.
 
     Example: `sprawl-admin balancer history --limit 20`
     """
@@ -136,7 +157,7 @@ def balancer_history(
 def _done(done: MadeMoves, output: Output | None) -> None:
     show_rows(done.moves, output, columns=_move_cells)
     if done.refused:
-        fail(f"the remaining moves were cancelled: {done.refused}", PARTIAL if done.moves else CONFLICT)
+        fail(f"the remaining moves were canceled: {done.refused}", PARTIAL if done.moves else CONFLICT)
 
 
 def _move_cells(move: MoveRow) -> Cells:
@@ -146,8 +167,8 @@ def _move_cells(move: MoveRow) -> Cells:
         "what": move.what,
         "from": move.source,
         "to": move.target,
-        "foreseen": _parts(move.foreseen),
-        "came": _parts(move.came),
+        "predicted": _parts(move.foreseen),
+        "measured": _parts(move.came),
         "reason": move.reason,
     }
 

@@ -11,6 +11,7 @@ from sprawl.base.contract.balancer import (
     FORECAST,
     MOVES,
     PAUSE,
+    PIN_TOPIC,
     PLAN_MOVES,
     UNDO_MOVES,
     BalancerState,
@@ -18,6 +19,7 @@ from sprawl.base.contract.balancer import (
     MadeMoves,
     MoveRow,
     PauseOrder,
+    PinOrder,
     PlanApproval,
     RowLimit,
 )
@@ -28,17 +30,17 @@ from sprawl.base.contract.fields import Spec
 class BalancerRoutes(HttpRoutes):
     @route("GET", "/v1/balancer")
     async def describe_balancer(self, call: ApiCall) -> BalancerState:
-        """Present load and plan."""
+        """Get the mode, broker loads and pending plan."""
         return await self._cluster.calls.ask_controller(BALANCER_STATE, NoQuery(), call.caller)
 
     @route("POST", "/v1/balancer/plan")
     async def plan_moves(self, call: ApiCall) -> BalancerState:
-        """Plan moves now, whatever the mode. Moves nothing."""
+        """Compute a plan in any mode, without executing it."""
         return await self._cluster.calls.ask_controller(PLAN_MOVES, NoQuery(), call.caller)
 
     @route("POST", "/v1/balancer/approve", problems=(409,))
     async def approve_plan(self, call: ApiCall, body: PlanApproval) -> MadeMoves:
-        """Carry out a plan."""
+        """Approve and execute a plan."""
         return await self._cluster.calls.ask_controller(APPROVE, body, call.caller)
 
     @route("POST", "/v1/balancer/undo", problems=(409,))
@@ -48,7 +50,7 @@ class BalancerRoutes(HttpRoutes):
 
     @route("POST", "/v1/balancer/pause")
     async def pause_balancer(self, call: ApiCall) -> BalancerState:
-        """Stop automatic moves."""
+        """Pause automatic moves."""
         return await self._cluster.calls.ask_controller(PAUSE, PauseOrder(paused=True), call.caller)
 
     @route("POST", "/v1/balancer/resume")
@@ -56,11 +58,16 @@ class BalancerRoutes(HttpRoutes):
         """Resume automatic moves."""
         return await self._cluster.calls.ask_controller(PAUSE, PauseOrder(paused=False), call.caller)
 
+    @route("POST", "/v1/balancer/pins", problems=(404,))
+    async def pin_topic(self, call: ApiCall, body: PinOrder) -> BalancerState:
+        """Exclude a topic from automatic leader moves, or include it again."""
+        return await self._cluster.calls.ask_controller(PIN_TOPIC, body, call.caller)
+
     @route("GET", "/v1/balancer/history")
     async def list_moves(
         self, call: ApiCall, limit: Annotated[int, "Number of latest moves.", Spec(1, 1000)] = 50
     ) -> list[MoveRow]:
-        """Moves made by the balancer, oldest first."""
+        """List the balancer's moves, oldest first."""
         return await self._cluster.calls.ask_controller(MOVES, RowLimit(limit), call.caller)
 
 
@@ -69,5 +76,5 @@ class ForecastRoutes(HttpRoutes):
     async def forecast_loads(
         self, call: ApiCall, limit: Annotated[int, "Number of partitions.", Spec(1, 1000)] = 20
     ) -> ClusterForecast:
-        """Present load of the busiest partitions, and their expected load in 5, 15 and 30 minutes."""
+        """Get the current load of the busiest partitions, and their predicted load in 5, 15 and 30 minutes."""
         return await self._cluster.calls.ask_controller(FORECAST, RowLimit(limit), call.caller)

@@ -11,6 +11,7 @@ from sprawl.base.contract.balancer import (
     FORECAST,
     MOVES,
     PAUSE,
+    PIN_TOPIC,
     PLAN_MOVES,
     RECENT_LOAD,
     UNDO_MOVES,
@@ -58,11 +59,13 @@ class IntelligenceFeature(OptionalFeature):
             self.scaling.evaluated,
             metadata.calls,
             recent_load.outlook,
+            (lambda: None) if monitor is None else monitor.latest,
         )
         orders = Orders(self.balancer, self.scaling, metadata.authorizer)
         metadata.calls.serve(BALANCER_STATE, orders.state)
         metadata.calls.serve(PLAN_MOVES, orders.plan)
         metadata.calls.serve(PAUSE, orders.pause)
+        metadata.calls.serve(PIN_TOPIC, orders.pin)
         metadata.calls.serve(APPROVE, orders.approve)
         metadata.calls.serve(UNDO_MOVES, orders.undo)
         metadata.calls.serve(MOVES, orders.history)

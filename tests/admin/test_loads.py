@@ -53,7 +53,7 @@ def test_balancer_plan_names_reason_for_no_moves(monkeypatch: pytest.MonkeyPatch
         "controller": 1,
         "looked_at": 1,
         "foreseen_by": "now",
-        "held": "something is under-replicated",
+        "held": "partitions are under-replicated",
         "worst": 0.5,
         "nodes": [],
         "plan": None,
@@ -61,5 +61,5 @@ def test_balancer_plan_names_reason_for_no_moves(monkeypatch: pytest.MonkeyPatch
     }
     monkeypatch.setattr(balancer, "ask", lambda *_, **__: convert(answer, BalancerState))
     result = CliRunner().invoke(cli.app, ["balancer", "plan", "-o", "table"])
-    assert (result.stdout, result.stderr) == ("", "nothing is to be moved: something is under-replicated\n")
+    assert (result.stdout, result.stderr) == ("", "No moves planned: partitions are under-replicated\n")
     assert json.loads(CliRunner().invoke(cli.app, ["balancer", "plan", "-o", "json"]).stdout)["moves"] == []

@@ -38,7 +38,7 @@ def test_a_proposal_names_nodes_and_stays_the_same_while_nothing_changes() -> No
     first = proposed(balancer)
     assert {(each.source, each.before) for each in first.moves} == {(1, (1, 2, 3))}
     assert all(each.after[0] == each.target for each in first.moves)
-    assert "node 1 would use up to" in first.moves[0].reason
+    assert "broker 1 is at 130% load" in first.moves[0].reason
     assert proposed(balancer, now_ms=300_000).id == first.id, "nothing was made of it"
 
 
@@ -75,7 +75,7 @@ def test_when_its_time_has_come_a_move_is_judged_by_what_its_nodes_use() -> None
     ((judged, used),) = balancer.outcomes(made.due_ms, survey)
     assert judged.id == made.id
     assert used == (pytest.approx(1.0), pytest.approx(0.625))
-    assert "node 1 uses 100% of its cpu, node 2 62%" in outcome_in_words(judged, used)
+    assert "measured load: broker 1 100%, broker 2 62%" in outcome_in_words(judged, used)
     assert not list(balancer.outcomes(made.due_ms, survey)), "once"
     assert list(MoveHistory(events(balancer.move_history))) == list(balancer.move_history)
 

@@ -131,7 +131,7 @@ def test_copies_stand_in_racks_of_their_own_and_on_disks_with_room() -> None:
 
 def test_balancer_plan_respects_limit_of_leader_moves() -> None:
     on = cluster([[0, 1, 2]] * 12)
-    assert len(plan(on, expected([40.0] * 12), replace(CALM, leader_moves=3, replica_moves=0)).moves) == 3
+    assert len(plan(on, expected([12.0] * 12), replace(CALM, leader_moves=3, replica_moves=0)).moves) == 3
 
 
 def test_a_partition_rests_after_a_move_and_does_not_return_within_the_hour() -> None:
@@ -140,7 +140,7 @@ def test_a_partition_rests_after_a_move_and_does_not_return_within_the_hour() ->
     to_1 = plan(on, expected([70, 50, 5]), balancer=balancer).moves[0]
     on = on.with_leader(to_1.partition, to_1.target)
     swapped = np.full(3, 5.0)
-    swapped[to_1.partition], swapped[2] = 90, 60
+    swapped[to_1.partition], swapped[2] = 70, 40
     moved_at = [
         now
         for now in range(300, 7200, 300)
@@ -189,7 +189,7 @@ def test_calm_times_even_out_the_numbers_of_leaders() -> None:
     on = cluster([[0, 1, 2]] * 9)
     (move,) = plan(on, expected([1.0] * 9), PolicySettings(even=True)).moves
     assert (move.goal, move.source) == (Goal.LEADERS, 0)
-    assert "no node is overloaded" in move.reason
+    assert "more than its share of leaders" in move.reason
 
 
 def test_doubtful_forecasts_of_low_loads_do_not_keep_numbers_uneven() -> None:
@@ -248,3 +248,19 @@ def test_no_replica_moves_onto_the_machine_of_another_or_into_a_fuller_rack() ->
 def test_overload_is_not_just_moved_to_another_node() -> None:
     made = plan(cluster([[0, 1], [0, NOBODY]], nodes=2), expected([115, 1]), replace(CALM, replica_moves=0))
     assert (made.moves, made.held) == ((), HoldReason.NO_HELP)
+
+
+def test_no_move_overloads_its_target_even_if_the_source_is_far_worse() -> None:
+    on = cluster([[0, 1], [0, 1], [1, 0]], nodes=2)
+    assert not plan(on, expected([130, 30, 40])).moves
+    assert plan(on, expected([130, 30, 30])).moves
+
+
+def test_nearly_idle_leaders_do_not_follow_a_busy_one() -> None:
+    made = plan(cluster([[0, 1, 2]] * 5), expected([110, 30, 2, 2, 2]))
+    assert [move.partition for move in made.moves] == [1]
+
+
+def test_no_leader_moves_to_a_broker_whose_disk_is_the_limit() -> None:
+    on = replace(cluster([[0, 1, 2]] * 6), disk_bound=np.array([False, True, False]))
+    assert {move.target for move in plan(on, expected([20.0] * 6)).moves} == {2}

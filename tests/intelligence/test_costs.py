@@ -9,11 +9,13 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from sprawl.base.contract.loads import LoadAttribution, LoadCause, LoadCauseKind, LoadLimit, NodeLoad
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.balancer.balancer import Balancer, Proposal
 from sprawl.intelligence.balancer.move_history import CHECKED, MoveHistory
 from sprawl.intelligence.balancer.moves import Goal, HoldReason
 from sprawl.intelligence.balancer.projection import Outlook
+from sprawl.intelligence.balancer.survey import ClusterSurvey
 from sprawl.intelligence.forecast.messages import Expectation
 from sprawl.intelligence.load.costs import CostModel, NodeMinute
 from sprawl.intelligence.load.meter import PartitionTraffic, Span
@@ -133,26 +135,47 @@ def test_extra_work_of_the_controller_does_not_raise_its_prices() -> None:
     assert costs.nodes[1].factor == pytest.approx(costs.nodes[2].factor, abs=0.05)
 
 
-def test_small_batches_stay_on_their_full_leader_and_the_producers_are_named() -> None:
-    proposal = planned(reported(SMALL_BATCHES))
+def test_small_batches_stay_on_their_leader_and_the_fix_comes_from_the_attribution() -> None:
+    cause = LoadCause(kind=LoadCauseKind.SMALL_BATCHES, cause="", step="set linger.ms=20")
+    attribution = LoadAttribution(
+        limit=LoadLimit.CPU, topics=[], partitions=[], clients=[], replication=0, unattributed=0, causes=[cause]
+    )
+    survey = of(HOT, reported(SMALL_BATCHES), loads={3: NodeLoad(full=1.08, attribution=attribution)})
+    proposal = Balancer(300, MoveHistory()).poll(0, survey)
     assert (proposal.moves, proposal.held) == ((), HoldReason.NO_HELP)
-    assert proposal.why_held.endswith("let the producers of t send larger batches: raise their linger.ms")
+    assert proposal.remedy == demand_of(survey).remedy == "set linger.ms=20"
 
 
-@pytest.mark.parametrize(("minute", "came"), [(LARGE_BATCHES, 0.71), (MANY_READERS, 0.44)])
-def test_leaders_move_for_bytes_and_readers_with_a_true_promise(
-    minute: tuple[list[float], PartitionTraffic], came: float
+def with_batching(minute: tuple[list[float], PartitionTraffic], records_per_batch: float) -> ClusterSurvey:
+    load = NodeLoad(batches_per_second=1.0, records_per_second=records_per_batch)
+    return of(HOT, reported(minute), loads={3: load})
+
+
+@pytest.mark.parametrize(("minute", "measured"), [(LARGE_BATCHES, 0.72), (MANY_READERS, 0.6)])
+def test_leaders_move_for_bytes_and_readers_with_an_accurate_prediction(
+    minute: tuple[list[float], PartitionTraffic], measured: float
 ) -> None:
-    moves = planned(reported(minute)).moves
-    assert moves
+    moves = Balancer(300, MoveHistory()).poll(0, with_batching(minute, 1.0)).moves
     assert {move.target for move in moves} == {1, 2}
-    assert all(move.foreseen.target == pytest.approx(came, abs=0.2) for move in moves)
+    assert all(move.foreseen.target == pytest.approx(measured, abs=0.2) for move in moves)
 
 
-def test_partition_that_is_too_large_for_any_node_needs_more_partitions() -> None:
+SHARED_ROUNDS = ([0.48, 0.42, 1.15], traffic(11, 54_000, readers=4)._replace(requests_out=60 * 11 * 4))
+"""With two of these leaders on each broker, all three were at 89 to 106%, and latency was no better."""
+
+
+def test_saturated_leader_keeps_partitions_that_would_fill_other_brokers_with_fetch_rounds() -> None:
+    assert Balancer(300, MoveHistory()).poll(0, with_batching(SHARED_ROUNDS, 13.0)).held is HoldReason.NO_HELP
+
+
+def test_recommended_brokers_include_the_cost_of_additional_rounds() -> None:
+    single, combined = (demand_of(with_batching(MANY_READERS, records)).uses["cpu"].now for records in (1.0, 1.5))
+    assert combined == pytest.approx(1.5 * single, rel=0.05)
+
+
+def test_partition_that_is_too_large_for_any_broker_stays() -> None:
     image = three_nodes(1)
-    proposal = planned(reported(([0.8, 0.8, 1.3], traffic(48, 400_000)), image=image), image)
-    assert (proposal.moves, proposal.remedy) == ((), "give t more partitions")
+    assert planned(reported(([0.8, 0.8, 1.3], traffic(48, 400_000)), image=image), image).held is HoldReason.NO_HELP
 
 
 def test_plan_that_has_harmed_clients_is_not_tried_with_other_partitions_by_the_next_controller() -> None:
@@ -191,7 +214,7 @@ def test_traffic_far_beyond_the_past_gives_a_range_and_no_alert() -> None:
     *_, advice = [sizing.poll(300.0 * poll, demand_of(of(image, outlook)), ScalingRules()) for poll in range(3)]
     assert advice is not None
     assert advice.nodes == 3
-    assert re.match(r"3 to \d+ nodes are needed: the expected traffic is far beyond", advice.reason)
+    assert re.match(r"3 to \d+ brokers are needed: predicted traffic far exceeds", advice.reason)
 
 
 def test_new_controller_learns_the_costs_of_a_peak_hours_ago() -> None:

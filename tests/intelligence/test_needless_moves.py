@@ -40,6 +40,6 @@ async def test_nothing_is_moved_to_a_node_that_stops_or_has_stopped(state: dict[
     move = BalancerMove(
         "a-0", "a", 0, "orders", 0, MoveKind.LEADER, Goal.LEADERS, 1, 2, before=(1, 2), after=(2, 1), reason=""
     )
-    with pytest.raises(ApiError, match="node 2, which is not active") as refusal:
+    with pytest.raises(ApiError, match="broker 2, which is not active") as refusal:
         await make_move(NOBODY, NOBODY, image, move)
     assert refusal.value.code is ErrorCode.BROKER_NOT_AVAILABLE

@@ -38,10 +38,10 @@ def test_sizing_adds_nodes_only_after_two_high_measurements() -> None:
 def test_sizing_names_reason_while_nodes_are_missing() -> None:
     sizing = Sizing()
     assert after(sizing, demand(2.9), 6).reason.startswith(
-        "forecast: 2.9 nodes of CPU within 30 minutes, plus one spare"
+        "forecast: 2.9 brokers of CPU within 30 minutes, plus one spare"
     )
-    assert after(sizing, demand(2.0), 1, 6 * LOOK).reason == "5 nodes were needed not long ago"
-    assert after(sizing, demand(2.0, nodes=5), 1, 7 * LOOK).reason == "5 nodes are enough"
+    assert after(sizing, demand(2.0), 1, 6 * LOOK).reason == "5 brokers were needed recently"
+    assert after(sizing, demand(2.0, nodes=5), 1, 7 * LOOK).reason == "5 brokers are sufficient"
 
 
 def test_sizing_removes_one_node_after_each_calm_hour() -> None:
@@ -64,7 +64,7 @@ def test_without_replicas_no_node_may_be_away() -> None:
 def test_sizing_respects_minimum_and_maximum_node_count() -> None:
     assert after(Sizing(), demand(9.0), 3, rules=ScalingRules(maximum=5)).nodes == 5
     asked = after(Sizing(), demand(0.1), 50, rules=ScalingRules(minimum=5))
-    assert (asked.nodes, asked.reason) == (5, "there are to be at least 5")
+    assert (asked.nodes, asked.reason) == (5, "sprawl.autoscale.nodes.min is 5")
 
 
 def test_sizing_forecasts_next_hours_from_yesterday() -> None:
@@ -115,21 +115,23 @@ def test_advice_is_void_once_nodes_came_or_went_on_their_own() -> None:
 def test_full_nodes_are_never_called_enough() -> None:
     advice = after(Sizing(), demand(2.9, nodes=3), 1)
     assert advice.nodes == 3
-    assert advice.reason.endswith("5 nodes will be advised if that lasts")
+    assert advice.reason.endswith("5 brokers will be recommended if this persists")
     capped = after(Sizing(), demand(2.9, nodes=3), 3, rules=ScalingRules(maximum=3))
-    assert capped.reason.endswith("that needs 5 nodes, but sprawl.autoscale.nodes.max is 3")
+    assert capped.reason.endswith("that requires 5 brokers, but sprawl.autoscale.nodes.max is 3")
 
 
 def test_advice_is_never_below_the_replicas_while_a_node_is_down() -> None:
     advice = after(Sizing(), replace(demand(0.1, nodes=2), down=1), 1)
-    assert (advice.nodes, advice.reason) == (3, "partitions have 3 replicas, and 1 node is down")
+    assert (advice.nodes, advice.reason) == (3, "partitions have 3 replicas, and 1 broker is offline")
 
 
 def test_wording_of_enough_nodes_says_what_is_unknown_or_uneven() -> None:
     blind = Demand(3, 3, {"disk": Use(0.1, 0.1)}, known=False)
     assert after(Sizing(), blind, 1).reason.endswith("the load is not known yet")
     uneven = replace(demand(1.5, nodes=3), fullest=1.08)
-    assert after(Sizing(), uneven, 1).reason == "3 nodes are enough only with an even load: one has a load of 108%"
+    assert (
+        after(Sizing(), uneven, 1).reason == "3 brokers are sufficient only if load is balanced: the busiest is at 108%"
+    )
 
 
 def test_only_regular_evaluations_add_nodes() -> None:

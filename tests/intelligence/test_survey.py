@@ -7,6 +7,7 @@ from collections.abc import Mapping
 import numpy as np
 import pytest
 
+from sprawl.base.contract.loads import LoadAttribution, LoadLimit, NodeLoad, PartitionShare
 from sprawl.broker.healing.healing_service import NodeDisk
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage
 from sprawl.intelligence.balancer.moves import Goal
@@ -32,9 +33,12 @@ def of(
     disks: Mapping[int, NodeDisk] | None = None,
     network: float = 0.0,
     drained: int = 0,
+    loads: Mapping[int, NodeLoad] | None = None,
 ) -> ClusterSurvey:
     def node_of(broker: BrokerImage) -> NodeFacts:
-        return NodeFacts(True, f"machine {broker.id}", float(broker.id != drained), network)
+        return NodeFacts(
+            True, f"machine {broker.id}", float(broker.id != drained), network, load=(loads or {}).get(broker.id)
+        )
 
     return survey(image, seen, disks or {}, node_of)
 
@@ -73,3 +77,23 @@ def test_cluster_is_not_settled_while_broker_is_drained() -> None:
 
 def test_broker_with_a_slow_disk_is_no_target_although_it_is_idle() -> None:
     assert of(with_slow({4}, at([1, 2, 3], 1, [1, 2, 3]))).cluster.alive.tolist() == [True] * 3 + [False] + [True] * 2
+
+
+def attributed(limit: LoadLimit, *shares: float) -> NodeLoad:
+    partitions = [PartitionShare("t", index, share, 0, 0) for index, share in enumerate(shares)]
+    attribution = LoadAttribution(
+        limit=limit, topics=[], partitions=partitions, clients=[], replication=0, unattributed=0
+    )
+    return NodeLoad(full=1.2, attribution=attribution)
+
+
+def test_overloaded_broker_divides_its_work_as_its_attribution_does() -> None:
+    image, seen = placed(*[at([1, 2, 3], 1, [1, 2, 3])] * 2), outlook([0.6, 0.6])
+    surveyed = of(image, seen, loads={1: attributed(LoadLimit.CPU, 0.6, 0.3)})
+    np.testing.assert_allclose(surveyed.resources[Goal.CPU].load, [0.8, 0.4])
+    assert surveyed.used(Goal.CPU) == pytest.approx(of(image, seen).used(Goal.CPU))
+
+
+def test_attribution_identifies_brokers_whose_disk_is_the_limit() -> None:
+    loads = {1: attributed(LoadLimit.CPU), 2: attributed(LoadLimit.DISK)}
+    assert of(loads=loads).cluster.disk_bound.tolist() == [False, True] + [False] * 4

@@ -20,14 +20,19 @@ from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.feature import IntelligenceFeature
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
+    AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse,
     CreatableReplicaAssignment,
     CreatableTopic,
     CreateTopicsRequest,
     CreateTopicsResponse,
+    ReassignablePartition,
+    ReassignableTopic,
 )
 from tests.scenarios.test_healing_simulated import events
 from tests.scenarios.test_reassignment_simulated import Operator
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import Simulation
 
 TOPIC = "orders"
@@ -71,6 +76,11 @@ class Story:
         services = member.node.services
         services.feature(IntelligenceFeature).balancer.outlook = lambda: foreseen(services.image(), *self.load)
 
+    async def unpin(self) -> None:
+        """The explicit assignment has pinned the topic."""
+        await self.leaders()
+        assert (await self.order("pin-topic", topic=TOPIC, pinned=False))["pinned"] == []
+
     async def leaders(self) -> list[int]:
         while len(found := (await self.operator.topic()).partitions) < PARTITIONS:
             await asyncio.sleep(0.1)  # the node that was asked has not heard of the topic yet
@@ -94,7 +104,7 @@ class Story:
         assert other.node is not None
         assert other.node.services is not None
         calls = other.node.services.metadata.calls
-        call = calls.served[f"balancer {order}"]
+        call = calls.served.get(order) or calls.served[f"balancer {order}"]
         query = call.parse_query(given)
         return to_builtins(await other.machine.run(calls.ask_controller(call, query, CallUser(ANONYMOUS))))
 
@@ -108,7 +118,7 @@ def tell(story: Callable[[Story], Coroutine[Any, Any, None]], **settings: str) -
             await story(one)
             one.cluster.stop()
 
-        world.run(whole(), limit=600)
+        world.run(whole(), limit=240)
         assert not any(member.endings for member in one.cluster.members.values())
 
 
@@ -120,12 +130,12 @@ def test_leaders_move_before_the_peak_and_stay_where_they_went() -> None:
         assert await one.leaders() == led, "the preferred leaders have not returned"
         (first, *_) = await events(one.operator, "balance")
         assert "in 5 minutes" in first["reason"]
-        assert first["foreseen"]["without"] > first["foreseen"]["source"] > first["foreseen"]["target"]
+        assert first["foreseen"]["without"] > 1 > max(first["foreseen"]["source"], first["foreseen"]["target"])
 
     tell(story, sprawl_balancer_mode="auto")
 
 
-def test_by_default_it_proposes_and_waits_for_approval() -> None:
+def test_mode_advise_proposes_and_waits_for_approval() -> None:
     async def story(one: Story) -> None:
         one.load = (0.1, 0.3)
         while not (state := await one.order("state"))["plan"]:
@@ -136,8 +146,8 @@ def test_by_default_it_proposes_and_waits_for_approval() -> None:
         (told,) = await events(one.operator, "balance-plan")
         assert told["subject"] == f"plan {state['plan']['id']}", "told once"
         done = await one.order("approve", plan=state["plan"]["id"])
-        assert [each["what"] for each in done["moves"]] == ["leader", "leader"]
-        await one.until_led_by(lambda found: found.count(1) == 4)  # the node that is asked hears of it a little later
+        assert [each["what"] for each in done["moves"]] == ["leader"] * 4
+        await one.until_led_by(lambda found: found.count(1) == 2)  # the node that is asked hears of it a little later
         try:
             await one.order("approve", plan=state["plan"]["id"])
         except ApiError as refusal:
@@ -145,7 +155,7 @@ def test_by_default_it_proposes_and_waits_for_approval() -> None:
         else:
             raise AssertionError("a plan is approved once")
 
-    tell(story)
+    tell(story, sprawl_balancer_mode="advise")
 
 
 def test_another_controller_remembers_and_can_take_back() -> None:
@@ -181,7 +191,7 @@ def test_another_controller_remembers_and_can_take_back() -> None:
 
 def overload_node_1(one: Story, latency_ms: Callable[[int], float]) -> None:
     """Lets all nodes report an overload, with a latency by the number of leaders that node 1 has left."""
-    one.load = (0.2, 0.2)
+    one.load = (0.25, 0.25)
     for member in one.cluster.members.values():
         assert member.node is not None
         services = member.node.services
@@ -214,27 +224,138 @@ def test_present_overload_starts_a_plan_within_a_minute_and_moves_that_help_stay
         await begin_reports(one)
         began = asyncio.get_running_loop().time()
         overload_node_1(one, lambda led: 20.0 * led)
-        led = await one.until_led_by(lambda found: found.count(1) == 4)
+        led = await one.until_led_by(lambda found: found.count(1) == 2)
         assert asyncio.get_running_loop().time() - began < 30
         await asyncio.sleep(60)
         (check,) = await events(one.operator, "balance-check")
-        assert (check["harmed"], check["before_ms"], check["after_ms"]) == (False, 120, 80)
+        assert (check["harmed"], check["before_ms"], check["after_ms"]) == (False, 120, 40)
         assert await one.leaders() == led
 
     tell(story, sprawl_balancer_mode="auto", sprawl_balancer_interval_ms="300000")
 
 
 @pytest.mark.long
-def test_moves_that_harm_clients_are_taken_back_and_not_tried_again() -> None:
+@pytest.mark.parametrize("mode", ["auto", "leaders"])
+def test_moves_that_harm_clients_are_reverted_and_not_tried_again(mode: str) -> None:
     async def story(one: Story) -> None:
+        await one.unpin()
         await begin_reports(one)
         overload_node_1(one, lambda led: 46.0 if led == PARTITIONS else 70.0)
-        await one.until_led_by(lambda found: found.count(1) == 4)
-        await one.until_led_by(lambda found: found.count(1) == PARTITIONS)
-        await asyncio.sleep(65)
+        await one.until_led_by(lambda found: found.count(1) == 2)
+        await asyncio.sleep(150)
+        assert set(await one.leaders()) == {1}, "the harmful plan is still in effect"
         moves = await one.order("history", limit=100)
-        assert [bool(each["undoes"]) for each in moves] == [False, False, True, True]
-        assert moves[-1]["reason"].startswith("taken back: records took about 46 ms before, and 70 ms after")
-        assert "no move would help" in (await one.order("state"))["held"]
+        assert [bool(each["undoes"]) for each in moves] == [False] * 4 + [True] * 4
+        assert moves[-1]["reason"].startswith("reverted: estimated latency was 46 ms before the plan and 70 ms after")
+        assert "no move would relieve" in (await one.order("state"))["held"]
 
-    tell(story, sprawl_balancer_mode="auto", sprawl_balancer_interval_ms="300000")
+    tell(story, sprawl_balancer_mode=mode, sprawl_balancer_interval_ms="300000")
+
+
+async def reassign_by_hand(one: Story, replicas: dict[int, list[int]]) -> None:
+    partitions = [ReassignablePartition(partition_index=index, replicas=ids) for index, ids in replicas.items()]
+    request = AlterPartitionReassignmentsRequest(topics=[ReassignableTopic(name=TOPIC, partitions=partitions)])
+    response = await one.operator.ask(request, AlterPartitionReassignmentsResponse)
+    assert not any(partition.error_code for partition in response.responses[0].partitions)
+
+
+def test_manually_assigned_leaders_wait_for_approval_until_the_topic_is_unpinned() -> None:
+    async def story(one: Story) -> None:
+        one.load = (0.1, 0.3)
+        await asyncio.sleep(10)
+        assert set(await one.leaders()) == {1}, "a pinned topic has moved"
+        state = await one.order("state")
+        assert (state["pinned"], len(state["plan"]["moves"])) == ([TOPIC], 4)
+        await one.unpin()
+        await one.until_led_by(lambda leaders: leaders.count(1) == 2)
+
+    tell(story, sprawl_balancer_mode="leaders")
+
+
+def test_replica_copies_wait_for_approval_in_mode_leaders() -> None:
+    async def story(one: Story) -> None:
+        await one.leaders()
+        await reassign_by_hand(one, {index: [1] for index in range(PARTITIONS)})
+        await one.unpin()
+        one.load = (0.2, 0.2)
+        await asyncio.sleep(10)
+        assert await one.order("history", limit=100) == [], "a replica was copied without approval"
+        plan = (await one.order("state"))["plan"]
+        assert [move["what"] for move in plan["moves"]] == ["replica"]
+        await one.order("approve", plan=plan["id"])
+        await one.until_led_by(lambda leaders: set(leaders) != {1})
+
+    tell(story, sprawl_balancer_mode="leaders")
+
+
+@pytest.mark.long
+def test_revert_does_not_override_a_later_manual_reassignment() -> None:
+    async def story(one: Story) -> None:
+        await one.unpin()
+        await begin_reports(one)
+        overload_node_1(one, lambda led: 46.0 if led == PARTITIONS else 70.0)
+        leaders = await one.until_led_by(lambda leaders: leaders.count(1) == 2)
+        await reassign_by_hand(one, {leaders.index(2): [2, 3, 1]})
+        await asyncio.sleep(100)
+        (check,) = await events(one.operator, "balance-check")
+        assert check["harmed"]
+        assert await one.leaders() == leaders, "a pinned topic has moved"
+
+    tell(story, sprawl_balancer_mode="leaders", sprawl_balancer_interval_ms="300000")
+
+
+def test_new_forecast_starts_a_plan_before_the_next_interval() -> None:
+    async def story(one: Story) -> None:
+        await one.unpin()
+        await begin_reports(one)
+        await asyncio.sleep(12)
+        one.load = (0.1, 0.3)
+        await asyncio.sleep(12)
+        assert set(await one.leaders()) == {1}
+        forecast = object()
+        one.controller.node.services.feature(IntelligenceFeature).balancer._forecast = lambda: forecast
+        await asyncio.sleep(12)
+        assert (await one.leaders()).count(1) == 2
+
+    tell(story, sprawl_balancer_mode="leaders", sprawl_balancer_interval_ms="300000")
+
+
+SERVICE = "sprawl.intelligence.balancer.service:BalancerService"
+BALANCER = "sprawl.intelligence.balancer.balancer:Balancer"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("bug", "check", "symptom"),
+    [
+        (
+            Mutant(
+                "assignment-not-pinned",
+                "sprawl.cluster.controller.topic_changes:create_topic",
+                "if request.assignments:",
+                "if False:",
+            ),
+            test_manually_assigned_leaders_wait_for_approval_until_the_topic_is_unpinned,
+            "a pinned topic has moved",
+        ),
+        (
+            Mutant("copies-without-approval", f"{BALANCER}.poll", ", leaders_only=True", ""),
+            test_replica_copies_wait_for_approval_in_mode_leaders,
+            "copied without approval",
+        ),
+        (
+            Mutant("revert-ignores-pins", f"{SERVICE}._judge", "self._unpinned(", "list("),
+            test_revert_does_not_override_a_later_manual_reassignment,
+            "a pinned topic has moved",
+        ),
+        (
+            Mutant("harm-not-reverted", f"{SERVICE}._judge", "is_own_plan or ", ""),
+            lambda: test_moves_that_harm_clients_are_reverted_and_not_tried_again("leaders"),
+            "still in effect",
+        ),
+    ],
+    ids=lambda value: getattr(value, "name", ""),
+)
+def test_planted_bugs_are_found(bug: Mutant, check: Callable[[], None], symptom: str) -> None:
+    with planted(bug), pytest.raises(AssertionError, match=symptom):
+        check()

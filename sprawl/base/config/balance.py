@@ -5,16 +5,21 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum
 from shlex import split
+from typing import Final
 
 from sprawl.base.config.definitions import BOOLEAN, INT, LONG, STRING, Allowed, at_least, parses, setting
+
+BALANCER_MODE: Final = "sprawl.balancer.mode"
 
 
 class BalancerMode(Enum):
     OFF = "off"
     ADVISE = "advise"
-    """Plans moves, and carries out those that an operator approves."""
+    """Proposes moves, and executes those that an operator approves."""
+    LEADERS = "leaders"
+    """Moves leaders automatically to relieve overload. Replica copies and pinned topics wait for approval."""
     AUTO = "auto"
-    """Moves what it has planned."""
+    """Executes every plan, including replica copies."""
 
 
 def _can_be_split(command: str) -> bool:
@@ -26,8 +31,8 @@ class BalanceConfig:
     sprawl_balancer_mode: BalancerMode = setting(
         STRING,
         BalancerMode.ADVISE,
-        "With `auto`, the balancer moves leaders and replicas before brokers become overloaded. With `advise`, it "
-        "proposes moves and applies them after your approval. `off` disables it.",
+        "Which moves the balancer makes without approval: none with `advise`, leader moves that relieve an overload "
+        "with `leaders`, and all moves, including replica copies, with `auto`. `off` disables the balancer.",
         enum=BalancerMode,
         dynamic=True,
     )
@@ -37,7 +42,7 @@ class BalanceConfig:
     sprawl_balancer_interval_ms: int = setting(
         LONG,
         300_000,
-        "Interval, in ms, between balancer plans. Each plan moves at most two leaders and one replica.",
+        "Interval, in ms, between regular balancer plans. An overload or a new forecast triggers an additional plan.",
         at_least(100),
     )
     sprawl_autoscale_command: str = setting(

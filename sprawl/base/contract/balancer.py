@@ -9,7 +9,7 @@ from msgspec import UNSET, Struct, field
 from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
 from sprawl.base.contract.fields import Omittable, Spec
 
-UsedPart = Annotated[float | None, "Used part of its capacity, 0 to 1; null: unknown."]
+UsedPart = Annotated[float | None, "Utilization, where 1 is full capacity; null: unknown."]
 
 
 class MoveRow(Struct):
@@ -17,17 +17,15 @@ class MoveRow(Struct):
     time: Annotated[int, "When the move was made or planned, in milliseconds since 1970."]
     topic: str
     partition: int
-    what: Annotated[
-        str, "`leader`: another in-sync replica leads. `replica`: one is copied.", Spec(choices=("leader", "replica"))
-    ]
-    source: Annotated[int, "Node id."] = field(name="from")
-    target: Annotated[int, "Node id."] = field(name="to")
+    what: Annotated[str, "`leader`: a leader change. `replica`: a replica copy.", Spec(choices=("leader", "replica"))]
+    source: Annotated[int, "Broker ID."] = field(name="from")
+    target: Annotated[int, "Broker ID."] = field(name="to")
     goal: Annotated[str, Spec(choices=("rack", "disk", "network", "cpu", "leaders", "replicas"))]
     reason: str
-    minutes: Annotated[int, "Horizon of the forecast behind the move; 0: it is due to the present load."]
-    foreseen: Annotated[list[float] | None, "Upper limit of the load of `from` and `to`, with 90% probability."]
-    came: Annotated[list[float] | None, "Actual load of `from` and `to`; null: not known yet."]
-    undoes: Annotated[str | None, "Id of the move that this one reverts."]
+    minutes: Annotated[int, "Horizon of the forecast that caused the move; 0: the current load caused it."]
+    foreseen: Annotated[list[float] | None, "Predicted load (p90) of `from` and `to` after the plan."]
+    came: Annotated[list[float] | None, "Measured load of `from` and `to`; null: not known yet."]
+    undoes: Annotated[str | None, "ID of the move that this one reverts."]
 
     @property
     def place(self) -> str:
@@ -49,17 +47,17 @@ class NewPlan(Struct):
 
 class MadeMoves(Struct):
     moves: list[MoveRow]
-    refused: Annotated[str | None, "Reason why the other moves were dropped; null: all done."]
+    refused: Annotated[str | None, "Reason why the other moves were canceled; null: all done."]
 
 
 class NeededNodes(Struct):
     hours: Annotated[int, "Hours from now."] = field(name="in")
-    nodes: Annotated[int, "Number of nodes needed then."]
+    nodes: Annotated[int, "Number of brokers needed then."]
 
 
 class SizeAdvice(Struct):
-    nodes: Annotated[int, "Number of active nodes."]
-    advised: Annotated[int, "Recommended number of nodes."]
+    nodes: Annotated[int, "Number of active brokers."]
+    advised: Annotated[int, "Recommended number of brokers."]
     reason: str
     hours: list[NeededNodes]
 
@@ -71,24 +69,32 @@ class BalancedNode(Struct):
 
 
 class BalancerState(Struct):
-    mode: Annotated[str, Spec(choices=("off", "advise", "auto"))]
+    mode: Annotated[str, Spec(choices=("off", "advise", "leaders", "auto"))]
     paused: bool
-    controller: Annotated[int, "Node id of the active controller, which balances."]
+    controller: Annotated[int, "Broker ID of the active controller, which runs the balancer."]
     looked_at: Annotated[int | None, "Last evaluation, in milliseconds since 1970; null: none yet."] = None
     foreseen_by: Annotated[str | None, "Source of the forecast: `model`, `baseline` or `now`; null: no loads."] = None
-    held: Annotated[str, "Reason why no move is planned; mostly empty."] = ""
-    worst: Annotated[float | None, "Expected peak of the fullest node within half an hour; 1 is its capacity."] = None
+    held: Annotated[str, "Reason why no move is planned despite a need; otherwise empty."] = ""
+    worst: Annotated[float | None, "Highest predicted load of any broker within 30 minutes; 1 is full."] = None
     nodes: list[BalancedNode] = field(default_factory=list)
     plan: WaitingPlan | None = None
     size: SizeAdvice | None = None
+    pinned: Annotated[list[str], "Topics whose leaders move only with approval in mode `leaders`."] = field(
+        default_factory=list
+    )
 
 
 class PlanApproval(Struct):
-    plan: Annotated[str, "Id of the plan.", Spec(1, 64)]
+    plan: Annotated[str, "ID of the plan.", Spec(1, 64)]
 
 
 class PauseOrder(Struct):
     paused: bool
+
+
+class PinOrder(Struct):
+    topic: str
+    pinned: bool
 
 
 class ForeseenPartition(Struct):
@@ -100,9 +106,9 @@ class ForeseenPartition(Struct):
     requests_in: Annotated[float | None, "Batches per second from producers; null: unknown."]
     requests_out: Annotated[float | None, "Fetch requests per second that returned records; null: unknown."]
     lag: Annotated[int | None, "Largest lag of any consumer group, in records; null: no group, or unknown."]
-    cpu: Annotated[float | None, "Part of its leader that the partition fills; null: unknown."]
-    median: Annotated[list[int], "Expected bytes per second, by horizon (`minutes`): the median."]
-    upper: Annotated[list[int], "Expected upper limit in bytes per second, exceeded with 10% probability."]
+    cpu: Annotated[float | None, "Fraction of its leader's capacity that it uses; null: unknown."]
+    median: Annotated[list[int], "Predicted bytes/s (p50), by horizon (`minutes`)."]
+    upper: Annotated[list[int], "Predicted bytes/s (p90), by horizon."]
     batches: Annotated[Omittable[list[float]], "Median of `requests_in` plus `requests_out`, by horizon."] = UNSET
 
 
@@ -126,7 +132,7 @@ class ClusterForecast(Struct):
     minutes: Annotated[list[int], "Horizons of the forecasts."]
     errors: Annotated[
         dict[str, float],
-        "Recent errors of 15-minute forecasts, as a part of the actual load: of the ones that were `followed`, of "
+        "Recent errors of 15-minute forecasts, as a fraction of the actual load: of the ones that were `followed`, of "
         "the `model`, and of the best `baseline`.",
     ]
     partitions: list[ForeseenPartition]
@@ -139,6 +145,7 @@ class RowLimit(Struct):
 BALANCER_STATE: Final = NodeCall[NoQuery, BalancerState]("balancer", variant=("order", "state"), answered_by=CONTROLLER)
 PLAN_MOVES: Final = NodeCall[NoQuery, BalancerState]("balancer", variant=("order", "plan"), answered_by=CONTROLLER)
 PAUSE: Final = NodeCall[PauseOrder, BalancerState]("balancer", variant=("order", "pause"), answered_by=CONTROLLER)
+PIN_TOPIC: Final = NodeCall[PinOrder, BalancerState]("pin-topic", answered_by=CONTROLLER)
 APPROVE: Final = NodeCall[PlanApproval, MadeMoves]("balancer", variant=("order", "approve"), answered_by=CONTROLLER)
 UNDO_MOVES: Final = NodeCall[NoQuery, MadeMoves]("balancer", variant=("order", "undo"), answered_by=CONTROLLER)
 MOVES: Final = NodeCall[RowLimit, list[MoveRow]]("balancer", variant=("order", "history"), answered_by=CONTROLLER)

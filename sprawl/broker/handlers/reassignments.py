@@ -50,7 +50,7 @@ class ReassignmentHandlers(ApiHandlers):
         outcomes = iter(
             await self._controller.reassign(
                 [
-                    Reassignment(topic.name, partition.partition_index, partition.replicas, may_change)
+                    Reassignment(topic.name, partition.partition_index, partition.replicas, may_change, is_manual=True)
                     for topic in request.topics
                     for partition in topic.partitions
                 ]

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
+from sprawl.base.config.balance import BALANCER_MODE, BalancerMode
 from sprawl.base.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.base.config.definitions import (
     ConfigError,
@@ -219,6 +220,8 @@ def _check_broker(image: MetadataImage, inherited: BrokerConfig, name: str, want
         raise ApiError(ErrorCode.INVALID_CONFIG, f"Invalid value {shown} for {key}: {problem}.") from None
     except ConfigError as problem:
         raise ApiError(ErrorCode.INVALID_CONFIG, str(problem)) from None
+    if after.sprawl_balancer_mode is BalancerMode.LEADERS and wanted.get(BALANCER_MODE) != present.get(BALANCER_MODE):
+        require(image, Capability.LEADER_BALANCING)
     _check_lets_clients_in(after, wanted)
     _check_wins(after, {key for key, value in wanted.items() if present.get(key) != value})
 

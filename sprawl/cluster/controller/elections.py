@@ -19,6 +19,7 @@ from sprawl.cluster.controller.wanted_replicas import wanted_of
 from sprawl.cluster.metadata.capabilities import Capability, supports
 from sprawl.cluster.metadata.growth_minimum import copies_needed
 from sprawl.cluster.metadata.image import MetadataImage, Move, PartitionImage, TopicImage
+from sprawl.cluster.metadata.pinned_topics import pin_records
 from sprawl.cluster.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -117,6 +118,8 @@ class Reassignment:
     target: Sequence[int] | None
     """The preferred leader first; None cancels the move that is under way."""
     may_change_replication_factor: bool = True
+    is_manual: bool = False
+    """True for a client's request, which pins the topic unless it only changes the replication factor."""
 
 
 def find(image: MetadataImage, name: str, index: int) -> tuple[TopicImage, PartitionImage]:
@@ -151,12 +154,14 @@ def reassign(image: MetadataImage, request: Reassignment, rules_of: RulesOf) -> 
             "in sync. Wait until the current reassignment completes, or start the brokers with the old replicas.",
         )
     record = changed(topic, partition, rules_of(topic), is_active(image), move=move)
+    is_resize = len(move.target) != len(before.target) and move.target[0] == before.target[0]
+    pin = pin_records(image, topic.id) if request.is_manual and request.target is not None and not is_resize else []
     if record is None:
-        return []
+        return pin
     _give_directories(image, record)
     if len(move.target) < len(before.original):  # otherwise healing would add the removed replicas again
-        return [record, *(wanted.end() for wanted in wanted_of(image, topic.id))]
-    return [record]
+        return [record, *pin, *(wanted.end() for wanted in wanted_of(image, topic.id))]
+    return [record, *pin]
 
 
 def under_way(image: MetadataImage) -> Iterator[tuple[TopicImage, PartitionImage]]:

@@ -36,6 +36,7 @@ from sprawl.cluster.metadata.mirrors import HISTORY
 from sprawl.cluster.metadata.own_settings import (
     OwnTopicSettings,
 )
+from sprawl.cluster.metadata.pinned_topics import pin_records, prune_pins
 from sprawl.cluster.metadata.records import MetadataRecord, RemoveTopicRecord, TopicRecord
 from sprawl.cluster.metadata.recoveries import above_lost_schemas
 from sprawl.cluster.metadata.snapshots import partition_record
@@ -105,6 +106,8 @@ def create_topic(
     records += _partition_records(context, topic, new.config, 0, homes)
     if follows_machines and request.replication_factor < WANTED_REPLICAS and not topic.is_own:
         records.append(WantedReplicas(topic_id, WANTED_REPLICAS, Shortage.MACHINES).to_record())
+    if request.assignments:
+        records += pin_records(image, topic_id)
     return records
 
 
@@ -160,7 +163,8 @@ def _more_partitions(context: DecisionContext, request: NewPartitions, by: Actor
         homes = [tuple(brokers) for brokers in request.assignments]
         for brokers in homes:
             _check_assignment(context.image, brokers, replication_factor)
-    return _partition_records(context, topic, before.config, present, homes)
+    records = _partition_records(context, topic, before.config, present, homes)
+    return records if request.assignments is None else records + pin_records(context.image, topic.id)
 
 
 def delete_topic(context: DecisionContext, topic_id: UUID) -> list[MetadataRecord]:
@@ -170,7 +174,7 @@ def delete_topic(context: DecisionContext, topic_id: UUID) -> list[MetadataRecor
     if topic is None:
         raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"No topic has the ID {topic_id}.")
     admit(context.topic(topic.name), None, Actor.CLIENT)
-    records: list[MetadataRecord] = [RemoveTopicRecord(topic_id=topic_id)]
+    records: list[MetadataRecord] = [RemoveTopicRecord(topic_id=topic_id), *prune_pins(image, topic_id)]
     if topic.name == SCHEMAS_TOPIC:
         records.append(floor_record(above_lost_schemas(schema_id_floor(image))))
     return records

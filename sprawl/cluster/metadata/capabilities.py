@@ -47,6 +47,7 @@ class Capability(Enum):
     )
     ENCODED_PROPOSALS = "0.7.0", "sprawl.encoded.proposals", 1, "may leave orphaned records in the metadata log"
     BUCKET_IDS = "0.7.0", "sprawl.bucket.ids", 1, "would accept any store as the cluster's bucket"
+    LEADER_BALANCING = "0.7.0", "sprawl.leader.balancing", 1, "would ignore sprawl.balancer.mode=leaders"
 
     def __init__(self, release: str, feature: str, level: int, older_behaviour: str) -> None:
         self.release = release

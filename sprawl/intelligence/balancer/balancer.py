@@ -8,24 +8,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 from zlib import crc32
 
 import numpy as np
 
+from sprawl.base.config.balance import BalancerMode
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.balancer.cluster import NOBODY
 from sprawl.intelligence.balancer.move_history import BalancerMove, MoveForecast, MoveHistory
 from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, MoveKind, PlannedMove
 from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
-from sprawl.intelligence.balancer.remedies import remedy_for
 from sprawl.intelligence.balancer.survey import ClusterSurvey, renumbered
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Mask
 
 _REMEMBERED_MS: Final = 2 * 3_600_000
 """Age up to which a move influences the next ones."""
 _BARRED_MS: Final = 7 * 86_400_000
-"""Time for which a node keeps the leaders of a topic, after a move of one of them has harmed clients."""
+"""Time for which a broker keeps the leaders of a topic, after a move of one of them has harmed clients."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,13 +38,15 @@ class Proposal:
     """Planned moves, leader moves first."""
     held: HoldReason
     worst: float
-    """Expected peak of the fullest node without these moves."""
+    """Predicted peak of the busiest broker without these moves."""
     remedy: str = ""
-    """The step that would help, if no move does."""
+    """The fix that would help, if no move does."""
+    is_automatic: bool = False
+    """True if the mode allows these moves without approval."""
 
     @property
     def why_held(self) -> str:
-        return f"{self.held.value}: {self.remedy}" if self.remedy else self.held.value
+        return f"{self.held.value}. Fix: {self.remedy}" if self.remedy else self.held.value
 
 
 class Balancer:
@@ -53,27 +56,34 @@ class Balancer:
         self._balancer = BalancingPolicy(HORIZON_MINUTES, max(1, round(step_seconds)), settings or PolicySettings())
         self._partitions: tuple[TopicIdPartition, ...] = ()
 
-    def poll(self, now_ms: int, survey: ClusterSurvey, *, step: bool = True) -> Proposal:
-        """Proposes moves. `step` is True for a regular evaluation."""
+    def poll(
+        self, now_ms: int, survey: ClusterSurvey, mode: BalancerMode = BalancerMode.ADVISE, *, step: bool = True
+    ) -> Proposal:
+        """Proposes moves. `step` is True for a regular evaluation.
+
+        In mode `leaders`, a plan that needs approval is proposed only if no automatic leader move helps.
+        """
         if survey.partitions != self._partitions:
             self._balancer.renumber(renumbered(self._partitions, survey.partitions))
             self._partitions = survey.partitions
         self._balancer.remember(self._recent(now_ms, survey))
-        plan = self._balancer.plan(
-            now_ms / 1000,
-            survey.cluster,
-            survey.resources,
-            survey.under_way,
-            learn=step,
-            barred=self._barred(now_ms, survey),
-        )
+        barred = self._barred(now_ms, survey)
+        make_plan = partial(self._balancer.plan, now_ms / 1000, survey.cluster, survey.resources, survey.under_way)
+        if mode is BalancerMode.LEADERS:
+            plan = make_plan(learn=step, barred=barred | survey.pinned, leaders_only=True)
+            is_automatic = bool(plan.moves)
+            if not is_automatic:
+                plan = make_plan(learn=False, barred=barred)
+        else:
+            plan = make_plan(learn=step, barred=barred)
+            is_automatic = mode is BalancerMode.AUTO
         if not survey.settled:
             plan = BalancePlan(held=HoldReason.NODES, worst=plan.worst)
         wanted = sorted(plan.moves, key=lambda move: move.what is MoveKind.REPLICA)
         id_ = self._id(survey, wanted)
         moves = tuple(_made(survey, move, f"{id_}-{at}", id_, now_ms) for at, move in enumerate(wanted))
-        remedy = (remedy_for(survey) or "add a node") if plan.held is HoldReason.NO_HELP else ""
-        return Proposal(id_, now_ms, moves, plan.held, plan.worst, remedy)
+        remedy = (survey.remedy or "add a broker") if plan.held is HoldReason.NO_HELP else ""
+        return Proposal(id_, now_ms, moves, plan.held, plan.worst, remedy, is_automatic)
 
     def back(self, now_ms: int, reason: str = "reverted by an operator") -> list[BalancerMove]:
         """Returns the moves that revert the last plan."""
@@ -96,7 +106,7 @@ class Balancer:
         ]
 
     def outcomes(self, now_ms: int, survey: ClusterSurvey) -> Iterator[tuple[BalancerMove, tuple[float, float]]]:
-        """Yields the moves whose forecast is due, each with the actual load of its nodes."""
+        """Yields the moves whose forecast is due, each with the actual load of its brokers."""
         for each in self.move_history.due(now_ms):
             used = survey.used(each.goal)
             if each.source in used and each.target in used:
@@ -113,7 +123,7 @@ class Balancer:
                 yield each.time_ms / 1000, PlannedMove(each.what, at, nodes[each.source], nodes[each.target], each.goal)
 
     def _barred(self, now_ms: int, survey: ClusterSurvey) -> Mask:
-        """Bars all partitions of the topic on that node, because their moves would do the same harm."""
+        """Bars all partitions of the topic on that broker, because their moves would do the same harm."""
         barred = {
             (move.topic, move.source)
             for move in self.move_history

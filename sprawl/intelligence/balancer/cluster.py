@@ -22,15 +22,15 @@ FOLLOWER: Final = 0.25
 """A follower's part where none is measured: a leader takes a byte, and sends it to two followers and a consumer."""
 NOBODY: Final = -1
 _UNEVEN = 1.2
-"""A node may have this multiple of the average, plus two, before numbers alone cause a move."""
+"""A broker may have this multiple of the average, plus two, before numbers alone cause a move."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterArrays:
     replicas: Integers
-    """[partition, place]: nodes; `NOBODY` fills the rows of partitions with fewer replicas."""
+    """[partition, place]: brokers; `NOBODY` fills the rows of partitions with fewer replicas."""
     leader: Integers
-    """[partition]: the leader's node."""
+    """[partition]: the leader's broker."""
     in_sync: Mask
     """[partition, place]"""
     racks: Integers
@@ -38,13 +38,15 @@ class ClusterArrays:
     alive: Mask
     """[node]"""
     capacity: Array
-    """[node]: the load that a node can carry."""
+    """[node]: the load that a broker can carry."""
     disk: Array
     """[partition]: bytes of one replica."""
     disk_capacity: Array
     """[node]"""
     machines: Integers | None = None
-    """[node]; None if each node has its own."""
+    """[node]; None if each broker has its own."""
+    disk_bound: Mask | None = None
+    """[node]: True if the disk limits the broker, so that spare CPU is no reason to give it more work."""
 
     @property
     def under_replicated(self) -> bool:
@@ -52,7 +54,7 @@ class ClusterArrays:
         return bool((held & ~self.in_sync).any() or not self.alive[self.replicas[held]].all())
 
     def shares(self, follower: Array | float = FOLLOWER) -> Array:
-        """Returns `[partition, node]`: the part of each partition's load that a node carries.
+        """Returns `[partition, node]`: the part of each partition's load that a broker carries.
 
         `follower` is a follower's part of its leader's load, for each partition or for all.
         """
@@ -74,7 +76,7 @@ class ClusterArrays:
         return replace(self, leader=leader)
 
     def with_replica(self, partition: int, gone: int, come: int) -> ClusterArrays:
-        """Moves a replica from node `gone` to node `come`. If it led, the new replica leads."""
+        """Moves a replica from broker `gone` to broker `come`. If it led, the new replica leads."""
         replicas = self.replicas.copy()
         replicas[partition] = np.where(replicas[partition] == gone, come, replicas[partition])
         moved = replace(self, replicas=replicas)
@@ -83,7 +85,7 @@ class ClusterArrays:
 
 @dataclass(frozen=True, slots=True)
 class Candidates:
-    """Possible moves: for each the partition and the target node."""
+    """Possible moves: for each the partition and the target broker."""
 
     what: MoveKind
     partitions: Integers
@@ -111,8 +113,8 @@ def leader_moves(cluster: ClusterArrays, source: int) -> Candidates:
 
 
 def replica_moves(disk_limit: float) -> Finder:
-    """Finds moves of replicas to live nodes with enough disk space, in a rack without another replica of the
-    partition. With too few racks for that, no move brings more replicas together in a rack or on a machine."""
+    """Finds moves of replicas to live brokers with enough disk space, in a rack without another replica of the
+    partition. With too few racks for that, no move brings more replicas together in a rack or on a host."""
 
     def find(cluster: ClusterArrays, source: int) -> Candidates:
         held = np.flatnonzero((cluster.replicas == source).any(axis=1))
@@ -135,7 +137,7 @@ def replica_moves(disk_limit: float) -> Finder:
 
 
 def _replicas_beside(replicas: Integers, source: int, labels: Integers) -> Integers:
-    """Returns `[partition, node]`: the replicas with the node's label, without the replica on `source`."""
+    """Returns `[partition, node]`: the replicas with the broker's label, without the replica on `source`."""
     counts = np.zeros((len(replicas), len(labels)), np.int64)
     for there in replicas.T:
         counts += (labels == labels[there, None]) & ((there != NOBODY) & (there != source))[:, None]
@@ -170,7 +172,7 @@ def _doubled(cluster: ClusterArrays) -> Mask:
 
 
 def disk_move(cluster: ClusterArrays, disk_limit: float, resting: Mask) -> PlannedMove | None:
-    """Moves the largest replica that fits elsewhere away from the fullest disk, if that disk is above its limit."""
+    """Moves the largest replica that fits elsewhere away from the busiest disk, if that disk is above its limit."""
     full = cluster.stored() / cluster.disk_capacity
     source = int(full.argmax())
     if full[source] <= disk_limit:
@@ -189,7 +191,7 @@ def disk_move(cluster: ClusterArrays, disk_limit: float, resting: Mask) -> Plann
 
 
 def leader_count_candidates(cluster: ClusterArrays) -> tuple[int, Candidates] | None:
-    """Returns moves of leaders from the node with the most leaders to those with few."""
+    """Returns moves of leaders from the broker with the most leaders to those with few."""
     counts = np.bincount(cluster.leader, minlength=len(cluster.capacity))
     return _fewest(counts, cluster, leader_moves(cluster, int(counts.argmax())))
 

@@ -22,24 +22,24 @@ OUTCOME: Final = "balance-outcome"
 CHECKED: Final = "balance-check"
 _MAXIMUM: Final = 1000
 _REPORTED_MINUTES: Final = 2
-"""Time until nodes have reported a whole minute after a move."""
+"""Time until brokers have reported a whole minute after a move."""
 
 
 @dataclass(frozen=True, slots=True)
 class MoveForecast:
-    """Expected load with 90% probability, as parts of a node's capacity; None without a forecast."""
+    """Predicted load with 90% probability, as fractions of a broker's capacity; None without a forecast."""
 
     minutes: int = 0
     """Horizon of the forecast, counted from the move."""
     without: float | None = None
-    """Expected load of the source node without the move."""
+    """Predicted load of the source broker without the move."""
     source: float | None = None
     target: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class BalancerMove:
-    """A planned or completed move, with node ids."""
+    """A planned or completed move, with broker ids."""
 
     id: str
     plan: str
@@ -116,11 +116,11 @@ def _part(value: Any) -> float | None:
 
 
 def outcome_in_words(made: BalancerMove, used: tuple[float, float]) -> str:
-    said, what = made.foreseen, made.goal.name.lower()
-    assert None not in (said.without, said.source, said.target), "the move has no forecast"
+    forecast = made.foreseen
+    assert None not in (forecast.without, forecast.source, forecast.target), "the move has no forecast"
     return (
-        f"node {made.source} uses {used[0]:.0%} of its {what}, node {made.target} {used[1]:.0%}; forecast: at most "
-        f"{said.source:.0%} and {said.target:.0%}, and {said.without:.0%} without the move"
+        f"measured {made.goal.label}: broker {made.source} {used[0]:.0%}, broker {made.target} {used[1]:.0%}; "
+        f"predicted: {forecast.source:.0%} and {forecast.target:.0%}, or {forecast.without:.0%} without the plan"
     )
 
 
@@ -179,7 +179,7 @@ class MoveHistory:
 
 
 async def make_move(controller: Controller, events: EventLog, image: MetadataImage, move: BalancerMove) -> None:
-    """Has the controller carry out a move of the balancer, and records it as an event. Raises `ApiError`.
+    """Has the controller execute a move of the balancer, and records it as an event. Raises `ApiError`.
 
     To move a leader, another replica becomes the preferred one and is elected. The regular return of preferred leaders
     therefore does not undo the move. A replica is moved by an ordinary reassignment: copied first, with the throttle
@@ -189,12 +189,12 @@ async def make_move(controller: Controller, events: EventLog, image: MetadataIma
     if set(Move.of(partition).target) != set(move.before):
         raise ApiError(
             ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
-            f"{move.subject} is no longer on nodes {list(move.before)}: it was moved since the plan was made",
+            f"{move.subject} was reassigned after the plan was made, and is no longer on brokers {list(move.before)}",
         )
     target = image.brokers.get(move.target)
     if target is None or not target.active:
         raise ApiError(
-            ErrorCode.BROKER_NOT_AVAILABLE, f"{move.subject} cannot go to node {move.target}, which is not active"
+            ErrorCode.BROKER_NOT_AVAILABLE, f"{move.subject} cannot move to broker {move.target}, which is not active"
         )
     (refusal,) = await controller.reassign([Reassignment(move.topic, move.partition, move.after)])
     if refusal is None and move.what is MoveKind.LEADER:

@@ -16,12 +16,16 @@ class Goal(IntEnum):
     LEADERS = 4
     REPLICAS = 5
 
+    @property
+    def label(self) -> str:
+        return {Goal.CPU: "load", Goal.NETWORK: "network load", Goal.DISK: "disk usage"}.get(self, self.name.lower())
+
 
 class MoveKind(Enum):
     LEADER = "leader"
     """Another in-sync replica becomes leader; almost free."""
     REPLICA = "replica"
-    """A replica is copied to another node; costs its bytes on both nodes."""
+    """A replica is copied to another broker; costs its bytes on both brokers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,9 +36,9 @@ class PlannedMove:
     target: int
     goal: Goal
     minutes: int = 0
-    """The horizon at which the load is worst; 0 for the present load."""
+    """The horizon at which the load is worst; 0 for the current load."""
     before: float = 0.0
-    """Expected load of the source without the move, with 90% probability, as a part of its capacity."""
+    """Predicted load of the source without the move, with 90% probability, as a fraction of its capacity."""
     after: float = 0.0
     target_after: float = 0.0
     copied: float = 0.0
@@ -42,24 +46,25 @@ class PlannedMove:
 
     @property
     def reason(self) -> str:
-        when = f"in {self.minutes} minutes" if self.minutes else "now"
         match self.goal:
             case Goal.RACK:
-                return "two replicas are in one rack, or on one machine"
+                return "two replicas share a rack or a host"
             case Goal.LEADERS | Goal.REPLICAS:
-                return f"node {self.source} has more {self.goal.name.lower()} than its share, and no node is overloaded"
-        full = f"{self.before:.0%} of its {self.goal.name.lower()}"
-        rest = f"after this plan {self.after:.0%}, and node {self.target} {self.target_after:.0%}"
-        return f"node {self.source} would use up to {full} {when}; {rest}"
+                return f"broker {self.source} has more than its share of {self.goal.name.lower()}"
+        load = f"{self.before:.0%} {self.goal.label}"
+        problem = f"may reach {load} in {self.minutes} minutes" if self.minutes else f"is at {load}"
+        prediction = f"broker {self.source} {self.after:.0%}, broker {self.target} {self.target_after:.0%}"
+        quantile = " (p90)" if self.minutes else ""
+        return f"broker {self.source} {problem}; predicted after this plan{quantile}: {prediction}"
 
 
 class HoldReason(Enum):
-    """The reason for an empty plan although there is something to do."""
+    """The reason why a plan is empty although moves may be needed."""
 
     NOT = ""
-    UNDER_REPLICATED = "something is under-replicated"
-    NODES = "a node is being drained, or is getting its share"
-    NO_HELP = "a node is overloaded or may soon be, and no move would help its clients now"
+    UNDER_REPLICATED = "partitions are under-replicated"
+    NODES = "a broker is being drained, or is still receiving its share of replicas"
+    NO_HELP = "a broker is overloaded or predicted to be, and no move would relieve it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,4 +72,4 @@ class BalancePlan:
     moves: tuple[PlannedMove, ...] = ()
     held: HoldReason = HoldReason.NOT
     worst: float = 0.0
-    """Expected load of the fullest node without the plan at the worst horizon, with 90% probability."""
+    """Predicted load of the busiest broker without the plan at the worst horizon, with 90% probability."""

@@ -16,7 +16,7 @@ from sprawl.base.contract.loads import NodeLoad
 from sprawl.base.reporting.fullness import record_latency
 
 SAMPLE_SECONDS: Final = 10.0
-"""Nodes measure their figures so often."""
+"""Brokers measure their figures so often."""
 _OVERLOADED: Final = 0.95
 _URGENT_SAMPLES: Final = (2, 4)
 """Samples of an overload after which the balancer plans. The first is left out, because it may be a burst."""
@@ -25,11 +25,11 @@ _SETTLING_SAMPLES: Final = 2
 """Samples after a move that do not count, because clients look for the new leaders."""
 _JUDGED_SAMPLES: Final = 3
 _HARMED_ROUNDS: Final = 2
-"""Rounds of samples in a row that must show harm, because other work on a machine slows nodes for a while too."""
+"""Rounds of samples in a row that must show harm, because other work on a host slows brokers for a while too."""
 _REPORTED_SAMPLES: Final = 13
 _TOLERANCE: Final = 1.1
 _PRESSED: Final = 0.7
-"""While all nodes are emptier, a change of the latency is small, and has other causes than their load."""
+"""While all brokers are emptier, a change of the latency is small, and has other causes than their load."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class ClientService:
 
     @classmethod
     def of(cls, loads: Collection[NodeLoad]) -> ClientService | None:
-        """Returns None if no node has measured a latency."""
+        """Returns None if no broker has measured a latency."""
         records = size = milliseconds = 0.0
         for load in loads:
             if load.records_per_second and load.wait_ms is not None and load.produce_p50_ms is not None:
@@ -83,10 +83,11 @@ class PlanVerdict:
 
     @property
     def text(self) -> str:
-        change = f"records took about {self.before.latency_ms:.0f} ms before, and {self.after.latency_ms:.0f} ms after"
+        before, after = self.before.latency_ms, self.after.latency_ms
+        change = f"estimated latency was {before:.0f} ms before the plan and {after:.0f} ms after"
         if self.has_harmed:
-            return f"{change} these moves, with no more traffic: the moves have harmed the clients"
-        return f"{change} these moves{', with more traffic' if self.has_more_traffic else ''}"
+            return f"{change}, although traffic did not grow"
+        return f"{change}{', with more traffic' if self.has_more_traffic else ''}"
 
 
 @dataclass(slots=True)
@@ -101,9 +102,9 @@ class NodeWatch:
     def __init__(self) -> None:
         self._services: deque[ClientService] = deque(maxlen=_JUDGED_SAMPLES)
         self._overloaded = 0
-        """Consecutive samples with an overloaded node."""
+        """Consecutive samples with an overloaded broker."""
         self._outdated = 0
-        """Samples until nodes have reported a whole minute after the last moves."""
+        """Samples until brokers have reported a whole minute after the last moves."""
         self._check: _PlanCheck | None = None
         self._active: Set[int] = frozenset()
 
@@ -123,21 +124,21 @@ class NodeWatch:
         return None if self._check is None else self._check.plan
 
     def moved(self, plan: str, *, is_for_load: bool) -> None:
-        """Notes a plan that has just been carried out. A plan against load is checked, if the latency is known."""
+        """Records a plan that has just been executed. A plan against load is checked, if the latency is known."""
         before = list(self._services)[-max(self._overloaded, 2) :]
         self._check = _PlanCheck(plan, ClientService.usual(before)) if before and is_for_load else None
         self._outdated = _REPORTED_SAMPLES if before else 0
 
     def observe_nodes(self, active: Set[int]) -> None:
-        """Gives up the check of a plan if a node has gone, because the latency then says nothing about the plan."""
+        """Abandons the check of a plan if a broker has gone, because the latency then says nothing about the plan."""
         if self._active - active:
             self._check = None
         self._active = active
 
     def sample(self, loads: Collection[NodeLoad], *, is_settled: bool = True) -> PlanVerdict | None:
-        """Takes the figures of the nodes, and returns a verdict when one is due.
+        """Takes the figures of the brokers, and returns a result when one is due.
 
-        `is_settled` is False while replicas are copied or out of sync, or a node has not answered.
+        `is_settled` is False while replicas are copied or out of sync, or a broker has not answered.
         """
         self._overloaded = self._overloaded + 1 if _fullest(loads) >= _OVERLOADED else 0
         self._outdated = max(0, self._outdated - 1)

@@ -11,13 +11,14 @@ from sprawl.base.contract.balancer import (
     MoveRow,
     NeededNodes,
     PauseOrder,
+    PinOrder,
     PlanApproval,
     RowLimit,
     SizeAdvice,
     WaitingPlan,
 )
 from sprawl.base.contract.calls import NoQuery
-from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
+from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access, may_see_topic
 
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.move_history import BalancerMove
@@ -46,20 +47,26 @@ class Orders:
     async def pause(self, requester: Requester, query: PauseOrder) -> BalancerState:
         check_access(self._authorizer, requester, Operation.ALTER, CLUSTER)
         await self._balancer.pause(query.paused)
-        return self._state()
+        return self._state(requester)
+
+    async def pin(self, requester: Requester, query: PinOrder) -> BalancerState:
+        check_access(self._authorizer, requester, Operation.ALTER, CLUSTER)
+        await self._balancer.pin(query.topic, pinned=query.pinned)
+        return self._state(requester)
 
     async def plan(self, requester: Requester, _: NoQuery) -> BalancerState:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
         await self._balancer.plan()
-        return self._state()
+        return self._state(requester)
 
     async def state(self, requester: Requester, _: NoQuery) -> BalancerState:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
-        return self._state()
+        return self._state(requester)
 
-    def _state(self) -> BalancerState:
+    def _state(self, requester: Requester) -> BalancerState:
         balancer = self._balancer
         state = BalancerState(balancer.mode.value, balancer.paused, balancer.node_id)
+        state.pinned = [name for name in balancer.pinned_topics if may_see_topic(self._authorizer, requester, name)]
         if balancer.last is not None:
             _add_evaluation(state, balancer.last)
         if (advice := self._scaling.advice) is not None:

@@ -5,10 +5,10 @@ broker exceeds the limit now, or may at any horizon, the policy moves the leader
 in-sync replica, and repeats until nothing is gained or the budget is spent. Replicas are reassigned only if leader
 moves are insufficient and the gain is large, and only a few at a time.
 
-Several rules provide hysteresis. A move needs a minimum gain. A partition has a cooldown after a move, and does not
-return to its previous broker for 90 minutes. A kind of move that has harmed clients is blocked. Nothing moves while a
-replica is missing or out of sync, because its recovery has priority and a leader move could need it. Goals are pursued
-in order (`Goal`), and a move for one must not worsen an earlier one.
+A plan must relieve each of its sources noticeably, and must not overload a target. A partition has a cooldown after a
+move, and does not return to its previous broker for 90 minutes. Nothing moves while a replica is missing or out of
+sync, because its recovery has priority and a leader move could need it. Goals are pursued in order (`Goal`), and a move
+for one must not worsen an earlier one.
 """
 
 from __future__ import annotations
@@ -35,35 +35,40 @@ from sprawl.intelligence.balancer.projection import Margin, NodeResource, Projec
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 
 _SOURCES: Final = 3
-"""Number of most loaded nodes that are examined for the next move."""
+"""Number of most loaded brokers that are examined for the next move."""
 _NOTHING: Final = 1e-9
 _EMPTIER: Final = 1e-4
 """Among moves with the same gain, this prefers the emptier target."""
-_MIN_RELIEF: Final = 0.03
+_MIN_PLAN_RELIEF: Final = 0.05
+"""Fraction of its capacity that a plan must free on each broker that it relieves."""
+_MIN_MOVE_RELIEF: Final = 0.01
+"""Fraction of the source's capacity that each move must free."""
+_MIN_RELATIVE_RELIEF: Final = 0.25
+"""Minimum relief of a move, relative to the plan's largest move from the same broker."""
 _LEADER_GAIN: Final = 0.003
-"""Least gain in pressure (`projection`) for which a leader moves. A node at a tenth of its capacity above the limit, at
-one horizon, counts 0.1."""
+"""Minimum gain in pressure (`projection`) for which a leader moves. A broker at a tenth of its capacity above the
+limit, at one horizon, counts 0.1."""
 
 
 @dataclass(frozen=True, slots=True)
 class PolicySettings:
     limit: float = 0.95
-    """Part of a node's capacity that may be used."""
+    """Fraction of a broker's capacity that may be used."""
     disk_limit: float = 0.85
     weights: tuple[float, ...] = (1.0, 1.0, 0.5)
     """Weight of each horizon."""
     present_weight: float = 0.3
-    """Weight of the present load. In the replay, a higher weight leads to more moves and more overload."""
+    """Weight of the current load. In the replay, a higher weight leads to more moves and more overload."""
     replica_gain: float = 0.05
-    """Least gain in pressure for which a replica is copied."""
+    """Minimum gain in pressure for which a replica is copied."""
     rest_seconds: float = 900.0
     return_seconds: float = 5400.0
-    leader_moves: int = 2
-    """Limit of leader moves per step."""
+    leader_moves: int = 8
+    """Limit of leader moves per plan. One plan must be able to end an overload, because the next is a minute away."""
     replica_moves: int = 1
     """Limit of replica copies under way."""
     even: bool = True
-    """True to even out the numbers of leaders and replicas while no node is under pressure."""
+    """True to even out the numbers of leaders and replicas while no broker is under pressure."""
 
 
 class BalancingPolicy:
@@ -97,57 +102,78 @@ class BalancingPolicy:
         *,
         learn: bool = True,
         barred: Mask | None = None,
+        leaders_only: bool = False,
     ) -> BalancePlan:
         """Returns the moves to make now, and remembers them as made.
 
-        `cluster` is the present cluster without replicas that are being copied. `under_way` are their partitions, which
+        `cluster` is the current cluster without replicas that are being copied. `under_way` are their partitions, which
         are left alone. `learn` is True if a step has passed. `barred` are the partitions whose leader must stay.
+        `leaders_only` restricts the plan to leader moves that relieve an overload.
         """
         for goal, resource in resources.items():
             margin = self._margins.setdefault(goal, Margin(self._steps))
             if learn:
                 margin.learn(resource.load, cluster.shares(resource.follower), resource.expected)
-        draft = _PlanDraft(
-            now,
-            cluster,
-            {goal: self._projection(goal, cluster, resources[goal]) for goal in sorted(resources)},
-            np.isin(np.arange(len(cluster.leader)), list(under_way)),
-            np.zeros(len(cluster.leader), np.bool_) if barred is None else barred,
-        )
+        measured = {goal: self._projection(goal, cluster, resource) for goal, resource in resources.items()}
+        worst = max((float(projection.fullness().max()) for projection in measured.values()), default=0.0)
         if cluster.under_replicated:
-            return BalancePlan(held=HoldReason.UNDER_REPLICATED, worst=draft.worst)
-        worst = draft.worst
-        without = {goal: projection.fullness() for goal, projection in draft.projections.items()}
-        copies = self._settings.replica_moves - len(under_way)
+            return BalancePlan(held=HoldReason.UNDER_REPLICATED, worst=worst)
+        demands = {goal: resources[goal].demand(cluster) for goal in sorted(resources)}
+        abandoned: set[int] = set()
+        while True:
+            draft = _PlanDraft(
+                now,
+                cluster,
+                {goal: self._projection(goal, cluster, demand) for goal, demand in demands.items()},
+                np.isin(np.arange(len(cluster.leader)), list(under_way)),
+                np.zeros(len(cluster.leader), np.bool_) if barred is None else barred,
+                abandoned,
+            )
+            self._fill(draft, 0 if leaders_only else self._settings.replica_moves - len(under_way))
+            unrelieved = self._unrelieved(draft, measured)
+            if not unrelieved:
+                break
+            abandoned |= unrelieved
+        if self._settings.even and not leaders_only and not draft.moves and not draft.pressed:
+            self._even_out(draft, self._settings.replica_moves - len(under_way))
+        for move in draft.moves:
+            self._recent_moves.write(now, move)
+        is_stuck = worst > self._settings.limit and not draft.moves and not under_way
+        held = HoldReason.NO_HELP if is_stuck else HoldReason.NOT
+        return BalancePlan(tuple(self._with_predictions(draft, measured)), held, worst)
+
+    def _fill(self, draft: _PlanDraft, copies: int) -> None:
+        """Adds the moves for racks, disks and load, with at most `copies` replica moves."""
+        settings = self._settings
         while copies > len(draft.copies) and self._put_right(draft):
             pass
         for goal in draft.projections:
-            while len(draft.leads) < self._settings.leader_moves and self._ease(
-                draft, goal, leader_moves, _LEADER_GAIN
-            ):
+            while len(draft.leads) < settings.leader_moves and self._ease(draft, goal, leader_moves, _LEADER_GAIN):
                 pass
-            while len(draft.copies) < copies and self._ease(
-                draft, goal, self._replica_moves, self._settings.replica_gain
-            ):
+            while len(draft.copies) < copies and self._ease(draft, goal, self._replica_moves, settings.replica_gain):
                 pass
-        if self._settings.even and not draft.moves and not draft.pressed:
-            self._even_out(draft, copies)
-        moves = tuple(self._promised(draft, without))
-        if all(map(_only_shifts_overload, moves)):
-            moves = ()  # their partitions rest all the same
-        is_stuck = worst > self._settings.limit and not moves and not under_way
-        return BalancePlan(moves, HoldReason.NO_HELP if is_stuck else HoldReason.NOT, worst)
 
-    def _promised(self, draft: _PlanDraft, without: Mapping[Goal, Array]) -> Iterator[PlannedMove]:
-        """Yields the moves with the expected load of their nodes without the plan, and after all its moves."""
+    def _unrelieved(self, draft: _PlanDraft, measured: Mapping[Goal, Projection]) -> set[int]:
+        """Returns the sources whose load the plan would lower by only a few points."""
+        unrelieved = set()
         for move in draft.moves:
-            if move.goal not in draft.projections:
+            if move.goal in measured:
+                relief = measured[move.goal].used() - draft.projections[move.goal].used()
+                if relief[:, move.source].max() < _MIN_PLAN_RELIEF:
+                    unrelieved.add(move.source)
+        return unrelieved
+
+    def _with_predictions(self, draft: _PlanDraft, measured: Mapping[Goal, Projection]) -> Iterator[PlannedMove]:
+        """Yields the moves with the predicted load of their brokers without the plan, and after all its moves."""
+        for move in draft.moves:
+            if move.goal not in measured:
                 yield move
                 continue
-            horizon = self._minutes.index(move.minutes)
-            before = float(without[move.goal][horizon, move.source])
-            after, there = draft.projections[move.goal].fullness()[horizon, [move.source, move.target]].tolist()
-            yield replace(move, before=before, after=after, target_after=there)
+            without, with_plan = measured[move.goal], draft.projections[move.goal]
+            horizon = without.worst_horizon(move.source)
+            before = float(without.fullness()[horizon, move.source])
+            after, target_after = with_plan.fullness()[horizon, [move.source, move.target]].tolist()
+            yield replace(move, minutes=self._minutes[horizon], before=before, after=after, target_after=target_after)
 
     def _projection(self, goal: Goal, cluster: ClusterArrays, resource: NodeResource) -> Projection:
         settings = self._settings
@@ -162,7 +188,7 @@ class BalancingPolicy:
             if move is not None:
                 found = self._replica_moves(draft.cluster, move.source)
                 same = (found.partitions == move.partition) & (found.targets == move.target)
-                self._make(draft, move, found.where(same))
+                draft.make(move, found.where(same))
                 return True
         return False
 
@@ -171,11 +197,13 @@ class BalancingPolicy:
         earlier goals."""
         projection = draft.projections[goal]
         pressure = projection.pressure()
+        pressure[list(draft.abandoned)] = 0.0
         best: tuple[float, Candidates, int, int] | None = None
         for source in np.argsort(-pressure)[:_SOURCES]:
             if pressure[source] <= min_gain:
                 break
             found = self._allowed(draft, find(draft.cluster, int(source)))
+            found = found.where(draft.is_worthwhile(goal, int(source), found))
             if not len(found.partitions):
                 continue
             gains = self._gains(draft, goal, int(source), found)
@@ -185,10 +213,11 @@ class BalancingPolicy:
         if best is None:
             return False
         _, found, source, first = best
-        one, horizon = found.only(first), projection.worst_horizon(source)
+        one = found.only(first)
         target = int(one.targets[0])
-        move = PlannedMove(found.what, int(one.partitions[0]), source, target, goal, self._minutes[horizon])
-        self._make(draft, replace(move, copied=_size(draft, one)), one)
+        move = PlannedMove(found.what, int(one.partitions[0]), source, target, goal)
+        draft.largest_relief[source] = max(draft.largest_relief.get(source, 0.0), projection.relief(source, one)[0])
+        draft.make(replace(move, copied=_size(draft, one)), one)
         return True
 
     def _allowed(self, draft: _PlanDraft, found: Candidates) -> Candidates:
@@ -203,7 +232,7 @@ class BalancingPolicy:
         return gains
 
     def _even_out(self, draft: _PlanDraft, copies: int) -> None:
-        """Makes one move towards even numbers, if no node is under pressure before or after it."""
+        """Makes one move towards even numbers, if no broker is under pressure before or after it."""
         uneven = [(Goal.LEADERS, leader_count_candidates(draft.cluster))]
         if copies > 0:
             uneven.append((Goal.REPLICAS, replica_count_candidates(draft.cluster, self._settings.disk_limit)))
@@ -221,18 +250,8 @@ class BalancingPolicy:
                 one = found.only(int(calm.argmax()))
                 partition, target = int(one.partitions[0]), int(one.targets[0])
                 move = PlannedMove(found.what, partition, source, target, goal, copied=_size(draft, one))
-                self._make(draft, move, one)
+                draft.make(move, one)
                 return
-
-    def _make(self, draft: _PlanDraft, move: PlannedMove, one: Candidates) -> None:
-        self._recent_moves.write(draft.now, move)
-        draft.make(move, one)
-
-
-def _only_shifts_overload(move: PlannedMove) -> bool:
-    """Returns True if the plan leaves the move's target about as overloaded as its source was."""
-    is_for_load = move.goal in (Goal.CPU, Goal.NETWORK)
-    return is_for_load and move.target_after > max(1.0, move.before - _MIN_RELIEF)
 
 
 def _size(draft: _PlanDraft, one: Candidates) -> float:
@@ -247,18 +266,27 @@ class _PlanDraft:
     cluster: ClusterArrays
     projections: dict[Goal, Projection]
     busy: Mask
-    """[partition]: True while it is being copied."""
+    """[partition]: True while it is being copied, or once this plan moves it."""
     barred: Mask
     """[partition]: True if its leader must stay."""
+    abandoned: Collection[int]
+    """Brokers that an earlier draft could not relieve enough."""
     moves: list[PlannedMove] = field(default_factory=list)
+    largest_relief: dict[int, float] = field(default_factory=dict)
+    """The most that one move has freed, by source."""
 
-    @property
-    def worst(self) -> float:
-        return max((float(projection.fullness().max()) for projection in self.projections.values()), default=0.0)
+    def is_worthwhile(self, goal: Goal, source: int, moves: Candidates) -> Mask:
+        minimum = max(_MIN_MOVE_RELIEF, _MIN_RELATIVE_RELIEF * self.largest_relief.get(source, 0.0))
+        worthwhile = self.projections[goal].relief(source, moves) >= minimum
+        if self.cluster.disk_bound is not None:
+            worthwhile &= ~self.cluster.disk_bound[moves.targets]
+        for projection in self.projections.values():
+            worthwhile &= ~projection.overloads_target(moves)
+        return worthwhile
 
     @property
     def pressed(self) -> bool:
-        """True if a node is under so much pressure that a move could relieve it. A doubtful forecast always leaves a
+        """True if a broker is under so much pressure that a move could relieve it. A doubtful forecast always leaves a
         little."""
         return any((projection.pressure() > _LEADER_GAIN).any() for projection in self.projections.values())
 
@@ -272,6 +300,7 @@ class _PlanDraft:
 
     def make(self, move: PlannedMove, one: Candidates) -> None:
         self.moves.append(move)
+        self.busy[move.partition] = True
         if move.what is MoveKind.LEADER:
             self.cluster = self.cluster.with_leader(move.partition, move.target)
         else:
@@ -287,7 +316,7 @@ class RecentMoves:
         self._rest, self._return = rest_seconds, return_seconds
         self._at: dict[int, float] = {}
         self._left: dict[tuple[int, int], float] = {}
-        """Time at which each partition last left each node."""
+        """Time at which each partition last left each broker."""
 
     def write(self, now: float, move: PlannedMove) -> None:
         self._at[move.partition] = now
@@ -302,7 +331,7 @@ class RecentMoves:
         return resting
 
     def allowed(self, now: float, partitions: Integers, targets: Integers) -> Mask:
-        """Returns which pairs of partition and target node may move now."""
+        """Returns which pairs of partition and target broker may move now."""
         if not len(partitions):
             return np.zeros(0, dtype=np.bool_)
         allowed = ~self.resting(now, int(partitions.max()) + 1)[partitions]

@@ -8,9 +8,8 @@ Pressure is the expected squared load above the limit, under a Laplace distribut
 below the limit with an uncertain forecast is under some pressure, and one just below it with a certain forecast is
 under little. The excess is squared because one broker far above the limit is worse than two slightly above it.
 
-A busy leader is more efficient, because each fetch by its followers and consumers returns several batches. A partition
-loses this saving when it moves to a lightly loaded broker (`NodeResource.gathered`), so moving partitions with small
-batches rarely helps.
+A saturated leader has more demand than measured work, because it spreads the fixed cost of a fetch round over more
+records. Moves and the recommended number of brokers are therefore based on `NodeResource.demand`.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
@@ -26,7 +25,7 @@ import numpy as np
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.balancer.cluster import FOLLOWER, Candidates, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
-from sprawl.intelligence.forecast.grid import Array, Integers
+from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 from sprawl.intelligence.forecast.trees import UPPER
 
 if TYPE_CHECKING:
@@ -34,19 +33,18 @@ if TYPE_CHECKING:
 
 _TOGETHER: Final = 0.05
 _UNIT: Final = 10.0
-"""Scales pressure, so that a tenth of a node's capacity above the limit gives 0.1."""
+"""Scales pressure, so that a tenth of a broker's capacity above the limit gives 0.1."""
 _TAIL: Final = float(np.log(5))
 """Distance between the median and the .9 quantile of Laplace's distribution, in mean deviations."""
 _MIN_SPREADS: Final = 0.3
 """Lower bound of the margin, because some uncertainty remains even after good forecasts."""
 _MIN_DEVIATION: Final = 0.015
-"""Part of a node by which reports and costs are wrong, even if the traffic is known."""
-_NOTHING: Final = 1e-6
+"""Fraction of a broker by which reports and costs are wrong, even if the traffic is known."""
 _OVERLOADED: Final = 0.98
 _RELIEVED: Final = 0.8
-"""Limit of the present load for leader moves, while a node is overloaded and so has more work than it reports."""
-_GATHERING: Final = (0.6, 0.9)
-"""Load of a node at which its fetches begin to take several batches, and at which they save all that they can."""
+"""Target load for leader moves at a horizon with an overloaded broker, whose true demand is uncertain."""
+_SATURATING: Final = (0.9, 1.0)
+"""Work of a broker at which it starts to run short of time for fetch rounds, and at which it is saturated."""
 _MARGIN_PACE: Final = 0.05
 _MIN_MARGIN: Final = -1.0
 _MAX_MARGIN: Final = 4.0
@@ -54,7 +52,7 @@ _MAX_MARGIN: Final = 4.0
 
 @dataclass(frozen=True, slots=True)
 class Expected:
-    """Expected usage by the leader of each partition: [horizon, partition]."""
+    """Predicted usage by the leader of each partition: [horizon, partition]."""
 
     median: Array
     upper: Array
@@ -66,32 +64,40 @@ class Expected:
 
 @dataclass(frozen=True, slots=True)
 class NodeResource:
-    """A resource of nodes that can run out. A node uses `fixed + load @ shares / capacity` of it."""
+    """A resource of brokers that can run out. A broker uses `fixed + load @ shares / capacity` of it."""
 
     expected: Expected
     load: Array
-    """[partition]: present usage by its leader."""
+    """[partition]: current usage by its leader."""
     capacity: Array
     """[node]"""
     follower: Array | float = FOLLOWER
-    """[partition]: a follower's usage, as a part of the leader's."""
+    """[partition]: a follower's usage, as a fraction of the leader's."""
     fixed: Array | float = 0.0
-    """[node]: the part of its capacity that a node uses without any partition."""
-    gathered: Array | float = 0.0
-    """[partition]: the part by which the usage grows on all replicas, if the leadership leaves a full node."""
+    """[node]: the part of its capacity that a broker uses without any partition."""
+    round_growth: Array | float = 1.0
+    """[partition]: the factor by which the usage grows on all replicas once a saturated leader is relieved."""
     shown: Callable[[Array], Array] = np.asarray
-    """Converts the used part of a node to the figure that the node would report."""
+    """Converts the used part of a broker to the figure that the broker would report."""
     reach: float = math.inf
     """Usage of one partition up to which costs are measured. A median stops there, and its upper value is a guess."""
 
     def used(self, cluster: ClusterArrays) -> Array:
-        """Returns `[node]`: the present usage, as a part of the capacity."""
+        """Returns `[node]`: the current usage, as a fraction of the capacity."""
         return np.asarray(self.fixed + self.load @ cluster.shares(self.follower) / self.capacity)
+
+    def demand(self, cluster: ClusterArrays) -> NodeResource:
+        """Returns the usage that partitions would have if no leader were short of time for fetch rounds."""
+        usage = np.vstack([self.load, self.expected.median]) @ cluster.shares(self.follower) / self.capacity
+        saturation = np.interp(self.fixed + usage, _SATURATING, (0.0, 1.0))[:, cluster.leader]
+        growth = 1 + saturation * (self.round_growth - 1)
+        expected = Expected(self.expected.median * growth[1:], self.expected.upper * growth[1:])
+        return replace(self, load=self.load * growth[0], expected=expected, round_growth=1.0)
 
 
 @dataclass(frozen=True, slots=True)
 class Sums:
-    """Sums over the partitions of each node: `[horizon, node]`."""
+    """Sums over the partitions of each broker: `[horizon, node]`."""
 
     median: Array
     doubt: Array
@@ -129,30 +135,27 @@ class Projection:
         self._fixed = np.where(cluster.alive, resource.fixed, 0.0)
         self._expected = Expected(np.vstack([load, ahead.median]), np.vstack([load, ahead.upper]))
         self._follower = np.broadcast_to(resource.follower, load.shape)
-        self._gathered = np.broadcast_to(resource.gathered, load.shape)
         self._margin = np.hstack([0.0, margin])[:, None]
         self._weights = weights[:, None]
         self._limit = limit
         self._shown = resource.shown
         self._shares = cluster.shares(resource.follower)
         self._sums = Sums.of(self._expected, self._shares)
-        likely = (self._fixed + self._sums.median / self._capacity).max(axis=0)
-        self._leader_limits = np.full(self._weights.shape, limit)
-        if (self._used()[0] > _OVERLOADED).any():
-            self._leader_limits[0] = min(limit, _RELIEVED)
-        self._gathering = np.interp(likely, _GATHERING, (0.0, 1.0))
-        self._led = np.bincount(cluster.leader, self._expected.median.max(axis=0), len(self._capacity))
+        likely = self._fixed + self._sums.median / self._capacity
+        self._leader_limits = np.where(likely.max(axis=1, keepdims=True) > _OVERLOADED, min(limit, _RELIEVED), limit)
 
     def fullness(self) -> Array:
-        """Returns `[horizon, node]`: the load that is exceeded one time in ten, as a part of the node's capacity."""
-        return self._shown(self._used())
+        """Returns `[horizon, node]`: the load that is exceeded one time in ten, as a fraction of the broker's
+        capacity."""
+        return self._shown(self.used())
 
     def worst_horizon(self, node: int) -> int:
-        """Returns the present for a node that is above the limit already, or else the horizon of its peak."""
-        used = self._used()[:, node]
+        """Returns the present for a broker that is above the limit already, or else the horizon of its peak."""
+        used = self.used()[:, node]
         return 0 if used[0] > self._limit else int(used.round(6).argmax())
 
-    def _used(self) -> Array:
+    def used(self) -> Array:
+        """Returns `fullness` as work, which grows linearly beyond a broker's capacity."""
         return np.asarray(self._fixed + (self._sums.median + self._margin * self._sums.spread()) / self._capacity)
 
     def pressure(self, what: MoveKind = MoveKind.LEADER) -> Array:
@@ -164,29 +167,38 @@ class Projection:
         rows, pressure = moves.partitions, self.pressure(moves.what)
         expected = Expected(self._expected.median[:, rows], self._expected.upper[:, rows])
         gains = np.zeros(len(rows))
-        for nodes, after in zip((np.full(len(rows), source), moves.targets), self._parts(source, moves), strict=True):
+        for nodes, after in zip((np.full(len(rows), source), moves.targets), self._parts(moves), strict=True):
             sums = self._sums.at(nodes).changed(expected, self._shares[rows, nodes], after)
             gains += pressure[nodes] - self._pressure(sums, nodes, moves.what)
         return gains
 
+    def relief(self, source: int, moves: Candidates) -> Array:
+        """Returns the fraction of the source's capacity that each move frees, at the horizon where that is largest."""
+        rows = moves.partitions
+        remaining, _ = self._parts(moves)
+        peak = self._expected.median[:, rows].max(axis=0)
+        return np.asarray((self._shares[rows, source] - remaining) * peak / self._capacity[source])
+
+    def overloads_target(self, moves: Candidates) -> Mask:
+        """Returns the moves after which the target's predicted median load exceeds its capacity at any horizon."""
+        rows, targets = moves.partitions, moves.targets
+        _, share = self._parts(moves)
+        usage = self._sums.median[:, targets] + (share - self._shares[rows, targets]) * self._expected.median[:, rows]
+        return np.asarray(self._fixed[targets] + usage.max(axis=0) / self._capacity[targets] > 1)
+
     def move(self, source: int, one: Candidates) -> None:
         rows = one.partitions
         before = self._shares[rows[0]].copy()
-        after = before * self._growth(source, one)
-        (after[source],), (after[one.targets[0]],) = self._parts(source, one)
+        after = before.copy()
+        (after[source],), (after[one.targets[0]],) = self._parts(one)
         expected = Expected(self._expected.median[:, rows], self._expected.upper[:, rows])
         self._sums = self._sums.changed(expected, before, after)
         self._shares[rows[0]] = after
 
-    def _growth(self, source: int, moves: Candidates) -> Array:
-        """A target that leads as much as the source has its fetches already, and the partition shares them."""
-        alone = np.maximum(1 - self._led[moves.targets] / max(self._led[source], _NOTHING), 0.0)
-        return np.asarray(1 + moves.leads * alone * self._gathering[source] * self._gathered[moves.partitions])
-
-    def _parts(self, source: int, moves: Candidates) -> tuple[Array, Array]:
-        """Returns the parts of each moved partition's present load that source and target will carry."""
-        growth, follower = self._growth(source, moves), self._follower[moves.partitions]
-        return growth * follower * (moves.what is MoveKind.LEADER), growth * np.where(moves.leads, 1.0, follower)
+    def _parts(self, moves: Candidates) -> tuple[Array, Array]:
+        """Returns the fractions of each moved partition's load that its source and its target will have."""
+        follower = self._follower[moves.partitions]
+        return follower * (moves.what is MoveKind.LEADER), np.where(moves.leads, 1.0, follower)
 
     def _pressure(self, sums: Sums, nodes: Integers, what: MoveKind) -> Array:
         """Returns the mean square of the load above the limit.
@@ -204,11 +216,11 @@ class Projection:
 
 
 class Margin:
-    """Calibrates the margin that is added to load forecasts of nodes, so that the load exceeds them one time in ten.
+    """Calibrates the margin that is added to load forecasts of brokers, so that the load exceeds them one time in ten.
 
     Forecasts of partitions are calibrated one by one (`forecast.conformal`), but their sums are not. Neither is the
-    present load where it replaces a forecast. Forecasts of nodes are therefore judged as nodes, using the busier half
-    of them, with one number per horizon. The margin is the number of spreads to add to a node's median.
+    current load where it replaces a forecast. Forecasts of brokers are therefore judged as brokers, using the busier
+    half of them, with one number per horizon. The margin is the number of spreads to add to a broker's median.
     """
 
     def __init__(self, horizons: Sequence[int]) -> None:
@@ -228,7 +240,7 @@ class Margin:
             )
 
     def learn(self, load: Array, shares: Array, expected: Expected) -> None:
-        """Learns from one step: the present load, the nodes that carry it, and the new forecast.
+        """Learns from one step: the current load, the brokers that carry it, and the new forecast.
 
         Earlier forecasts are summed up by the present placement, so that moves do not count as errors.
         """
@@ -248,7 +260,7 @@ class Margin:
 
 @dataclass(frozen=True, slots=True)
 class Outlook:
-    """The present and expected load of all partitions, as used by the balancer, the scaling advice and the API.
+    """The present and predicted load of all partitions, as used by the balancer, the scaling advice and the API.
 
     Unknown load never counts as 0: partitions with too little history are left out.
     """
@@ -258,11 +270,12 @@ class Outlook:
     partitions: tuple[TopicIdPartition, ...]
     """The partitions behind the indices of the arrays."""
     load: Mapping[Goal, Array]
-    """`[partition]`: present usage by its leader. `NETWORK`: bytes per second, in and out; `CPU`: part of the node."""
+    """`[partition]`: current usage by its leader. `NETWORK`: bytes per second, in and out; `CPU`: part of the
+    broker."""
     expected: Mapping[Goal, Expected]
     """The same, 5, 15 and 30 minutes ahead (`grid.HORIZON_MINUTES`)."""
     foreseen_by: str
-    """Source of the forecast: `model`, `baseline`, or `now` (the present load, while too little history is known)."""
+    """Source of the forecast: `model`, `baseline`, or `now` (the current load, while too little history is known)."""
     traffic: Array | None = None
     """`[bytes in, bytes out, requests in, requests out; partition]` per second; None: not measured."""
     lag: Array | None = None

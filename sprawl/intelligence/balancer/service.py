@@ -4,8 +4,8 @@ Its inputs are the metadata image, the load outlook, disk usage, the `sprawl.bal
 (`orders.py`). It moves nothing until it has read the moves of earlier controllers. If a move is rejected, the cluster
 has changed, so the rest of the plan is dropped.
 
-Between evaluations it polls the brokers (`node_watch.py`). An overload triggers an immediate evaluation, and moves that
-harmed clients are reverted.
+Between evaluations it polls the brokers (`node_watch.py`). An overload or a new forecast triggers an immediate
+evaluation, and automatic moves that increased client latency are reverted.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 from sprawl.base.config.balance import BalancerMode
 from sprawl.base.contract.calls import NoQuery
-from sprawl.base.contract.loads import LOAD
+from sprawl.base.contract.loads import LOAD, NodeLoad
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.late_imports import import_in_thread
 from sprawl.base.wire.client import ClientError
@@ -29,8 +29,12 @@ from sprawl.broker.internal_topics.common_topic import TopicDependencies
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.controller.brokers import RAMP, setting_of, weight_of
 from sprawl.cluster.controller.controller import Controller
+from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.addresses import host_label
+from sprawl.cluster.metadata.capabilities import Capability, require
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, LOAD_TOPIC, BrokerImage, ConfigKind, Move
+from sprawl.cluster.metadata.pinned_topics import pin_records, pinned_topics
+from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl.intelligence.balancer.node_watch import SAMPLE_SECONDS, NodeWatch, PlanVerdict
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -40,6 +44,7 @@ if TYPE_CHECKING:  # imported later, because other nodes need neither these modu
     from sprawl.intelligence.balancer.move_history import BalancerMove
     from sprawl.intelligence.balancer.projection import Outlook
     from sprawl.intelligence.balancer.survey import ClusterSurvey, NodeFacts
+    from sprawl.intelligence.forecast.messages import Expectation
 
 log = logging.getLogger("sprawl.intelligence.balancer.service")
 
@@ -78,10 +83,11 @@ class BalancerService:
         evaluated: Callable[[ClusterSurvey, bool], None],
         calls: NodeCalls,
         recent_outlook: Callable[[], Awaitable[Outlook | None]],
+        forecast: Callable[[], Expectation | None],
     ) -> None:
-        """`outlook` returns the present and expected load of the partitions. `recent_outlook` does so with the load of
+        """`outlook` returns the present and predicted load of the partitions. `recent_outlook` does so with the load of
         the last seconds. `evaluated` is called after each of the balancer's own evaluations, with True for a regular
-        one.
+        one. `forecast` returns the same object until there is a new forecast.
         """
         self._dependencies, self._quorum = dependencies, dependencies.quorum
         self._controller = controller
@@ -91,6 +97,12 @@ class BalancerService:
         self._balancer: Balancer | None = None
         self._calls = calls
         self._recent_outlook = recent_outlook
+        self._forecast = forecast
+        self._evaluated_forecast: Expectation | None = None
+        self._loads: Mapping[int, NodeLoad] = {}
+        """The latest sample of the brokers."""
+        self._automatic_plan = ""
+        """ID of the last plan that was executed without approval."""
         self._watch = NodeWatch()
         self._next = self._next_sample = 0.0
         self._proposed = ""
@@ -111,8 +123,12 @@ class BalancerService:
     def paused(self) -> bool:
         return self._settings.broker(self._quorum.image).sprawl_balancer_paused
 
+    @property
+    def pinned_topics(self) -> list[str]:
+        return sorted(pinned_topics(self._quorum.image))
+
     async def run(self) -> None:
-        """Runs until the node stops."""
+        """Runs until the broker stops."""
         interval = self._settings.static.sprawl_balancer_interval_ms / 1000
         while True:
             await sleep(min(_TICK, interval))
@@ -120,6 +136,7 @@ class BalancerService:
             if not self._quorum.leading:
                 self._balancer = self.last = None
                 self._watch = NodeWatch()
+                self._loads = {}
                 await self._quorum.until_leading()
                 self._next = self._runtime.clock.monotonic() + interval
             elif self.mode is not BalancerMode.OFF and len(self._quorum.image.brokers) > 1:
@@ -137,7 +154,8 @@ class BalancerService:
 
     async def _sample(self) -> None:
         answers = await self._calls.ask(LOAD, NoQuery())
-        loads = [load for load in answers.by_node.values() if load is not None]
+        self._loads = {broker: load for broker, load in answers.by_node.items() if load is not None}
+        loads = list(self._loads.values())
         async with self._busy:
             self._watch.observe_nodes({*answers.by_node, *answers.silent})
             verdict = self._watch.sample(loads, is_settled=not answers.silent and not self._is_copying())
@@ -145,7 +163,8 @@ class BalancerService:
                 await self._judge(verdict)
         last = self.last
         has_first_loads = last is not None and not last.survey.resources and self.outlook() is not last.outlook
-        if self._watch.is_urgent or verdict is not None or has_first_loads:
+        has_new_forecast = self._forecast() is not self._evaluated_forecast
+        if self._watch.is_urgent or verdict is not None or has_first_loads or has_new_forecast:
             await self._step(is_regular=False)
 
     def _is_copying(self) -> bool:
@@ -165,8 +184,9 @@ class BalancerService:
         from sprawl.intelligence.balancer.move_history import CHECKED
 
         balancer = await self._of_this_term()
-        reverts = verdict.has_harmed and self.mode is BalancerMode.AUTO and not self.paused
-        step = "; `sprawl-admin balancer undo` reverts them" if verdict.has_harmed and not reverts else ""
+        is_own_plan = self.mode is BalancerMode.LEADERS and verdict.plan == self._automatic_plan
+        reverts = verdict.has_harmed and (is_own_plan or self.mode is BalancerMode.AUTO) and not self.paused
+        step = ". To revert the plan, run `sprawl-admin balancer undo`" if verdict.has_harmed and not reverts else ""
         self._events.record(
             CHECKED,
             f"plan {verdict.plan}",
@@ -179,20 +199,28 @@ class BalancerService:
         if verdict.has_harmed:
             balancer.move_history.harmful.add(verdict.plan)
         if reverts:
-            await self._make(balancer.back(self._runtime.clock.wall_ms(), f"taken back: {verdict.text}"))
+            await self._make(self._unpinned(balancer.back(self._runtime.clock.wall_ms(), f"reverted: {verdict.text}")))
+
+    def _unpinned(self, moves: Iterable[BalancerMove]) -> Iterator[BalancerMove]:
+        """In mode `leaders`, skips topics that were pinned after the plan was made, up to the moment of each move."""
+        for move in moves:
+            if self.mode is not BalancerMode.LEADERS or move.topic not in pinned_topics(self._quorum.proposed):
+                yield move
 
     async def _step(self, *, is_regular: bool) -> None:
         async with self._busy:
+            self._evaluated_forecast = self._forecast()
             poll = await self._evaluate(step=is_regular)
             self.evaluated(poll.survey, is_regular)
             self._record_outcomes(poll)
             proposal = poll.proposal
             if not proposal.moves or self.paused:
                 return
-            if self.mode is BalancerMode.AUTO:
+            if proposal.is_automatic:
                 is_measuring = self._watch.checked_plan is not None and not self._is_copying()
                 if not is_measuring:
-                    await self._make(proposal.moves)
+                    self._automatic_plan = proposal.id
+                    await self._make(self._unpinned(proposal.moves))
             elif proposal.id != self._proposed:
                 self._proposed = proposal.id
                 moves = [move.event_fields() for move in proposal.moves]
@@ -206,13 +234,13 @@ class BalancerService:
             return await self._evaluate(step=False)
 
     async def approve(self, plan: str) -> PlanResult:
-        """Carries out the plan with this id. Raises `ApiError`."""
+        """Executes the plan with this id. Raises `ApiError`."""
         async with self._busy:
             last = self.last
             if last is None or last.proposal.id != plan or not last.proposal.moves:
                 raise ApiError(
                     ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
-                    f"plan {plan} is no longer current: ask for the present plan and approve that",
+                    f"plan {plan} is no longer current. Run `sprawl-admin balancer plan`, and approve the new plan",
                 )
             return await self._make(last.proposal.moves)
 
@@ -227,6 +255,17 @@ class BalancerService:
     async def pause(self, paused: bool) -> None:
         """Pauses or resumes automatic moves. The quorum stores it, so it outlasts the controller. Raises `ApiError`."""
         await self._controller.set_config(ConfigKind.BROKER, CLUSTER_WIDE, PAUSED, str(paused).lower())
+
+    async def pin(self, name: str, *, pinned: bool) -> None:
+        """Excludes a topic from automatic leader moves, or includes it again. Raises `ApiError`."""
+
+        def decide(context: DecisionContext) -> list[MetadataRecord]:
+            require(context.image, Capability.LEADER_BALANCING)
+            if name not in context.image.topics:
+                raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Topic '{name}' does not exist.")
+            return pin_records(context.image, context.image.topics[name].id, pinned=pinned)
+
+        await self._controller.commit(decide)
 
     async def history(self) -> list[BalancerMove]:
         """Returns all known moves, oldest first. Raises `ApiError`, `ClientError`."""
@@ -248,6 +287,7 @@ class BalancerService:
 
     async def _evaluate(self, *, step: bool) -> Evaluation:
         balancer, image = await self._of_this_term(), self._quorum.image
+        mode = self.mode
         disks = await disks_of([broker.id for broker in image.brokers.values() if broker.active], self._dependencies)
         outlook = (await self._recent_outlook() if self._watch.needs_recent_load else None) or self.outlook()
         image, now_ms = self._quorum.image, self._runtime.clock.wall_ms()
@@ -256,7 +296,7 @@ class BalancerService:
             from sprawl.intelligence.balancer.survey import survey
 
             found = survey(image, outlook, disks, self._node_of)
-            return Evaluation(now_ms, outlook, found, balancer.poll(now_ms, found, step=step))
+            return Evaluation(now_ms, outlook, found, balancer.poll(now_ms, found, mode, step=step))
 
         self.last = await self._runtime.in_thread(work)
         return self.last
@@ -271,10 +311,11 @@ class BalancerService:
             weight_of(image, broker.id, static.sprawl_weight),
             setting_of(image, broker.id, CAPACITY, static.sprawl_capacity_network_bytes),
             host_label(broker),
+            self._loads.get(broker.id),
         )
 
     async def _make(self, moves: Iterable[BalancerMove]) -> PlanResult:
-        """Carries out moves and withdraws the present plan, because the cluster has changed."""
+        """Executes moves and withdraws the current plan, because the cluster has changed."""
         from sprawl.intelligence.balancer.move_history import make_move
 
         balancer, done = await self._of_this_term(), PlanResult()
@@ -283,7 +324,7 @@ class BalancerService:
             try:
                 await make_move(self._controller, self._events, self._quorum.image, made)
             except ApiError as refusal:
-                log.warning("%s: move refused, rest of the plan dropped: %s", move.subject, refusal)
+                log.warning("%s: move rejected, canceling the rest of the plan: %s", move.subject, refusal)
                 done.refused = str(refusal)
                 break
             balancer.move_history.add(made)

@@ -6,6 +6,7 @@ loads or capacities are unknown, and a broker that does not report its disk gets
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
@@ -13,9 +14,12 @@ from uuid import UUID
 
 import numpy as np
 
+from sprawl.base.contract.loads import LoadLimit, NodeLoad
+from sprawl.base.reporting.load_causes import remedy
 from sprawl.broker.healing.healing_service import NodeDisk
 from sprawl.cluster.controller.slow_disks import stepped_aside
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicIdPartition
+from sprawl.cluster.metadata.pinned_topics import pinned_topics
 from sprawl.intelligence.balancer.cluster import NOBODY, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, NodeResource, Outlook
@@ -23,7 +27,9 @@ from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 from sprawl.intelligence.load.costs import BYTES_IN
 
 _ENOUGH: Final = 0.5
-"""Part of the partitions that must be in the outlook for it to describe nodes."""
+"""Fraction of the partitions that must be in the outlook for it to describe brokers."""
+_MIN_ATTRIBUTED: Final = 0.01
+"""Fraction of a broker below which a partition's share in ten seconds is mostly noise."""
 _FULL: Final = 0.849
 """Assumed usage of an unknown disk: too full for more replicas, but not full enough to be emptied."""
 
@@ -31,13 +37,27 @@ _FULL: Final = 0.849
 @dataclass(frozen=True, slots=True)
 class NodeFacts:
     settled: bool
-    """True if the node has its full share of partitions."""
+    """True if the broker has its full share of partitions."""
     label: str
-    """The rack, or else the machine: replicas of a partition should have different labels."""
+    """The rack, or else the host: replicas of a partition should have different labels."""
     weight: float
     network: float
-    """Bytes per second that the node can carry; 0: unknown."""
+    """Bytes per second that the broker can carry; 0: unknown."""
     machine: str = ""
+    load: NodeLoad | None = None
+    """The broker's latest measurement; None if it was not polled or did not respond."""
+
+    @property
+    def records_per_batch(self) -> float:
+        """Infinite if unknown."""
+        if self.load is None or not self.load.batches_per_second or self.load.records_per_second is None:
+            return math.inf
+        return self.load.records_per_second / self.load.batches_per_second
+
+    @property
+    def is_disk_bound(self) -> bool:
+        attribution = None if self.load is None else self.load.attribution
+        return attribution is not None and attribution.limit is LoadLimit.DISK
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,14 +70,16 @@ class ClusterSurvey:
     under_way: tuple[int, ...]
     """Partitions whose replicas are being moved."""
     settled: bool
-    """True if no node is being drained or given its share."""
+    """True if no broker is being drained or given its share."""
     max_replicas: int
     """Highest replication factor of a user's topic."""
-    cost_parts: Array | None = None
-    """[bytes, batches, reads; partition]: the parts of a leader's CPU usage. None: not measured."""
+    pinned: Mask
+    """[partition]: True for pinned topics, and for internal ones, whose leaders are also coordinators."""
+    remedy: str
+    """The best fix for the busiest broker other than moves or more brokers, from its load attribution; may be empty."""
 
     def used(self, goal: Goal) -> dict[int, float]:
-        """Returns the used part of its capacity for each live node."""
+        """Returns the used part of its capacity for each live broker."""
         resource = self.resources.get(goal)
         if resource is None:
             return {}
@@ -88,6 +110,7 @@ def survey(
         racks=_numbered([facts[id_].label if id_ in facts else f"gone {id_}" for id_ in nodes]),
         machines=_numbered([f"{facts[id_].label} {facts[id_].machine}" if id_ in facts else "" for id_ in nodes]),
         alive=alive,
+        disk_bound=np.array([id_ in facts and facts[id_].is_disk_bound for id_ in nodes], np.bool_),
         capacity=np.ones(len(nodes)),
         disk=sizes,
         disk_capacity=np.ones(len(nodes)),
@@ -105,10 +128,26 @@ def survey(
     settled = all(node.settled for node in facts.values()) and not any(
         drained.intersection(each.replicas) for _, each in found
     )
-    resources = _resources(outlook, partitions, nodes, capacities)
-    cost_parts = _cost_parts(outlook, partitions)
+    batching = np.array([facts[id_].records_per_batch if id_ in facts else math.inf for id_ in nodes])
+    resources = _resources(outlook, partitions, nodes, capacities, batching[leader])
+    if Goal.CPU in resources:
+        loads = {at: facts[id_].load for at, id_ in enumerate(nodes) if id_ in facts}
+        resources[Goal.CPU] = _as_attributed(resources[Goal.CPU], names, leader, loads)
+    pins = pinned_topics(image)
+    pinned = np.array([topic.internal or topic.name in pins for topic, _ in found], np.bool_)
     max_replicas = max((len(Move.of(each).original) for topic, each in found if not topic.internal), default=1)
-    return ClusterSurvey(nodes, partitions, names, cluster, resources, moving, settled, max_replicas, cost_parts)
+    return ClusterSurvey(
+        nodes=nodes,
+        partitions=partitions,
+        names=names,
+        cluster=cluster,
+        resources=resources,
+        under_way=moving,
+        settled=settled,
+        max_replicas=max_replicas,
+        pinned=pinned,
+        remedy=remedy(node.load for node in facts.values() if node.load is not None),
+    )
 
 
 def _placed(partitions: list[PartitionImage], number: Mapping[int, int]) -> tuple[Integers, Integers, Mask]:
@@ -135,10 +174,13 @@ def _resources(
     partitions: tuple[TopicIdPartition, ...],
     nodes: tuple[int, ...],
     capacities: Mapping[Goal, Array],
+    records_per_batch: Array,
 ) -> dict[Goal, NodeResource]:
     if outlook is None or not partitions:
         return {}
     at = renumbered(outlook.partitions, partitions)
+    batching = np.full(len(outlook.partitions), math.inf)
+    batching[at[at >= 0]] = records_per_batch[at >= 0]
     found: dict[Goal, NodeResource] = {}
     for goal, capacity in capacities.items():
         if goal not in outlook.load or goal not in outlook.expected:
@@ -147,32 +189,55 @@ def _resources(
             continue
         resource = NodeResource(outlook.expected[goal], outlook.load[goal], capacity)
         if outlook.costs is not None:
-            resource = _measured(resource, goal, outlook, nodes)
+            resource = _measured(resource, goal, outlook, nodes, batching)
         found[goal] = replace(
             resource,
             expected=Expected(_filled(resource.expected.median, at), _filled(resource.expected.upper, at)),
             load=_filled(resource.load, at),
             follower=_filled(np.broadcast_to(resource.follower, len(outlook.partitions)), at),
-            gathered=_filled(np.broadcast_to(resource.gathered, len(outlook.partitions)), at),
+            round_growth=_filled(np.broadcast_to(resource.round_growth, len(outlook.partitions)), at),
         )
     return found
 
 
-def _measured(resource: NodeResource, goal: Goal, outlook: Outlook, nodes: tuple[int, ...]) -> NodeResource:
+def _measured(
+    resource: NodeResource, goal: Goal, outlook: Outlook, nodes: tuple[int, ...], records_per_batch: Array
+) -> NodeResource:
     """Adds the measured costs. The outlook has the CPU at the prices of each leader, the policy at common ones."""
     costs = outlook.costs
     assert costs is not None, "the caller has checked it"
     if goal is Goal.NETWORK:
         return replace(resource, follower=costs.mix[BYTES_IN])
     expected = Expected(resource.expected.median / costs.factor, resource.expected.upper / costs.factor)
-    return costs.resource(nodes, resource.load / costs.factor, expected, outlook.peak_traffic())
+    return costs.resource(nodes, resource.load / costs.factor, expected, outlook.peak_traffic(), records_per_batch)
 
 
-def _cost_parts(outlook: Outlook | None, partitions: tuple[TopicIdPartition, ...]) -> Array | None:
-    if outlook is None or outlook.costs is None:
-        return None
-    at = renumbered(outlook.partitions, partitions)
-    return np.where(at >= 0, outlook.costs.parts(*outlook.peak_traffic())[:, at], 0.0)
+def _as_attributed(
+    cpu: NodeResource, names: tuple[tuple[str, int], ...], leader: Integers, loads: Mapping[int, NodeLoad | None]
+) -> NodeResource:
+    """Divides the work of an overloaded broker's busiest partitions by its load attribution, as `hotspots` shows it.
+
+    Their total, and so the load of every broker, stays the same. `loads` is keyed by index.
+    """
+    rows_by_name = {name: row for row, name in enumerate(names)}
+    scale = np.ones(len(names))
+    for node, load in loads.items():
+        if load is None or load.attribution is None or (load.full or 0.0) < 1:
+            continue
+        shares = {
+            row: partition.share
+            for partition in load.attribution.partitions
+            if (row := rows_by_name.get((partition.topic, partition.partition))) is not None
+            and leader[row] == node
+            and min(cpu.load[row], partition.share) > _MIN_ATTRIBUTED
+        }
+        if shares and load.attribution.limit is LoadLimit.CPU:
+            work, attributed = cpu.load[list(shares)], np.array(list(shares.values()))
+            scale[list(shares)] = attributed / attributed.sum() * work.sum() / work
+    # A forecast of growth refers to other traffic than the attribution, so only the current work is redistributed.
+    shift = cpu.load * (scale - 1)
+    median, upper = (np.maximum(values + shift, 0.0) for values in (cpu.expected.median, cpu.expected.upper))
+    return replace(cpu, load=cpu.load + shift, expected=Expected(median, upper), follower=cpu.follower / scale)
 
 
 def _filled(values: Array, at: Integers) -> Array:

@@ -5,12 +5,17 @@ batch of those that it follows. Prices are fitted to the history of all brokers,
 `_USUAL_PRICES` where that history is uninformative. Each broker then gets its own fixed cost and factor, so that the
 model matches its latest report without that report's noise.
 
+Much of that work is the fixed cost of a round, in which a leader accepts each producer's next request and answers each
+waiting fetch. A leader with idle time runs a round for every batch. A saturated leader runs fewer rounds with more
+records in each, so its measured work understates what its partitions would cost elsewhere (`LoadCosts.round_growth`).
+
 Work is a fraction of a broker's capacity, and equals the reported fullness up to 1. Beyond that, a broker reports its
 queue, which grows much faster than its work (`work_from`, `fullness_from`).
 """
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -29,10 +34,10 @@ READS: Final = 3
 FOLLOWED_BYTES: Final = 4
 FOLLOWED_BATCHES: Final = 5
 KINDS: Final = 6
-"""The kinds of a node's traffic, per second. The first four are those of a load report."""
+"""The kinds of a broker's traffic, per second. The first four are those of a load report."""
 
 _USUAL_PRICES: Final = np.array([1.8e-9, 0.4e-9, 780e-6, 150e-6, 2.2e-9, 540e-6])
-"""Measured on lightly loaded nodes with a whole core (docs/inside/forecast.md)."""
+"""Measured on lightly loaded brokers with a whole core (docs/inside/forecast.md)."""
 _USUAL_FIXED: Final = 0.02
 _FIXED_DOUBT: Final = 0.04
 _FACTOR_DOUBT: Final = 5.0
@@ -40,33 +45,35 @@ _FACTOR_DOUBT: Final = 5.0
 _PRICE_DOUBT: Final = 0.3
 """Deviation of one price from its usual proportion to the others."""
 _NODE_DOUBT: Final = 0.1
-"""Deviation of one node's prices from those of the cluster."""
+"""Deviation of one broker's prices from those of the cluster."""
 _NODE_FIXED_DOUBT: Final = 0.1
-"""Deviation of one node's fixed work. A controller with a tenth of a core had 5 to 10 points more, at any load."""
+"""Deviation of one broker's fixed work. A controller with a tenth of a core had 5 to 10 points more, at any load."""
 _NOISE: Final = 0.03
 """Error of one report."""
 _RECENT_REPORTS: Final = 8
 _SURPRISE: Final = 0.12
-"""Deviation of a report from the recent ones of its node from which it counts whole."""
+"""Deviation of a report from the recent ones of its broker from which it counts whole."""
 _MIN_PART: Final = 0.05
 """No fitted value falls below this part of its usual one."""
 _FADING: Final = 0.5 ** (1 / 1440)
-"""Weight that history keeps with each further report of its node: half after a day."""
+"""Weight that history keeps with each further report of its broker: half after a day."""
 _MAX_REPORTS: Final = 60.0
-"""Weight of a node's whole history. Its minutes repeat each other's errors, so more of them prove no more."""
+"""Weight of a broker's whole history. Its minutes repeat each other's errors, so more of them prove no more."""
 _TELLING_WORK: Final = 0.4
-"""Below this work, a node's deviation from the model counts rather as fixed than as the price of its traffic."""
+"""Below this work, a broker's deviation from the model counts rather as fixed than as the price of its traffic."""
 _REACH: Final = 4.0
 """Multiple of the most traffic so far up to which the prices are trusted."""
 _QUEUE_GROWTH: Final = 5.0
 _MAX_FULL: Final = 2.0
 _BEHIND_WORK: Final = 1.15
 _BEHIND_WEIGHT: Final = 1e-4
-"""Weight of a past report from `_BEHIND_WORK` on. A node that falls behind cannot tell how much work it has."""
-_GATHERED_BATCH: Final = 1.9
-"""Part by which batches get costlier when they leave a full leader, with the fetches that they cause."""
-_LONE_BATCH_BYTES: Final = 100_000.0
-"""Batches of this size gain nothing from sharing a fetch."""
+"""Weight of a past report from `_BEHIND_WORK` on. A broker that falls behind cannot tell how much work it has."""
+_MAX_BATCH_GROWTH: Final = 1.8
+"""Limit of the factor by which producers send more batches to a faster leader, because `linger.ms` also fills them."""
+_MAX_ROUND_GROWTH: Final = 2.0
+"""Limit of `LoadCosts.round_growth`. A broker with more than twice the rounds starts to combine them again."""
+_LARGE_BATCH_BYTES: Final = (100_000.0, 400_000.0)
+"""Batch sizes between which the saving from shared rounds fades, because requests approach their size limits."""
 _USUAL_MIX: Final = np.array([0.25, 0.75, 0.25, 0.75])
 """Traffic in and out of a partition with two followers and a consumer."""
 
@@ -76,7 +83,7 @@ def work_from(full: float) -> float:
 
 
 def fullness_from(work: Array) -> Array:
-    """Returns the fullness that a node with this work reports."""
+    """Returns the fullness that a broker with this work reports."""
     return np.minimum(np.maximum(work, 1 + (work - 1) * _QUEUE_GROWTH), _MAX_FULL)
 
 
@@ -85,18 +92,18 @@ class NodeCost:
     fixed: float
     """Work without any partition."""
     factor: float
-    """Multiple of the cluster's prices that this node pays."""
+    """Multiple of the cluster's prices that this broker pays."""
 
 
 @dataclass(frozen=True, slots=True)
 class LoadCosts:
     """Converts the traffic of partitions to work, at the prices of the cluster. Arrays end in `[partition]`.
 
-    Forecasts have only bytes and batches, each in and out together. So each partition keeps its present mix.
+    Forecasts have only bytes and batches, each in and out together. So each partition keeps its current mix.
     """
 
     nodes: Mapping[int, NodeCost]
-    """Nodes that have never reported how full they are have no entry."""
+    """Brokers that have never reported how full they are have no entry."""
     prices: Array
     """[kind]"""
     mix: Array
@@ -104,7 +111,7 @@ class LoadCosts:
     factor: Array
     """`NodeCost.factor` of each partition's leader; NaN if unknown."""
     reach: float
-    """Work up to which the prices are trusted, because a node has carried a good part of that."""
+    """Work up to which the prices are trusted, because a broker has carried a good part of that."""
 
     @classmethod
     def of(cls, fit: CostFit, traffic: Array, leaders: list[int]) -> LoadCosts:
@@ -120,16 +127,22 @@ class LoadCosts:
         return np.asarray(size * (price[BYTES_IN] + price[BYTES_OUT]) + batches * (price[BATCHES] + price[READS]))
 
     def expected(self, size: Expected, batches: Expected) -> Expected:
-        """Returns the expected work of each partition's leader. Beyond `reach`, only the upper value grows."""
+        """Returns the predicted work of each partition's leader. Beyond `reach`, only the upper value grows."""
         median = np.minimum(self.leading(size.median, batches.median), self.reach)
         return Expected(median, self.leading(size.upper, batches.upper))
 
     def resource(
-        self, nodes: Sequence[int], load: Array, expected: Expected, peak: tuple[Array, Array]
+        self,
+        nodes: Sequence[int],
+        load: Array,
+        expected: Expected,
+        peak: tuple[Array, Array],
+        records_per_batch: Array | float = math.inf,
     ) -> NodeResource:
-        """Returns the CPU of these nodes for the balancer. A node that has not reported yet counts as an average one.
+        """Returns the CPU of these brokers for the balancer. A broker that has not reported yet counts as average.
 
-        `load` and `expected` are the work of leaders. `peak` has the most bytes and batches of each partition.
+        `load` and `expected` are the work of leaders. `peak` has the highest bytes and batches of each partition.
+        `records_per_batch` is infinite where unknown, which assumes the largest growth.
         """
         costs = {node: (cost.fixed, cost.factor) for node, cost in self.nodes.items()}
         if missing := set(nodes) - costs.keys():
@@ -141,13 +154,13 @@ class LoadCosts:
             1 / factor,
             self._follower_part(*peak),
             fixed,
-            self._gathered(*peak),
+            self.round_growth(*peak, records_per_batch),
             fullness_from,
             self.reach,
         )
 
     def _follower_part(self, size: Array, batches: Array) -> Array:
-        """Returns a follower's work as a part of the leader's. It is below 1, because a leader also stores."""
+        """Returns a follower's work as a fraction of the leader's. It is below 1, because a leader also stores."""
         following = size * self.mix[BYTES_IN] * self.prices[FOLLOWED_BYTES]
         following = following + batches * self.mix[BATCHES] * self.prices[FOLLOWED_BATCHES]
         return np.asarray(np.minimum(following / np.maximum(self.leading(size, batches), 1e-12), 0.9))
@@ -158,11 +171,20 @@ class LoadCosts:
         parts = np.stack([work[BYTES_IN] + work[BYTES_OUT], work[BATCHES], work[READS]])
         return np.asarray(parts / np.maximum(parts.sum(axis=0), 1e-12))
 
-    def _gathered(self, size: Array, batches: Array) -> Array:
-        """Returns `NodeResource.gathered`."""
-        _, by_batches, _ = self.parts(size, batches)
-        smallness = np.maximum(1 - size / np.maximum(batches, 1e-12) / _LONE_BATCH_BYTES, 0.0)
-        return np.asarray(_GATHERED_BATCH * smallness * by_batches)
+    def round_growth(self, size: Array, batches: Array, records_per_batch: Array | float) -> Array:
+        """Returns the factor by which each partition's work grows if its saturated leader gets time for more rounds.
+
+        Producers then send more batches, at most one per record. Each reader then fetches each batch separately, and
+        the ratio of bytes out to bytes in gives the number of readers.
+        """
+        by_bytes, by_batches, by_reads = self.parts(size, batches)
+        mix = np.maximum(self.mix, 1e-12)
+        batch_bytes = size * mix[BYTES_IN] / np.maximum(batches * mix[BATCHES], 1e-12)
+        smallness = np.interp(batch_bytes, _LARGE_BATCH_BYTES, (1.0, 0.0))
+        more_batches = 1 + smallness * (np.clip(records_per_batch, 1.0, _MAX_BATCH_GROWTH) - 1)
+        batches_per_read = mix[BATCHES] * mix[BYTES_OUT] / mix[BYTES_IN] / mix[READS]
+        more_reads = 1 + smallness * np.maximum(batches_per_read - 1, 0.0)
+        return np.asarray(np.clip(by_bytes + more_batches * (by_batches + more_reads * by_reads), 1, _MAX_ROUND_GROWTH))
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +206,7 @@ class CostFit:
         return minute.work - cost.fixed - cost.factor * float(minute.traffic @ self.prices)
 
     def matching(self, latest: Mapping[int, NodeMinute]) -> CostFit:
-        """Changes the costs of these nodes, so that they give exactly the work of their latest minute."""
+        """Changes the costs of these brokers, so that they give exactly the work of their latest minute."""
         matched = {
             node: _matching(self.nodes[node], float(minute.traffic @ self.prices), minute.work)
             for node, minute in latest.items()
@@ -194,7 +216,7 @@ class CostFit:
 
 @dataclass(frozen=True, slots=True)
 class _Moments:
-    """The sums of least squares over a node's reports. A row is 1, the traffic at its usual prices, and the work."""
+    """The sums of least squares over a broker's reports. A row is 1, the traffic at its usual prices, and the work."""
 
     sums: Array
     maximum: float
@@ -229,7 +251,7 @@ class CostModel:
         self._recent.pop(node, None)
 
     def without_noise(self, fit: CostFit, latest: Mapping[int, NodeMinute]) -> dict[int, NodeMinute]:
-        """Takes out small deviations from each node's recent reports, as far as its traffic does not explain them.
+        """Takes out small deviations from each broker's recent reports, as far as its traffic does not explain them.
 
         A balancer that believes each report moves four times as many leaders. An overload always counts whole."""
         steady: dict[int, NodeMinute] = {}
@@ -241,7 +263,7 @@ class CostModel:
         return steady
 
     def fit(self, latest: Mapping[int, NodeMinute]) -> CostFit:
-        """Returns the costs that fit the history best, with the latest minute of nodes as its end."""
+        """Returns the costs that fit the history best, with the latest minute of brokers as its end."""
         known = self._history | {
             node: self._history.get(node, _NO_REPORTS).plus(minute) for node, minute in latest.items()
         }
@@ -283,7 +305,7 @@ def _fitted(sums: Array, usual: list[float], doubts: list[float]) -> Array:
 
 
 def _matching(cost: NodeCost, priced: float, work: float) -> NodeCost:
-    """Changes a node's costs so that they give `work` for traffic that is `priced` at the cluster's prices."""
+    """Changes a broker's costs so that they give `work` for traffic that is `priced` at the cluster's prices."""
     modelled = cost.factor * priced
     factor = cost.factor * (1 + (work - cost.fixed - modelled) * modelled / (modelled**2 + _TELLING_WORK**2))
     factor = max(min(factor, work / priced if priced else factor), _MIN_PART)

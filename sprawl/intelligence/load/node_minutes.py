@@ -29,7 +29,7 @@ class NodeMinutes:
     def __init__(self) -> None:
         self._model = CostModel()
         self._waiting: dict[int, dict[int, LoadReport]] = {}
-        """Reports that the model has not learned from, by minute and node."""
+        """Reports that the model has not learned from, by minute and broker."""
 
     def take(self, report: LoadReport) -> None:
         self._waiting.setdefault(report.minute, {})[report.node] = report
@@ -37,7 +37,7 @@ class NodeMinutes:
             del self._waiting[min(self._waiting)]
 
     def fit(self, image: MetadataImage, latest: Mapping[int, LoadReport]) -> CostFit:
-        """Returns the costs of the nodes, which match their `latest` reports."""
+        """Returns the costs of the brokers, which match their `latest` reports."""
         placement = _ReplicaTable(image)
         learned = 0
         for minute in sorted(self._waiting, reverse=True)[_OPEN_MINUTES:]:
@@ -76,7 +76,7 @@ class _ReplicaTable:
         self._holds[rows, columns] = 1.0
 
     def joined(self, reports: Mapping[int, LoadReport]) -> dict[int, NodeMinute]:
-        """Leaves out nodes that do not know how full they were."""
+        """Leaves out brokers that do not know how full they were."""
         followed = np.zeros((2, len(self._columns)))
         for node, report in reports.items():
             if len(report.partition):

@@ -18,16 +18,15 @@ import numpy as np
 from sprawl.intelligence.balancer.cluster import NOBODY, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, NodeResource, Sums
-from sprawl.intelligence.balancer.remedies import remedy_for
 from sprawl.intelligence.balancer.survey import ClusterSurvey
 from sprawl.intelligence.load.picture import Past
 
 FULL: Final = 0.85
-"""Part of its capacity that a node may use, with 90% probability."""
+"""Fraction of its capacity that a broker may use, with 90% probability."""
 SPARE: Final = 0.7
-"""Limit for the remaining nodes before one node is removed."""
+"""Limit for the remaining brokers before one broker is removed."""
 _RISE_POLLS: Final = 2
-"""Number of consecutive evaluations that must ask for more nodes, so that one burst does not add a machine."""
+"""Number of consecutive evaluations that must ask for more brokers, so that one burst does not add a host."""
 _CPU: Final = Goal.CPU.name.lower()
 _DAY: Final = 86_400.0
 HOURS: Final = (1, 2, 3, 4, 5, 6)
@@ -35,20 +34,21 @@ HOURS: Final = (1, 2, 3, 4, 5, 6)
 
 @dataclass(frozen=True, slots=True)
 class Use:
-    """Usage of one resource by the whole cluster, in capacities of a node."""
+    """Usage of one resource by the whole cluster, in capacities of a broker."""
 
     now: float
     soon: float
-    """Expected peak within half an hour, with 90% probability; never below `now`."""
+    """Predicted peak within half an hour, with 90% probability; never below `now`."""
     fixed: float = 0.0
-    """Usage of each node without traffic. It is no part of `now` and `soon`, because a new node has it too."""
+    """Usage of each broker without traffic. It is no part of `now` and `soon`, because a new broker has it too."""
     by_replicas: float = 0.0
-    """Part of the usage that stays with a replica. The other nodes do not take it over from a node that is down."""
+    """Fraction of the usage that stays with a replica. The other brokers do not take it over from a broker that is
+    down."""
     guess: float | None = None
-    """`soon` if costs grew on in proportion, for traffic far beyond any that nodes have carried; otherwise None."""
+    """`soon` if costs grew on in proportion, for traffic far beyond any that brokers have carried; otherwise None."""
 
     def nodes_for(self, use: float, full: float, away: int) -> int:
-        """Returns the fewest nodes that carry `use` below `full`, while `away` of them are down."""
+        """Returns the fewest brokers that carry `use` below `full`, while `away` of them are down."""
         room = full - min(self.fixed, full / 2)
         nodes = max(1 + away, math.floor(use / room))
         while use * ((1 - self.by_replicas) / (nodes - away) + self.by_replicas / nodes) > room + 1e-9:
@@ -59,19 +59,19 @@ class Use:
 @dataclass(frozen=True, slots=True)
 class Demand:
     nodes: int
-    """Number of active nodes."""
+    """Number of active brokers."""
     replicas: int
     """Highest replication factor."""
     uses: Mapping[str, Use]
     """Usage by resource; unknown resources are missing."""
     known: bool = True
-    """True if enough is known to remove a node."""
+    """True if enough is known to remove a broker."""
     fullest: float = 0.0
-    """Present usage of the fullest node."""
+    """Current usage of the busiest broker."""
     down: int = 0
-    """Number of nodes that have replicas, and are not active."""
+    """Number of brokers that have replicas, and are not active."""
     remedy: str = ""
-    """A change of clients that would help instead of more nodes."""
+    """A change of clients that would help instead of more brokers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +81,7 @@ class ScalingRules:
     minimum: int = 1
     maximum: int = 100
     calm_seconds: float = 3600.0
-    """Time for which one node fewer must have been enough before one is removed."""
+    """Time for which one broker fewer must have been enough before one is removed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,12 +89,12 @@ class Advice:
     nodes: int
     reason: str
     hours: Mapping[int, int]
-    """Number of nodes needed in 1 to 6 hours, estimated from yesterday."""
+    """Number of brokers needed in 1 to 6 hours, estimated from yesterday."""
     present: int
-    """Number of active nodes when the advice was given."""
+    """Number of active brokers when the advice was given."""
 
     def stands(self, present: int) -> bool:
-        """Returns False if the number of nodes has changed in another way, because a node was added, removed, or
+        """Returns False if the number of brokers has changed in another way, because a broker was added, removed, or
         failed."""
         return min(self.present, self.nodes) <= present <= max(self.present, self.nodes)
 
@@ -114,7 +114,7 @@ class Sizing:
         *,
         is_regular: bool = True,
     ) -> Advice | None:
-        """Returns None while nothing is known. Only regular evaluations count towards more nodes."""
+        """Returns None while nothing is known. Only regular evaluations count towards more brokers."""
         if not demand.uses:
             return None
 
@@ -143,17 +143,17 @@ class Sizing:
             current = needed
         elif self._calm_since is not None and now - self._calm_since >= rules.calm_seconds:
             current, self._calm_since = current - 1, now
-            reason = f"{_counted(current)} enough for a while now, with {1 - SPARE:.0%} to spare"
+            reason = f"{_counted(current)} sufficient, with a sustained headroom of {1 - SPARE:.0%}"
         reason = reason or _why(demand, rules, current, wanted, which)
         self._advice = Advice(current, reason, hours, demand.nodes)
         return self._advice
 
 
 def _in_hours(hours: int, demand: Demand, past: Past) -> list[float]:
-    """Returns the expected usage of each resource in `hours` hours, by its course since this time yesterday.
+    """Returns the predicted usage of each resource in `hours` hours, by its course since this time yesterday.
 
     Returns nothing if yesterday is unknown. A resource without a known course, such as disks, which fill slowly, keeps
-    its present usage.
+    its current usage.
     """
     found: list[float] = []
     known = False
@@ -170,52 +170,54 @@ def _around(course: Sequence[tuple[float, float]], ago: float) -> list[float]:
 
 
 def _counted(nodes: int) -> str:
-    return f"{nodes} nodes are" if nodes != 1 else "1 node is"
+    return f"{nodes} brokers are" if nodes != 1 else "1 broker is"
 
 
 def _why(demand: Demand, rules: ScalingRules, current: int, wanted: int, which: str) -> str:
-    """`wanted` is the number of nodes for the resource `which`, whatever the rules allow."""
+    """`wanted` is the number of brokers for the resource `which`, whatever the rules allow."""
     use = demand.uses[which]
     if wanted >= current and wanted > demand.nodes and wanted > demand.replicas:
         spare = ", plus one spare" if demand.replicas > 1 else ""
         resource = "CPU" if which == _CPU else which
-        reason = f"forecast: {use.soon + use.fixed * demand.nodes:.1f} nodes of {resource} within 30 minutes{spare}"
+        reason = f"forecast: {use.soon + use.fixed * demand.nodes:.1f} brokers of {resource} within 30 minutes{spare}"
         if wanted > rules.maximum:
-            reason += f"; that needs {wanted} nodes, but sprawl.autoscale.nodes.max is {rules.maximum}"
+            reason += f"; that requires {wanted} brokers, but sprawl.autoscale.nodes.max is {rules.maximum}"
         elif wanted > current:
-            reason += f"; {wanted} nodes will be advised if that lasts"
-        return f"{reason}. Before you add nodes, {demand.remedy}" if demand.remedy and which == _CPU else reason
+            reason += f"; {wanted} brokers will be recommended if this persists"
+        return f"{reason}. Before you add brokers, {demand.remedy}" if demand.remedy and which == _CPU else reason
     if current > demand.nodes:
         if current <= demand.replicas:
-            down = f", and {_counted(demand.down)} down" if demand.down else ""
+            down = f", and {_counted(demand.down)} offline" if demand.down else ""
             return f"partitions have {demand.replicas} replicas{down}"
         if current <= rules.minimum:
-            return f"there are to be at least {rules.minimum}"
-        return f"{current} nodes were needed not long ago"
+            return f"sprawl.autoscale.nodes.min is {rules.minimum}"
+        return f"{current} brokers were needed recently"
     if not demand.known:
-        return f"{_counted(current)} enough for the disks; the load is not known yet"
+        return f"{_counted(current)} sufficient for storage; the load is not known yet"
     guesses = (use.nodes_for(use.guess, FULL, int(demand.replicas > 1)) for use in demand.uses.values() if use.guess)
     if (maximum := max(guesses, default=0)) > current:
-        return f"{current} to {maximum} nodes are needed: the expected traffic is far beyond any that was measured"
+        return f"{current} to {maximum} brokers are needed: predicted traffic far exceeds any measured so far"
     if demand.fullest > FULL:
-        return f"{_counted(current)} enough only with an even load: one has a load of {demand.fullest:.0%}"
-    return f"{_counted(current)} enough"
+        return f"{_counted(current)} sufficient only if load is balanced: the busiest is at {demand.fullest:.0%}"
+    return f"{_counted(current)} sufficient"
 
 
 def demand_of(survey: ClusterSurvey) -> Demand:
-    """Converts the balancer's survey to the usage of the whole cluster, in capacities of a node."""
+    """Converts the balancer's survey to the usage of the whole cluster, in capacities of a broker."""
     cluster = survey.cluster
     alive = cluster.alive
     uses: dict[str, Use] = {}
     if alive.any() and len(cluster.leader):
-        uses = {goal.name.lower(): _use_of(cluster, resource) for goal, resource in survey.resources.items()}
+        uses = {
+            goal.name.lower(): _use_of(cluster, resource.demand(cluster)) for goal, resource in survey.resources.items()
+        }
     known = _CPU in uses
     if alive.any():
         disks = float(cluster.stored().sum() / np.mean(cluster.disk_capacity[alive]))
         uses[Goal.DISK.name.lower()] = Use(disks, disks)
     fullest = max((part for goal in survey.resources for part in survey.used(goal).values()), default=0.0)
     down = int((~alive[np.unique(cluster.replicas[cluster.replicas != NOBODY])]).sum())
-    return Demand(int(alive.sum()), survey.max_replicas, uses, known, fullest, down, remedy_for(survey))
+    return Demand(int(alive.sum()), survey.max_replicas, uses, known, fullest, down, survey.remedy)
 
 
 def _use_of(cluster: ClusterArrays, resource: NodeResource) -> Use:

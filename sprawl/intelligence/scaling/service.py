@@ -68,16 +68,16 @@ class ScalingService:
 
     @property
     def advice(self) -> Advice | None:
-        """The present recommendation.
+        """The current recommendation.
 
-        None if this node is not the controller, or too little is known. It is also None after the number of nodes has
-        changed in another way, until the next evaluation.
+        None if this broker is not the controller, or too little is known. It is also None after the number of brokers
+        has changed in another way, until the next evaluation.
         """
         return None if self._advice is None or not self._advice.stands(self.nodes) else self._advice
 
     @property
     def nodes(self) -> int:
-        """Number of active nodes that are not drained."""
+        """Number of active brokers that are not drained."""
         found = self._nodes()
         return len(set(found.active) - set(found.drained))
 
@@ -100,7 +100,7 @@ class ScalingService:
             self._events.record(ADVICE, "cluster", advice.reason, nodes=advice.nodes, present=self.nodes, hours=hours)
 
     async def run(self) -> None:
-        """Runs until the node stops."""
+        """Runs until the broker stops."""
         while True:
             await sleep(_TICK)
             if not self._quorum.leading:
@@ -129,7 +129,7 @@ class ScalingService:
                 await self._weigh(node, None)
                 if node in self._quorum.image.brokers:
                     await self._controller.brokers.unregister(node)
-                self._events.record(STEP, f"node {node}", "has left", act="forget", broker=node)
+                self._events.record(STEP, f"node {node}", "removed from the cluster", act="forget", broker=node)
             case CallCommand():
                 await self._call(step, advice)
 
@@ -146,7 +146,7 @@ class ScalingService:
             outcome = f"killed after {timeout:g} s"
         except OSError as problem:
             outcome = f"could not be started: {problem}"
-        reason = f"{call.nodes} nodes are wanted: {advice.reason}"
+        reason = f"scaling to {call.nodes} brokers: {advice.reason}"
         self._events.record(
             STEP, "cluster", reason, act="call", outcome=outcome, nodes=call.nodes, leaving=call.leaving
         )
@@ -168,7 +168,7 @@ class ScalingService:
 
 
 def _leaving(events: list[dict[str, object]]) -> int | None:
-    """Returns the node that earlier controllers were draining."""
+    """Returns the broker that earlier controllers were draining."""
     leaving: int | None = None
     for event in events:
         if event.get("kind") == STEP and isinstance(node := event.get("broker"), int):

@@ -26,18 +26,18 @@ class DrainNode:
 
 @dataclass(frozen=True, slots=True)
 class KeepNode:
-    """Stops draining a node that is needed again."""
+    """Stops draining a broker that is needed again."""
 
     node: int
 
 
 @dataclass(frozen=True, slots=True)
 class CallCommand:
-    """Calls the command, which should change the cluster to `nodes` nodes."""
+    """Calls the command, which should change the cluster to `nodes` brokers."""
 
     nodes: int
     leaving: int | None = None
-    """The empty node that may be stopped."""
+    """The empty broker that may be stopped."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,21 +53,21 @@ class Nodes:
     registered: Collection[int]
     active: Collection[int]
     drained: Collection[int]
-    """Nodes that should hold nothing."""
+    """Brokers that should hold nothing."""
     holding: Collection[int]
-    """Nodes that hold any replica."""
+    """Brokers that hold any replica."""
 
     def may_lose(self, node: int) -> bool:
-        """Returns True if a lower number would remove this node, and all others run."""
+        """Returns True if a lower number would remove this broker, and all others run."""
         return node == max(self.registered) and all(other in self.active for other in self.registered if other != node)
 
 
 class Steps:
     def __init__(self, leaving: int | None = None) -> None:
         self.leaving = leaving
-        """The node that is leaving; not one that an operator drains."""
+        """The broker that is leaving; not one that an operator drains."""
         self._keeping = False
-        """True if the leaving node should stay after all."""
+        """True if the leaving broker should stay after all."""
         self._called: tuple[CallCommand, float] | None = None
 
     def next(self, now: float, nodes: Nodes, advised: int) -> Step | None:

@@ -18,6 +18,15 @@ async def test_the_balancer_is_asked_paused_and_resumed(tmp_path: Path) -> None:
         assert await api.get("/v1/balancer/history?limit=5") == []
 
 
+async def test_topic_is_pinned_and_unpinned(tmp_path: Path) -> None:
+    async with asked(tmp_path) as api:
+        assert (await api.ask("POST", "/v1/balancer/pins", {"topic": "orders", "pinned": True}))[0] == 404
+        await api.ask("POST", "/v1/topics", {"name": "orders"})
+        for pinned, topics in ((True, ["orders"]), (True, ["orders"]), (False, [])):
+            status, state = await api.ask("POST", "/v1/balancer/pins", {"topic": "orders", "pinned": pinned})
+            assert (status, state["pinned"]) == (200, topics)
+
+
 async def test_unknown_balancer_plan_cannot_be_approved_or_undone(tmp_path: Path) -> None:
     async with asked(tmp_path) as api:
         assert (await api.ask("POST", "/v1/balancer/approve", {"plan": "0815"}))[0] == 409
