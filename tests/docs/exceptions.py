@@ -15,7 +15,7 @@ PATH = f"{Path(__file__).parent / 'bin'}:{sys.prefix}/bin:{os.environ['PATH']}"
 
 NOT_RUN = {
     r"^make (?!start|hello)": "takes minutes, or is what runs this",
-    r"^(\S*/)?python -m tools\.": "a tool that runs for minutes; tests/tools has its tests",
+    r"^(sudo .* )?(\S*/)?python -m tools\.": "a tool that runs for minutes; tests/tools has its tests",
     r"^sprawl demo": "takes ten minutes; tests/server/test_demo.py runs its parts",
     r"^(docker|kubectl|helm) ": "takes containers; tests/deploy reads the files",
     r"^(install|useradd|systemctl) ": "changes the machine",
