@@ -167,7 +167,7 @@ def _move_cells(move: MoveRow) -> Cells:
         "what": move.what,
         "from": move.source,
         "to": move.target,
-        "predicted": _parts(move.foreseen),
+        "predicted": _parts(move.predicted or move.foreseen),
         "measured": _parts(move.came),
         "reason": move.reason,
     }

@@ -236,7 +236,9 @@ class _LearnedCosts:
         costs = LoadCosts.of(matched, self._unit_traffic, [])
         size, batches = self._unit_traffic[:2].sum(axis=0), self._unit_traffic[2:].sum(axis=0)
         ahead = costs.expected(*(Expected(expected.median * rate, expected.upper * rate) for rate in (size, batches)))
-        return costs.resource(list(latest), costs.leading(size * load, batches * load), ahead, (size, batches))
+        work = costs.leading(size * load, batches * load)
+        # The modeled producers never combine records, however busy their leader is.
+        return costs.resource(list(latest), work, ahead, (size, batches), records_per_batch=1.0)
 
 
 class _World:

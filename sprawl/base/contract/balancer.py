@@ -26,6 +26,7 @@ class MoveRow(Struct):
     foreseen: Annotated[list[float] | None, "Predicted load (p90) of `from` and `to` after the plan."]
     came: Annotated[list[float] | None, "Measured load of `from` and `to`; null: not known yet."]
     undoes: Annotated[str | None, "ID of the move that this one reverts."]
+    predicted: Annotated[list[float] | None, "The same as `foreseen`, at p50. Null for moves before 0.7.0."] = None
 
     @property
     def place(self) -> str:

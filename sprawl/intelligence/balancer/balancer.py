@@ -151,7 +151,7 @@ def _made(survey: ClusterSurvey, move: PlannedMove, id_: str, plan: str, now_ms:
             after = [target, *(each for each in after if each != target)]
     foreseen = MoveForecast()
     if move.goal in (Goal.NETWORK, Goal.CPU):
-        foreseen = MoveForecast(move.minutes, move.before, move.after, move.target_after)
+        foreseen = MoveForecast(move.minutes, move.before, move.after, move.target_after, *(move.medians or ()))
     return BalancerMove(
         id=id_,
         plan=plan,

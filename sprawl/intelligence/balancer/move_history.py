@@ -35,6 +35,9 @@ class MoveForecast:
     """Predicted load of the source broker without the move."""
     source: float | None = None
     target: float | None = None
+    source_median: float | None = None
+    """Missing from the events of releases before 0.7.0."""
+    target_median: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +106,9 @@ def made_of(event: Mapping[str, Any]) -> BalancerMove | None:
             after=tuple(map(int, event["after"])),
             reason=str(event["reason"]),
             foreseen=MoveForecast(
-                int(foreseen["minutes"]), *(_part(foreseen[each]) for each in ("without", "source", "target"))
+                int(foreseen["minutes"]),
+                *(_part(foreseen[each]) for each in ("without", "source", "target")),
+                *(_part(foreseen.get(name)) for name in ("source_median", "target_median")),
             ),
             undoes=str(event["undoes"]),
         )
@@ -120,7 +125,7 @@ def outcome_in_words(made: BalancerMove, used: tuple[float, float]) -> str:
     assert None not in (forecast.without, forecast.source, forecast.target), "the move has no forecast"
     return (
         f"measured {made.goal.label}: broker {made.source} {used[0]:.0%}, broker {made.target} {used[1]:.0%}; "
-        f"predicted: {forecast.source:.0%} and {forecast.target:.0%}, or {forecast.without:.0%} without the plan"
+        f"predicted (p90): {forecast.source:.0%} and {forecast.target:.0%}, or {forecast.without:.0%} without the plan"
     )
 
 

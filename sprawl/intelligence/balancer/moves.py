@@ -43,6 +43,8 @@ class PlannedMove:
     target_after: float = 0.0
     copied: float = 0.0
     """Bytes to copy."""
+    medians: tuple[float, float] | None = None
+    """Most likely load of the source and the target after the plan; None for moves that need no forecast."""
 
     @property
     def reason(self) -> str:
@@ -53,9 +55,9 @@ class PlannedMove:
                 return f"broker {self.source} has more than its share of {self.goal.name.lower()}"
         load = f"{self.before:.0%} {self.goal.label}"
         problem = f"may reach {load} in {self.minutes} minutes" if self.minutes else f"is at {load}"
-        prediction = f"broker {self.source} {self.after:.0%}, broker {self.target} {self.target_after:.0%}"
-        quantile = " (p90)" if self.minutes else ""
-        return f"broker {self.source} {problem}; predicted after this plan{quantile}: {prediction}"
+        after, target_after = self.medians or (self.after, self.target_after)
+        prediction = f"broker {self.source} {after:.0%}, broker {self.target} {target_after:.0%}"
+        return f"broker {self.source} {problem}; predicted after this plan: {prediction}"
 
 
 class HoldReason(Enum):

@@ -96,6 +96,7 @@ def _part(value: float | None) -> float | None:
 
 def _move(made: BalancerMove) -> MoveRow:
     source, target = made.foreseen.source, made.foreseen.target
+    medians = made.foreseen.source_median, made.foreseen.target_median
     return MoveRow(
         id=made.id,
         time=made.time_ms,
@@ -110,6 +111,7 @@ def _move(made: BalancerMove) -> MoveRow:
         foreseen=None if source is None or target is None else [round(source, 4), round(target, 4)],
         came=None if made.came is None else [round(part, 4) for part in made.came],
         undoes=made.undoes or None,
+        predicted=[round(load, 4) for load in medians if load is not None] or None,
     )
 
 

@@ -173,7 +173,15 @@ class BalancingPolicy:
             horizon = without.worst_horizon(move.source)
             before = float(without.fullness()[horizon, move.source])
             after, target_after = with_plan.fullness()[horizon, [move.source, move.target]].tolist()
-            yield replace(move, minutes=self._minutes[horizon], before=before, after=after, target_after=target_after)
+            source_median, target_median = with_plan.median_fullness()[horizon, [move.source, move.target]].tolist()
+            yield replace(
+                move,
+                minutes=self._minutes[horizon],
+                before=before,
+                after=after,
+                target_after=target_after,
+                medians=(source_median, target_median),
+            )
 
     def _projection(self, goal: Goal, cluster: ClusterArrays, resource: NodeResource) -> Projection:
         settings = self._settings

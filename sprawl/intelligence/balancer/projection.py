@@ -149,6 +149,10 @@ class Projection:
         capacity."""
         return self._shown(self.used())
 
+    def median_fullness(self) -> Array:
+        """Returns `[horizon, node]`: the most likely load."""
+        return self._shown(self._fixed + self._sums.median / self._capacity)
+
     def worst_horizon(self, node: int) -> int:
         """Returns the present for a broker that is above the limit already, or else the horizon of its peak."""
         used = self.used()[:, node]

@@ -151,6 +151,6 @@ def _predictions(moves: Sequence[Mapping[str, Any]]) -> dict[int, float]:
     reverted = {move["undoes"] for move in moves}
     predicted: dict[int, float] = {}
     for move in moves:
-        if move["foreseen"] and move["id"] not in reverted:
-            predicted.update(zip((move["from"], move["to"]), move["foreseen"], strict=True))
+        if move["predicted"] and move["id"] not in reverted:
+            predicted.update(zip((move["from"], move["to"]), move["predicted"], strict=True))
     return predicted
