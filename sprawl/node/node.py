@@ -52,6 +52,7 @@ from sprawl.cluster.gossip.digest import Digest
 from sprawl.cluster.gossip.members import GossipMember, State
 from sprawl.cluster.metadata.addresses import AddressBook, speaks_tls
 from sprawl.cluster.metadata.image import METADATA_TOPIC, METADATA_TOPIC_ID, MetadataImage
+from sprawl.cluster.metadata.new_cluster_defaults import founding_defaults
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl.cluster.metadata.voters import Address, state_in
@@ -616,7 +617,7 @@ class BrokerNode:
                 max_age_ms=config.metadata_log_max_snapshot_interval_ms,
             ),
             QuorumDependencies(peers, addresses, lambda: self._listeners.address, runtime.rng, joining),
-            founding=founding,
+            founding=[*founding, *founding_defaults()],
         )
         know_peers(addresses, quorum, state)
         self._quorum = quorum

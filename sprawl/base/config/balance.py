@@ -32,7 +32,8 @@ class BalanceConfig:
         STRING,
         BalancerMode.ADVISE,
         "Which moves the balancer makes without approval: none with `advise`, leader moves that relieve an overload "
-        "with `leaders`, and all moves, including replica copies, with `auto`. `off` disables the balancer.",
+        "with `leaders`, and all moves, including replica copies, with `auto`. `off` disables the balancer. "
+        "Clusters created with 0.7.0 or later default to `leaders`.",
         enum=BalancerMode,
         dynamic=True,
     )

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Final
 
+from sprawl.base.config.balance import BALANCER_MODE
 from sprawl.base.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.base.config.definitions import ConfigType, Definition, text_of
 from sprawl.base.config.groups import GROUP_DEFINITIONS, MAX_DELAY
@@ -28,6 +29,7 @@ from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM, copies_needed
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, FORMER_REPLICAS, BrokerImage, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.machines import machine_key
 from sprawl.cluster.metadata.mirrors import LINK, RETENTION
+from sprawl.cluster.metadata.new_cluster_defaults import balancer_mode, default_balancer_mode
 from sprawl.cluster.metadata.own_settings import (
     PROTECTION,
 )
@@ -125,6 +127,9 @@ def describe_broker(settings: ClusterSettings, image: MetadataImage) -> list[Con
         origins = _broker_origins(places, names)
         if name in _NODE_ID:
             value: str | None = settings.node_name
+        elif name == BALANCER_MODE:
+            origins[-1] = replace(origins[-1], value=default_balancer_mode(image).value)
+            value = balancer_mode(broker, image).value
         elif name in BROKER_DEFINITIONS:
             value = text_of(broker.value_of(name))
         else:

@@ -33,6 +33,7 @@ from sprawl.cluster.controller.topic_changes import DecisionContext
 from sprawl.cluster.metadata.addresses import host_label
 from sprawl.cluster.metadata.capabilities import Capability, require
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, LOAD_TOPIC, BrokerImage, ConfigKind, Move
+from sprawl.cluster.metadata.new_cluster_defaults import balancer_mode
 from sprawl.cluster.metadata.pinned_topics import pin_records, pinned_topics
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
@@ -117,7 +118,7 @@ class BalancerService:
 
     @property
     def mode(self) -> BalancerMode:
-        return self._settings.broker(self._quorum.image).sprawl_balancer_mode
+        return balancer_mode(self._settings.broker(self._quorum.image), self._quorum.image)
 
     @property
     def paused(self) -> bool:

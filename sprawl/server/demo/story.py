@@ -47,6 +47,7 @@ SETTINGS: Final = {
     "sprawl.memory.bytes": str(1 << 20),
     "log.retention.check.interval.ms": "5000",
     "sprawl.capacity.network.bytes": str(NETWORK_BYTES),
+    "sprawl.balancer.mode": "advise",
     "sprawl.balancer.interval.ms": "10000",
     "sprawl.weight.ramp.step.ms": "3000",
     "sprawl.forecast.note": f"demo: the last {invented_past.DAYS} days of traffic are invented; the rest is real",
@@ -264,7 +265,7 @@ class DemoStory:
 
         self._say(
             f"Each broker's network capacity is set to {NETWORK_BYTES // 1000} KB/s. Utilization: "
-            f"{_network(await self._balancer())}. The demo approves the plan; mode `auto` needs no approval."
+            f"{_network(await self._balancer())}. The demo approves the plan; mode `leaders` needs no approval."
         )
         for move in await self._until("a move", approved):
             self._say(

@@ -10,7 +10,7 @@ from tests.server.api.asked import asked
 async def test_the_balancer_is_asked_paused_and_resumed(tmp_path: Path) -> None:
     async with asked(tmp_path) as api:
         state = await api.get("/v1/balancer")
-        assert (state["mode"], state["paused"], state["plan"]) == ("advise", False, None)
+        assert (state["mode"], state["paused"], state["plan"]) == ("leaders", False, None)
         status, planned = await api.ask("POST", "/v1/balancer/plan")
         assert (status, planned["plan"], [each["id"] for each in planned["nodes"]]) == (200, None, [1])
         for word, paused in (("pause", True), ("resume", False)):

@@ -1,0 +1,35 @@
+"""Only new clusters move leaders by default, and a configured mode always wins."""
+
+from __future__ import annotations
+
+import pytest
+
+from sprawl.base.config.balance import BALANCER_MODE
+from sprawl.base.config.broker import BrokerConfig
+from sprawl.cluster.controller.config_descriptions import describe_broker
+from sprawl.cluster.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
+from sprawl.cluster.metadata.new_cluster_defaults import balancer_mode, founding_defaults
+from sprawl.cluster.metadata.own_settings import setting_records
+from sprawl.cluster.metadata.settings import ClusterSettings
+from tests.cluster.controller.placed import then
+from tests.cluster.metadata.test_pinned_topics import IMAGE, WITH_OLDER_BROKERS
+
+NEW = then(IMAGE, founding_defaults())
+
+
+@pytest.mark.parametrize(
+    ("image", "static", "mode"),
+    [
+        (NEW, {}, "leaders"),
+        (IMAGE, {}, "advise"),
+        (then(WITH_OLDER_BROKERS, founding_defaults()), {}, "advise"),
+        (NEW, {BALANCER_MODE: "advise"}, "advise"),
+        (then(NEW, setting_records(ConfigKind.BROKER, CLUSTER_WIDE, {BALANCER_MODE: "off"})), {}, "off"),
+    ],
+    ids=["new", "upgraded", "new with an older broker", "static setting", "dynamic setting"],
+)
+def test_effective_and_described_mode(image: MetadataImage, static: dict[str, str], mode: str) -> None:
+    settings = ClusterSettings(BrokerConfig.of(static), 1)
+    assert balancer_mode(settings.broker(image), image).value == mode
+    (entry,) = (entry for entry in describe_broker(settings, image) if entry.name == BALANCER_MODE)
+    assert entry.value == entry.origins[0].value == mode
