@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from pathlib import Path
 
 import pytest
@@ -17,11 +18,14 @@ pytestmark = pytest.mark.long
 
 PARTITIONS = 3
 """Too few for moves that only even out numbers."""
+BYTES_PER_SECOND = 90_000
+RECORD_BYTES = 10_000
 SETTINGS = {
     "sprawl.balancer.mode": "auto",
     "sprawl.balancer.interval.ms": "1000",
-    "sprawl.capacity.network.bytes": "100000",
+    "sprawl.capacity.network.bytes": str(round(2.3 * BYTES_PER_SECOND)),
 }
+"""A broker that leads all partitions is at 130% of its network capacity. With one leader each, all are at 72%."""
 
 
 @pytest.mark.timeout(600)
@@ -36,9 +40,13 @@ def test_leaders_leave_a_node_that_carries_too_much(tmp_path: Path) -> None:
             found = client.list_topics("orders", timeout=60).topics["orders"].partitions
             return [found[each].leader for each in range(PARTITIONS)]
 
+        started_at, sent = time.monotonic(), 0
+
         def busy() -> bool:
-            for partition in range(PARTITIONS):
-                producer.produce("orders", os.urandom(10_000), partition=partition)
+            nonlocal sent
+            while sent * RECORD_BYTES < BYTES_PER_SECOND * (time.monotonic() - started_at):
+                producer.produce("orders", os.urandom(RECORD_BYTES), partition=sent % PARTITIONS)
+                sent += 1
             assert producer.flush(60) == 0
             return set(leaders()) != {1}
 
