@@ -1,4 +1,4 @@
-"""The balancer benchmark's table. The benchmark itself needs root, and takes 40 minutes."""
+"""The balancer benchmark's table. The benchmark itself needs root, and takes 45 minutes."""
 
 from __future__ import annotations
 

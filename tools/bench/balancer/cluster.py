@@ -56,10 +56,12 @@ class EqualBrokers:
             for id_ in ids
         ]
 
-    def limit(self, cores: float) -> None:
-        """Imports the balancer's code first, which would take seconds on a fraction of a core."""
+    def warm_up(self) -> None:
+        """Makes the brokers import the balancer's code, which would take seconds on a fraction of a core."""
         call(self.servers[BROKERS[0]].http_port, "POST", "/v1/balancer/plan")
         self.loads()
+
+    def limit(self, cores: float) -> None:
         for server in self.servers.values():
             self._quotas.limit(server.pid, cores)
 

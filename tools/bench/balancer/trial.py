@@ -64,6 +64,7 @@ class ScenarioTrials:
         with equal_brokers(directory, settings) as cluster:
             topics = scenario.create_topics(cluster)
             names = [traffic.topic for traffic in topics]
+            cluster.warm_up()
             clients = LatencyClients(
                 cluster.bootstrap,
                 topics,
