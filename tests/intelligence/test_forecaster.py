@@ -112,7 +112,7 @@ def test_trees_of_a_version_with_other_features_are_replaced() -> None:
     rows = trees.TreeRows(rng.normal(size=(500, 4)), rng.normal(size=500), np.ones(500))
     stored = trees.learn([rows], 2).to_text()
     forecaster = Forecaster()
-    assert "another version" in messages.lesson(forecaster(messages.pack(Begin(100, stored)))).problem
+    assert "a different version" in messages.lesson(forecaster(messages.pack(Begin(100, stored)))).problem
     tell(forecaster, range(BEGIN, BEGIN + 60, 5), 3)
     found = predict(forecaster, BEGIN + 60)
     assert found is not None
