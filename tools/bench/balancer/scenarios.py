@@ -42,6 +42,8 @@ class BalancerScenario:
     shares_leader: bool = True
     single_consumer: bool = False
     recurs: bool = False
+    min_load: float = 1.1
+    """Load that the surge must cause on the busiest broker."""
 
     @property
     def variants(self) -> list[BalancerVariant]:
@@ -81,5 +83,6 @@ SCENARIOS: Final = {
         window=(30, 70),
         shares_leader=False,
         single_consumer=True,
+        min_load=1.0,  # with few connections, larger batches keep the load just above 100% at almost any rate
     ),
 }

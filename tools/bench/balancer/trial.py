@@ -30,7 +30,6 @@ _CORRECTION_EXPONENT: Final = 1.3
 _CONNECT_SECONDS: Final = 8.0
 _SAMPLE_SECONDS: Final = 10.0
 _CALIBRATION_STEPS: Final = 2
-_OVERLOAD: Final = 1.1
 _RAISE: Final = 1.2
 _MAX_RAISES: Final = 8
 
@@ -99,7 +98,7 @@ class ScenarioTrials:
         for _ in range(_MAX_RAISES):
             clients.level = reference * self._scenario.surge
             time.sleep(2 * _SAMPLE_SECONDS)  # the latest measurement then covers only this rate
-            if max(cluster.loads().values()) >= _OVERLOAD:
+            if max(cluster.loads().values()) >= self._scenario.min_load:
                 self._progress(f"reference rate: {reference * clients.nominal_rate:.1f} records/s")
                 return reference
             reference *= _RAISE
