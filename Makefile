@@ -37,14 +37,14 @@ HTTP ?= 127.0.0.1:9644
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo
-	@echo "Settings of make start: DATA=$(DATA) LISTENERS=$(LISTENERS) HTTP=$(HTTP) ARGS='--set num.partitions=4' SPRAWL_COMPILE=0"
+	@echo "Variables for make start: DATA=$(DATA) LISTENERS=$(LISTENERS) HTTP=$(HTTP) ARGS='--set num.partitions=4' SPRAWL_COMPILE=0"
 
 $(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || { \
 		echo "Sprawl needs Python 3.11 or newer; '$(PYTHON)' is: $$($(PYTHON) --version 2>&1 | head -n 1)."; \
-		echo "Install one, or name it: make PYTHON=/path/to/python3.12 ..."; exit 1; }
+		echo "Install one, or specify its path: make PYTHON=/path/to/python3.12 ..."; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \
-		echo "This Python cannot make virtual environments. On Debian and Ubuntu: sudo apt-get install python3-venv"; exit 1; }
+		echo "This Python cannot create virtual environments. On Debian and Ubuntu: sudo apt-get install python3-venv"; exit 1; }
 	@$(PYTHON) -m venv --without-pip $(VENV)
 
 $(BROKER): pyproject.toml $(LOCK) | $(BIN)/python
@@ -66,18 +66,18 @@ start: $(BROKER) ## start a broker on 127.0.0.1:9092; `make compiled start` wait
 demo: $(BROKER) ## run a ten-minute demo: three brokers, a predicted hotspot and a failover
 	@exec $(BIN)/python -m tools.launch demo $(ARGS)
 
-hello: $(BROKER) ## write a record to this broker, and read it
+hello: $(BROKER) ## produce a record to the running broker, and consume it
 	$(BIN)/sprawl-admin topic create hello --if-not-exists
 	$(BIN)/sprawl-admin topic produce hello --value "Hello from $$(hostname)"
 	$(BIN)/sprawl-admin topic consume hello
 
-check: lint test ## lint, and the quick tests
+check: lint test ## run lint and the quick tests
 
 # One worker takes the clients' tests, which mostly wait, while the others keep the cores busy.
-test: $(TOOLS) ## the quick tests: logic, simulated clusters, stored formats, Python clients
+test: $(TOOLS) ## run the quick tests: logic, simulated clusters, stored formats, Python clients
 	$(STEADY) $(UNIT) compat_tests tests -m '$(QUICK)' $(PYTEST_ARGS)
 
-test-all: ## all checks of CI; continues after a failure, and lists all failures at the end
+test-all: ## run all CI checks; continues after a failure, and lists all failures at the end
 	@.ci/run --no-install
 
 test-release: newest search ## before a release: all rolling upgrades, Ceph, newest libraries, new examples, and a shuffled order
@@ -146,7 +146,7 @@ compat: $(TOOLS) minio emulators ## run all of compat_tests/ with a compiled bro
 compat-rest: $(TOOLS)
 	$(COMPILED_BUILD) && $(WITH_BUILD) $(COMPAT) -m '(feature or not ($(QUICK))) and not release' --durations=10
 
-kubernetes: $(TOOLS) ## drain and resize the Helm chart's pods under a producer (needs root; names missing programs)
+kubernetes: $(TOOLS) ## drain and resize the Helm chart's pods under a producer (needs root; reports missing programs)
 	$(BIN)/python -m tools.kubernetes $(ARGS)
 
 bench: $(TOOLS) ## measure the hot paths, and compare with Apache Kafka (needs Java and Maven)
@@ -154,15 +154,15 @@ bench: $(TOOLS) ## measure the hot paths, and compare with Apache Kafka (needs J
 	$(COMPILED_BUILD) && $(WITH_BUILD) $(BIN)/python -m tools.bench.versus_kafka $(ARGS)
 	$(COMPILED_BUILD) && $(WITH_BUILD) $(BIN)/python -m tools.bench.replay small-batches --seconds 30
 
-docs: $(TOOLS) ## generate pages of docs/, and the site in build/site
+docs: $(TOOLS) ## regenerate the reference pages in docs/, and build the site in build/site
 	$(BIN)/python -m tools.docs
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict --quiet
 
-lock: $(TOOLS) ## pin the libraries for tests, the container and releases; ARGS=--upgrade takes newer ones
+lock: $(TOOLS) ## pin the libraries for tests, the container and releases; ARGS=--upgrade upgrades them
 	$(BIN)/uv pip compile --quiet $(INDEX) pyproject.toml --all-extras --universal --python-version 3.11 \
 		--no-header --no-annotate --no-emit-package sprawl-broker --output-file $(LOCK) $(ARGS)
 
-release: $(TOOLS) ## build wheels, source archive, chart, list of components and checksums in dist/
+release: $(TOOLS) ## build wheels, source archive, chart, SBOM and checksums in dist/
 	@$(BIN)/python -m tools.environment release
 	$(BIN)/python -m tools.release
 

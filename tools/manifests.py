@@ -10,9 +10,9 @@ from typing import Final
 _DEPLOY: Final = Path(__file__).resolve().parents[1] / "deploy"
 MANIFESTS: Final = _DEPLOY / "kubernetes/sprawl.yaml"
 _HEAD: Final = """\
-# Three nodes behind one service: `sprawl:9092`, or `sprawl.NAMESPACE.svc:9092` from other namespaces. First create the secret:
+# Three brokers behind one service: `sprawl:9092`, or `sprawl.NAMESPACE.svc:9092` from other namespaces. First create the secret:
 #   kubectl create secret generic sprawl-cluster --from-literal=secret="$(head -c 32 /dev/urandom | base64)"
-# For another size, change `replicas` in both the config map and the stateful set.
+# To scale, change `replicas` in both the ConfigMap and the StatefulSet.
 # `python -m tools.manifests` generates this file from the Helm chart.
 """  # noqa: E501
 _VALUES: Final = "existingSecret=sprawl-cluster,clusterId=4L6g3nShT-eMCtK--X86sw,defaults=0.3"

@@ -1,4 +1,4 @@
-# One node with the variables of Apache Kafka's image. Only the name of the image differs.
+# A single broker, configured with the variables of Apache Kafka's image. Only the image name differs.
 services:
   kafka:
     image: sprawl:latest

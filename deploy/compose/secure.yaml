@@ -1,4 +1,4 @@
-# TLS and passwords for the three nodes: docker compose -f three.yaml -f secure.yaml up
+# Adds TLS and SCRAM authentication to three.yaml: docker compose -f three.yaml -f secure.yaml up
 # The directory `secrets` needs node.pem (private key and certificate for localhost, node-1, node-2 and node-3) and users (one
 # NAME:PASSWORD per line). docs/security.md shows how to create them.
 x-environment: &environment
@@ -8,7 +8,7 @@ x-environment: &environment
   KAFKA_LISTENERS: INSIDE://:19092,OUTSIDE://:9092
   KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:SASL_SSL,OUTSIDE:SASL_SSL
   KAFKA_SASL_ENABLED_MECHANISMS: SCRAM-SHA-512
-  # Without these two lines, each user may do everything. With them, all users but admin need ACLs.
+  # Uncomment these two lines to require ACLs for all users except admin. Otherwise every user has full access.
   # KAFKA_AUTHORIZER_CLASS_NAME: StandardAuthorizer
   # KAFKA_SUPER_USERS: User:admin
   KAFKA_SSL_KEYSTORE_LOCATION: /etc/sprawl/node.pem

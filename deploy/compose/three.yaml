@@ -1,10 +1,10 @@
-# Three nodes: export SPRAWL_CLUSTER_SECRET="$(openssl rand -base64 32)" && docker compose -f three.yaml up
+# Three brokers: export SPRAWL_CLUSTER_SECRET="$(openssl rand -base64 32)" && docker compose -f three.yaml up
 x-node: &node
   image: sprawl:latest
   stop_grace_period: 30s
 x-environment: &environment
   CLUSTER_ID: 4L6g3nShT-eMCtK--X86sw
-  SPRAWL_CLUSTER_SECRET: ${SPRAWL_CLUSTER_SECRET:?the nodes know each other by it; openssl rand -base64 32 makes one}
+  SPRAWL_CLUSTER_SECRET: ${SPRAWL_CLUSTER_SECRET:?brokers authenticate each other with this secret; generate one with openssl rand -base64 32}
   SPRAWL_SEEDS: node-1:19092,node-2:19092,node-3:19092
   SPRAWL_EXPECTED_NODES: 3
   SPRAWL_SHUTDOWN_TIMEOUT_MS: 20000

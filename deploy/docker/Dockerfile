@@ -1,8 +1,8 @@
-# Sprawl as a container: `docker build -f deploy/docker/Dockerfile -t sprawl .` from the top of the project.
-# Takes the KAFKA_* variables of Apache Kafka's image; docs/packaging.md has what is different.
+# Build from the repository root: `docker build -f deploy/docker/Dockerfile -t sprawl .`
+# The image accepts the KAFKA_* variables of Apache Kafka's image; see docs/packaging.md for the differences.
 FROM python:3.12-slim-bookworm AS build
 # `--build-arg SPRAWL_COMPILE=0` leaves the data path uncompiled, and 1 compiles it without a training run.
-# The compiler does not enter the image.
+# The final image does not include the compiler.
 ARG SPRAWL_COMPILE=trained
 # hadolint ignore=DL3008
 RUN apt-get update \
@@ -22,15 +22,15 @@ COPY tools/harness ./tools/harness
 RUN SPRAWL_COMPILE=0 pip install --no-cache-dir --constraint deploy/constraints.txt ".[release]" \
     && pip wheel --verbose --no-cache-dir --no-build-isolation --no-deps --wheel-dir /wheels . \
     && if [ "$SPRAWL_COMPILE" != 0 ] && ls /wheels/*-none-any.whl 2>/dev/null; then \
-        echo "The data path was not compiled. To go without it, add --build-arg SPRAWL_COMPILE=0" >&2; exit 1; fi
-# `--build-arg EXTRAS=schemas` makes the small image: no SQL, tables, OpenTelemetry, or stores of Google and Azure.
+        echo "The data path was not compiled. To build an uncompiled image, add --build-arg SPRAWL_COMPILE=0" >&2; exit 1; fi
+# `--build-arg EXTRAS=schemas` builds a small image without SQL, tables, OpenTelemetry, GCS and Azure.
 ARG EXTRAS=azure,gcs,otel,sql
 RUN python -m venv /opt/sprawl \
     && /opt/sprawl/bin/pip install --no-cache-dir --constraint deploy/constraints.txt "$(echo /wheels/*.whl)[$EXTRAS]" \
     && /opt/sprawl/bin/sprawl --version
 
 FROM python:3.12-slim-bookworm
-# LightGBM's wheel needs the OpenMP runtime of the system. Debian keeps one version of it, so that none can be named.
+# LightGBM's wheel needs the system's OpenMP runtime. It is not pinned, because Debian keeps only one version.
 # hadolint ignore=DL3008
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends libgomp1 \
@@ -42,7 +42,7 @@ COPY --from=build /opt/sprawl /opt/sprawl
 COPY deploy/docker/*.py /opt/sprawl/
 # Testcontainers changes these scripts before it runs them.
 COPY deploy/docker/confluent /etc/confluent/docker
-# Health checks and scripts of compose files call Kafka's commands, there.
+# Health checks and scripts in compose files expect Kafka's commands in /opt/kafka/bin.
 RUN /opt/sprawl/bin/sprawl-admin shims install /opt/kafka/bin \
     && mkdir -p /etc/kafka/docker /etc/kafka/secrets \
     && ln -s /opt/sprawl/entrypoint.py /etc/kafka/docker/run \

@@ -1,16 +1,16 @@
 #!/opt/sprawl/bin/python
 # ruff: noqa: PTH119, TID251, T201, S108, PTH110, PTH113, PTH123, PTH207, S603, S606, S607
-"""Starts a node in a container, from the variables that Apache Kafka's image takes, or Bitnami's (`KAFKA_CFG_*`).
+"""Starts a broker in a container, configured by the variables of Apache Kafka's image or Bitnami's (`KAFKA_CFG_*`).
 
-In: the environment, and the `server.properties` that those images would read. Out: the same with what they have by
-default and Sprawl has not, an identity for the data directory, and then `sprawl start` in this process's place.
+It reads the environment and any mounted `server.properties`, adds the defaults of those images, formats the data
+directory, and then replaces itself with `sprawl start`.
 
-A command after the name of the image runs instead, as in other images. `/etc/kafka/docker/run`,
-`/etc/confluent/docker/launch`, `kafka-server-start.sh`, `kafka-storage.sh` and `zookeeper-server-start.sh` are this
-program, too.
+As in other images, a command after the image name runs instead of the broker. `/etc/kafka/docker/run`,
+`/etc/confluent/docker/launch`, `kafka-server-start.sh`, `kafka-storage.sh` and `zookeeper-server-start.sh` are links to
+this program.
 
-Sprawl has no controllers of their own. A container with `KAFKA_PROCESS_ROLES=controller` runs a node that gets no
-partitions, and is open where that controller would be: there the other containers look for it.
+Sprawl has no dedicated controllers. A container with `KAFKA_PROCESS_ROLES=controller` runs a broker without partitions
+on the controller's address, where the other containers expect it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from typing import NoReturn
 
 DATA = "/var/lib/sprawl"
 CLUSTER_ID = "5L6g3nShT-eMCtK--X86sw"
-"""The default of Kafka's image: whoever sets none, there or here, gets the same cluster each time."""
+"""The default of Kafka's image, so that the cluster ID is stable across restarts."""
 MOUNTED = ("/mnt/shared/config/server.properties", "/bitnami/kafka/config/server.properties")
 """Where Kafka's image and Bitnami's look for settings."""
 SECRETS = "/etc/kafka/secrets"
@@ -40,7 +40,7 @@ SECRETS = "/etc/kafka/secrets"
 OWN_NAMES = ("run", "launch", "kafka-server-start.sh", "kafka-server-start", "kafka-storage.sh", "kafka-storage")
 NO_ZONE = (
     "This pod has no zone, so broker.rack is not set, and all replicas of a partition may be in one zone. If the "
-    "machines have zones, set the chart's zones.readNodes=true"
+    "Kubernetes nodes have zones, set the chart's zones.readNodes=true"
 )
 RUNNING = "Transitioning from RECOVERY to RUNNING"
 """Kafka's broker writes these words when it serves clients, and Testcontainers waits for them."""
@@ -52,8 +52,8 @@ TEMPORARY = os.environ.get("TMPDIR", "/tmp")
 FIRST_USERS = f"{TEMPORARY}/first.users"
 """Names and passwords for SCRAM, which the node reads when it creates the cluster."""
 OPEN_TO_NODES = (
-    "whoever knows CLUSTER_ID can join this cluster as a node. Set SPRAWL_CLUSTER_SECRET on all nodes, to the same "
-    "output of `head -c 32 /dev/urandom | base64`"
+    "anyone who knows CLUSTER_ID can join this cluster as a broker. Set the same SPRAWL_CLUSTER_SECRET on all "
+    "brokers; generate it with `head -c 32 /dev/urandom | base64`"
 )
 _SCRAM_USER = re.compile(r"(?=.*\bname=([^,\]]+))(?=.*\bpassword=([^,\]]+))")
 _JAAS_FILE = "-Djava.security.auth.login.config="
@@ -62,7 +62,7 @@ _SPELLED = {".": "_", "_": "__", "-": "___"}
 
 
 def settings(given: Mapping[str, str]) -> dict[str, str]:
-    """The variables to start with."""
+    """Returns the environment for `sprawl start`."""
     env = with_kafkas_names(given)
     for name in ("KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"):
         if env.get(name):
@@ -119,7 +119,7 @@ def with_users(given: Mapping[str, str]) -> dict[str, str]:
         with open(file.removeprefix(_JAAS_FILE), encoding="utf-8") as opened:
             section = _JAAS_SECTION.search(opened.read())
         if section is None:
-            sys.exit(f"{file.removeprefix(_JAAS_FILE)}, which KAFKA_OPTS names, has no section KafkaServer {{ ... }};")
+            sys.exit(f"{file.removeprefix(_JAAS_FILE)} (from KAFKA_OPTS) has no section KafkaServer {{ ... }};")
         env.setdefault("KAFKA_SASL_JAAS_CONFIG", escaped(section[1].strip()))
     elif users:
         enabled = env.setdefault("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512")  # as there
@@ -171,7 +171,7 @@ def listed(text: str) -> list[str]:
 
 
 def anywhere(listener: str) -> str:
-    """The same, open to every address of the container."""
+    """Returns the listener, bound to all addresses of the container."""
     return f"{listener.partition('://')[0]}://0.0.0.0:{listener.rpartition(':')[2]}"
 
 
@@ -180,13 +180,13 @@ def roles(env: Mapping[str, str]) -> set[str]:
 
 
 def controllers(env: Mapping[str, str]) -> dict[str, str]:
-    """Addresses of Kafka's controllers, each with its node's number if that is said."""
+    """Maps the addresses of Kafka's controllers to their node IDs, which may be empty."""
     named = env.get("KAFKA_CONTROLLER_QUORUM_VOTERS") or env.get("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", "")
     return {each.rpartition("@")[2]: each.rpartition("@")[0] for each in listed(named)}
 
 
 def node_without_partitions(env: Mapping[str, str]) -> dict[str, str]:
-    """What makes a node of a controller: its listener is one like others, at the address where the brokers look."""
+    """Returns the variables that turn a dedicated controller into a broker without partitions, at the same address."""
     listeners = listed(env["KAFKA_LISTENERS"])
     names = [each.partition("://")[0] for each in listeners]
     found = {
@@ -203,15 +203,15 @@ def node_without_partitions(env: Mapping[str, str]) -> dict[str, str]:
 
 
 def ordered(env: Mapping[str, str]) -> list[str]:
-    """The listeners, the one between brokers first: Sprawl goes by that. Those of controllers stay where they are."""
+    """Returns the listeners with the inter-broker listener first, as Sprawl requires."""
     listeners = listed(env["KAFKA_LISTENERS"])
     between = env.get("KAFKA_INTER_BROKER_LISTENER_NAME", "")
     return sorted(listeners, key=lambda each: each.partition("://")[0] != between) if between else listeners
 
 
 def other_nodes(env: Mapping[str, str]) -> list[str]:
-    """Where a controller is one by itself, it is found at its own address; where it is a broker, too, at that of its
-    brokers' listener. A broker cannot know which, and looks for both."""
+    """Returns the seeds. A dedicated controller is reachable at its own address, and a combined one at its broker
+    listener. A broker cannot distinguish them, so it tries both."""
     named, own = list(controllers(env)), roles(env)
     if not named or (len(named) < 2 and "controller" in own):
         return []
@@ -238,7 +238,7 @@ def written(key: str, value: str) -> str:
 
 
 def secret(env: Mapping[str, str]) -> str:
-    """The cluster's, as its file holds it: what was given, or made from the cluster's id, which hides nothing."""
+    """Returns the configured cluster secret, or an insecure one derived from the cluster ID."""
     given = env.get("SPRAWL_CLUSTER_SECRET", "")
     if given:
         return given
@@ -262,7 +262,7 @@ def zone(env: Mapping[str, str]) -> str:
         try:
             known = zone_of(in_this_pod(kind="nodes"), env["POD_MACHINE"], env["POD_ZONE_LABEL"])
         except OSError as problem:
-            sys.exit(f"the zone of machine {env['POD_MACHINE']} cannot be read: {problem}. Check the chart's zones")
+            sys.exit(f"cannot read the zone of node {env['POD_MACHINE']}: {problem}. Check the chart's `zones`")
     if not known and ("POD_ZONE" in env or "POD_ZONE_LABEL" in env):
         print(NO_ZONE, file=sys.stderr)
     return known
@@ -307,7 +307,7 @@ def main() -> None:
     env = {name: value for name, value in env.items() if mounted.get(name) != value}
     if "KUBERNETES_SERVICE_HOST" not in env:  # there, the kubelet restarts containers
         env.setdefault("SPRAWL_START_COMMAND", f"docker start {socket.gethostname()}")
-    # They arrive once the command heeds them: process 1 ignores signals that it has no handler for.
+    # Keep signals pending until `sprawl start` installs its handlers, because process 1 ignores unhandled signals.
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM, signal.SIGINT})
     announce_running(env, f"{RUNNING}\n{STARTED.format(env['KAFKA_NODE_ID'])}" if name == "launch" else RUNNING)
     os.execvpe("sprawl", ["sprawl", "start", *(["--config", path] if path else []), *flags], env)
@@ -371,7 +371,7 @@ def announce_running(env: dict[str, str], lines: str) -> None:
 
 
 def prepare(env: dict[str, str], flags: Sequence[str], *, shared: bool) -> None:
-    """The data directory gets the cluster's id and, if other nodes may come, a secret that they have as well."""
+    """Formats the data directory with the cluster ID and, if other brokers may join, the shared secret."""
     command = ["sprawl", "format", "--cluster-id", env.get("CLUSTER_ID", CLUSTER_ID)]
     has_single_node = os.path.exists(f"{env['KAFKA_LOG_DIRS']}/node.sqlite")
     if any(flag.partition("=")[0] == "--nodes" for flag in flags) and not has_single_node:

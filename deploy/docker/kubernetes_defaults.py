@@ -73,8 +73,8 @@ def agreed_choice(others: Collection[str], ask: Callable[[str], str | None], emp
         if silent != reported:
             reported = silent
             print(
-                f"this volume is empty: waiting for {', '.join(silent)} on port {HTTP_PORT}, to learn the cluster's "
-                "defaults. If they cannot answer, set the chart's `defaults`",
+                f"this volume is empty: waiting for {', '.join(silent)} on port {HTTP_PORT} to report the cluster's "
+                "defaults. If they are unavailable, set the chart's `defaults`",
                 file=sys.stderr,
             )
         time.sleep(pause)

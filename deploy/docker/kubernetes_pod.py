@@ -120,7 +120,7 @@ def retried(attempt: Callable[[], int], seconds: float, pause: float = 5) -> int
     """Returns the exit code of the last attempt. A wrong file ends at once, but a refusal may pass with a restart."""
     deadline = time.monotonic() + seconds
     while (code := attempt()) not in (0, USAGE) and time.monotonic() < deadline:
-        print(f"not applied; trying again in {pause:g} s", file=sys.stderr)
+        print(f"apply failed; retrying in {pause:g} s", file=sys.stderr)
         time.sleep(pause)
     return code
 

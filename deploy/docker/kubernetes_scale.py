@@ -31,7 +31,7 @@ def resize(scale: Resources, name: str, pods: int, order: str) -> None:
     if order and json.loads(order)["leaving"] != pods:
         present = scale.ask("GET", f"/{name}/scale")["spec"]["replicas"]
         if pods < present:
-            sys.exit(f"{name} keeps its {present} pods, because {pods} would remove a node that is not drained")
+            sys.exit(f"{name} keeps its {present} pods, because scaling to {pods} would remove an undrained broker")
     scale.ask("PATCH", f"/{name}/scale", json.dumps({"spec": {"replicas": pods}}).encode())
 
 

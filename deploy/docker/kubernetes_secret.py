@@ -68,7 +68,7 @@ def ensured(secrets: Resources, name: str) -> str:
         secrets.create(name, base64.b64encode(os.urandom(32)).decode())
         found = secrets.get(name)
     if found is None:
-        raise SystemExit(f"the secret {name} was made and is gone again: does something prune it?")
+        raise SystemExit(f"the secret {name} was deleted right after its creation: check whether a tool prunes it")
     return found
 
 

@@ -42,7 +42,7 @@ def wanted_pods(name: str) -> int | None:
             sets = in_this_pod("/apis/apps/v1", "statefulsets")
             return int(sets.ask("GET", f"/{name}/scale")["spec"].get("replicas", 0))
         except (OSError, HTTPException, ValueError, KeyError) as problem:
-            print(f"the size of stateful set {name} cannot be read: {problem}", file=sys.stderr)
+            print(f"cannot read the replica count of StatefulSet {name}: {problem}", file=sys.stderr)
             status = problem.code if isinstance(problem, urllib.error.HTTPError) else None
         if status == HTTPStatus.NOT_FOUND:
             return 0

@@ -1,6 +1,6 @@
-# Three nodes behind one service: `sprawl:9092`, or `sprawl.NAMESPACE.svc:9092` from other namespaces. First create the secret:
+# Three brokers behind one service: `sprawl:9092`, or `sprawl.NAMESPACE.svc:9092` from other namespaces. First create the secret:
 #   kubectl create secret generic sprawl-cluster --from-literal=secret="$(head -c 32 /dev/urandom | base64)"
-# For another size, change `replicas` in both the config map and the stateful set.
+# To scale, change `replicas` in both the ConfigMap and the StatefulSet.
 # `python -m tools.manifests` generates this file from the Helm chart.
 ---
 apiVersion: policy/v1
@@ -15,7 +15,7 @@ spec:
     matchLabels:
       app.kubernetes.io/name: sprawl
 ---
-# The pods read their number from here, so that a change of size restarts none of them.
+# The pods read the replica count from this ConfigMap, so that scaling does not restart them.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -25,7 +25,7 @@ metadata:
 data:
   replicas: "3"
 ---
-# A stopping pod reads the size, to learn whether it goes for good.
+# A stopping pod reads the replica count to distinguish a scale-in from a restart.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -60,7 +60,7 @@ spec:
     - {name: "kafka", port: 9092, targetPort: 9092}
     - {name: "http", port: 9644, targetPort: "http"}
 ---
-# Gives each pod a name, also before the pod is ready.
+# Gives each pod a DNS name, even before it is ready.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,6 +1,6 @@
-# For prometheus.yml: one node names all others. Add a second URL, so that Prometheus can start while that node is down.
-# Replace the URL of a machine that is gone for good, because Prometheus keeps its last list of nodes.
-# For nodes that serve HTTPS, begin the URL with https, and enable both lines with tls_config.
+# For prometheus.yml: discovers all brokers through one of them. Add a second URL, so that Prometheus can start while that
+# broker is down. Replace the URL of a decommissioned host, because Prometheus keeps the last targets that it returned.
+# If the brokers serve HTTPS, use an https URL and uncomment both tls_config lines.
 scrape_configs:
   - job_name: sprawl
     scrape_interval: 15s

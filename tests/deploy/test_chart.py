@@ -213,10 +213,10 @@ def test_clients_go_direct_inside_and_use_one_address_outside(tmp_path: Path) ->
         ({"replica": 5}, "replica"),
         ({"tls": {"existingsecret": "cert"}}, "existingsecret"),
         ({"listeners": [INSIDE, {"name": "outside", "port": 443, "type": "NodePort"}]}, "host"),
-        ({"listeners": [INSIDE, OUTSIDE], "tls": SECURE["tls"]}, "open to the outside"),
-        ({"listeners": [INSIDE, OUTSIDE], "users": SECURE["users"]}, "open to the outside"),
+        ({"listeners": [INSIDE, OUTSIDE], "tls": SECURE["tls"]}, "exposed without TLS or authentication"),
+        ({"listeners": [INSIDE, OUTSIDE], "users": SECURE["users"]}, "exposed without TLS or authentication"),
         ({"listeners": [OUTSIDE], **SECURE}, "the first listener"),
-        ({"listeners": [INSIDE, OUTSIDE | {"routing": "direct"}], **SECURE}, "cannot reach single pods"),
+        ({"listeners": [INSIDE, OUTSIDE | {"routing": "direct"}], **SECURE}, "cannot reach individual pods"),
         ({"listeners": [INSIDE, INSIDE]}, "name is taken"),
         ({"listeners": [INSIDE, INSIDE | {"name": "other"}]}, "port 9092 is taken"),
         ({"listeners": [INSIDE, OUTSIDE | {"type": "NodePort"}], **SECURE}, "30000 to 32767"),
@@ -224,7 +224,7 @@ def test_clients_go_direct_inside_and_use_one_address_outside(tmp_path: Path) ->
         ({"apply": {"file": {"topics": {"a": {"settings": {"flush.ms": 2**63 - 1}}}}}}, "flush.ms.*in quotes"),
         ({"settings": {"log.retention.ms": 2**63 - 1}}, "log.retention.ms.*in quotes"),
         ({"recoveryOf": "other-2"}, "such as sprawl-2"),
-        ({"authorizer": True}, "needs logins"),
+        ({"authorizer": True}, "requires authentication"),
         ({"nodesPerPod": 2, "autoscaling": {"enabled": True}}, "nodesPerPod=1"),
         ({"podOverlay": {"spec": {"containers": [{"tty": True}]}}}, "needs a name"),
     ],
@@ -526,7 +526,7 @@ def test_lists_in_settings_stay_lists(tmp_path: Path) -> None:
 
 
 def test_a_name_that_helm_has_split_at_its_dots_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(AssertionError, match="settings.log has settings below it"):
+    with pytest.raises(AssertionError, match="settings.log has nested keys"):
         render(tmp_path, settings={"log": {"retention": {"ms": 1}}})
 
 

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: sprawl
-description: A Kafka-compatible broker in Python. A cluster behind one service, any node answers for all.
+description: A Kafka-compatible broker in Python, deployed as a cluster behind one service.
 type: application
 version: 0.6.0
 appVersion: 0.6.0

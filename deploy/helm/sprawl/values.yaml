@@ -1,124 +1,126 @@
-# Number of pods. A cluster of three survives the loss of one. A change restarts no other pod. Pods that go first move
-# their replicas to the others. A cluster cannot shrink to one or two pods; 0 stops all, and keeps the data.
+# Number of pods. Three pods tolerate the loss of one. Scaling restarts no other pod, and removed pods first move their
+# replicas to the remaining ones. You cannot scale in to one or two pods; 0 stops all pods and keeps the data.
 replicas: 3
 
-# A node uses one core. `auto`: a node for each whole core in `resources`, if each gets 1Gi of memory; one node with
-# autoscaling. Pod 2 runs the nodes 2, 1002, 2002 and so on. A lower number removes no node that has data.
+# Brokers per pod; each uses one core. `auto` runs one per whole core in `resources`, provided that each gets 1Gi of memory,
+# and only one with autoscaling. Pod 2 runs brokers 2, 1002, 2002 and so on. Lowering this never removes a broker with data.
 nodesPerPod: auto
 
-# "0.3" keeps what charts before 0.4 did, where no value says otherwise: routing `any`, no authorizer, one node in a pod.
-# Empty: a new cluster takes "0.4", and an existing one keeps its defaults. The pods store this choice on their volumes.
+# The set of defaults for values that you omit. "0.3" keeps those of charts before 0.4: routing `any`, no authorizer, and one
+# broker per pod. If empty, a new cluster uses "0.4" and an existing one keeps its choice, which is stored on the volumes.
 defaults: ""
 
-# Name of the services and pods, if the chart is part of another. Empty: the release's name. It cannot change later.
+# Name of the services and pods, for use as a subchart. Defaults to the release name, and cannot be changed later.
 fullnameOverride: ""
 
 image:
   repository: sprawl
-  # Empty: the chart's version.
+  # Defaults to the chart's version.
   tag: ""
   pullPolicy: IfNotPresent
-# [{name: my-registry}]
+# Example: [{name: my-registry}]
 imagePullSecrets: []
 
-# Addresses for clients, at most five. The nodes also use the first one. Add new ones at the end.
+# Up to five client listeners. The first also carries inter-broker traffic, so add new ones at the end.
 #   name, port   A port of the service RELEASE.
-#   routing      `direct`: clients go on to the pods. `any`: clients stay at the service, and each node answers for all.
-#                Default: direct, but `any` with TLS, because direct needs a certificate that is also valid for
-#                *.RELEASE-nodes.NAMESPACE.svc. After a change, restart the clients.
-#   host         The name that clients outside use. The listener gets its own service, RELEASE-NAME, and routing `any`.
+#   routing      `direct`: clients bootstrap at the service, then connect to the pods. `any`: clients use only the service,
+#                and every broker serves all requests. The default is `direct`, or `any` with TLS, because `direct` needs a
+#                certificate that also covers *.RELEASE-nodes.NAMESPACE.svc. Restart the clients after a change.
+#   host         The hostname for external clients. The listener gets its own service, RELEASE-NAME, and routing `any`.
 #   type         Type of that service: LoadBalancer (default), NodePort (`port` is the node port), or ClusterIP for a gateway.
-#   annotations, nodePort, loadBalancerClass, loadBalancerSourceRanges, externalTrafficPolicy, ipFamilyPolicy   As in that service.
-#   tlsSecret    A certificate instead of that in `tls`, for a listener with `host`.
+#   annotations, nodePort, loadBalancerClass, loadBalancerSourceRanges, externalTrafficPolicy, ipFamilyPolicy   Passed to that service.
+#   tlsSecret    A certificate that overrides the one in `tls`, for a listener with `host`.
 #   trustedProxies   Addresses or ranges of the load balancer, if it sends the PROXY protocol (docs/how-to/load-balancer.md).
-#   insecure     Allows `host` without TLS or without logins.
+#   insecure     Allows `host` without TLS or without authentication.
 listeners:
   - {name: kafka, port: 9092}
   # - {name: outside, port: 9094, host: kafka.example.com}
 
-# Kubernetes secret with the cluster's secret under the key `secret`: `head -c 32 /dev/urandom | base64`. Empty: the first
-# pod creates it. For this, the pods may create secrets in their namespace. To rotate it: docs/how-to/leaked-credential.md.
+# A Secret with the cluster secret under the key `secret`; generate one with `head -c 32 /dev/urandom | base64`. If empty, the
+# first pod creates it, so the pods get permission to create Secrets in their namespace. To rotate it, see
+# docs/how-to/leaked-credential.md.
 existingSecret: ""
 
-# Certificate for clients and for the HTTP API: a secret with tls.key and tls.crt, for example from cert-manager. The
-# certificate must be valid for RELEASE.NAMESPACE.svc. With `clientAuth: required`, clients log in with certificates that the
-# secret's ca.crt has signed. The nodes' certificate must then also be valid for clients.
+# TLS for the listeners and the HTTP API: a Secret with tls.key and tls.crt, for example from cert-manager. The certificate
+# must cover RELEASE.NAMESPACE.svc. `clientAuth: required` enables mTLS with client certificates signed by the Secret's
+# ca.crt. The brokers' certificate must then also be valid for client authentication.
 tls:
   existingSecret: ""
   clientAuth: none
 
-# First users with passwords: a secret with the key `users`, one NAME:PASSWORD per line. A new cluster reads it once. Later,
-# use `sprawl-admin user`. The user in the first line is the super user, unless `settings` has super.users. In the pods,
-# `sprawl-admin` logs in as the super user, so keep that password in the secret up to date.
+# Initial SCRAM users: a Secret with the key `users`, one NAME:PASSWORD per line. A new cluster reads it once; afterwards, use
+# `sprawl-admin user`. The first user is the super user, unless `settings` has super.users. Inside the pods, `sprawl-admin`
+# authenticates as the super user, so keep that password up to date in the Secret.
 users:
   existingSecret: ""
 
-# true: clients need ACLs. false: each client may do everything. `auto`: true if there are `users`.
+# Enforces ACLs. With false, every client has full access. `auto` is true if `users` is set.
 authorizer: auto
 
-# Topics, ACLs, quotas and groups' settings (docs/how-to/topics-in-git.md), as YAML or from `--set-file apply.file=FILE`.
-# The job RELEASE-apply applies them after each install and upgrade. `prune` removes what the file claims and does not list.
+# Topics, ACLs, quotas and group settings (docs/how-to/topics-in-git.md), inline or from `--set-file apply.file=FILE`. The Job
+# RELEASE-apply applies them after each install and upgrade. `prune` deletes resources that the file claims but does not list.
 apply:
   file:
   prune: false
 
-# The cluster's id, 22 characters. Empty: derived from the release's name and namespace.
+# The cluster ID (22 characters). By default it is derived from the release name and namespace.
 clusterId: ""
 
 # Broker settings with Kafka's names; docs/configuration.md lists them. By default, topics have three replicas and
 # min.insync.replicas=2, or less with fewer pods. Lists may be YAML lists: {super.users: [User:admin, User:ops]}
 settings: {}
 
-# Pods spread over zones, and each node gets its zone as broker.rack, so that replicas spread too. Your own broker.rack goes
-# first. From Kubernetes 1.35 on, pods know their zone. Before that, or with another label, set `readNodes`: the chart then
-# creates a cluster role that lets the pods read machines. An empty label turns all this off.
+# Spreads pods across zones and sets each broker's broker.rack to its zone, unless you set broker.rack yourself, so that
+# replicas are spread too. Kubernetes 1.35 and later pass the zone to the pod. With earlier versions or another label, set
+# `readNodes`, which creates a ClusterRole that lets the pods read Node objects. An empty label disables zone awareness.
 zones:
   label: topology.kubernetes.io/zone
   whenUnsatisfiable: ScheduleAnyway
   readNodes: false
 
-# Seconds that a stopping node has to hand over its partitions and to complete requests.
+# Time for a stopping broker to hand over leadership and complete its requests.
 drainSeconds: 40
-# Before that, a pod waits until the cluster can do without it, or moves its replicas away if `replicas` was lowered. It
-# has the longer of these two times for either. Then the pod stops, whatever the harm.
+# Before it stops, a pod waits until the cluster stays available without it, or moves its replicas away if `replicas` was
+# lowered. The larger of these two values is the timeout in both cases. The pod then stops even if that is unsafe.
 stopWaitSeconds: 900
 leaveSeconds: 21600
 
-# The name of a pod. Adds the pod RELEASE-recovery with its volume (docs/inside/containers.md#a-lost-majority).
+# For quorum recovery: the name of a surviving pod. Adds the pod RELEASE-recovery, which mounts that pod's volume
+# (docs/inside/containers.md#a-lost-majority).
 recoveryOf: ""
 
-# Such as s3://bucket/prefix. Gives each new topic the cloud tier, and the cluster a backup (docs/tiers.md).
+# Enables tiered storage for new topics, and the cluster's backup (docs/tiers.md). Example: s3://bucket/prefix
 bucket: ""
 
-# Further environment variables of the nodes, such as OTEL_EXPORTER_OTLP_ENDPOINT, and secrets or config maps with
-# variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for the cloud tier.
+# Additional environment variables for the brokers, such as OTEL_EXPORTER_OTLP_ENDPOINT, and Secrets or ConfigMaps with
+# variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for tiered storage.
 env: []
 envFrom: []
 
-# For roles of the cloud provider: {eks.amazonaws.com/role-arn: ARN}, {iam.gke.io/gcp-service-account: ADDRESS} or
+# Annotations for a cloud IAM role: {eks.amazonaws.com/role-arn: ARN}, {iam.gke.io/gcp-service-account: ADDRESS} or
 # {azure.workload.identity/client-id: ID}. Azure also needs the pod label {azure.workload.identity/use: "true"}.
 serviceAccount:
   annotations: {}
 podLabels: {}
 
-# Lets the controller change the number of pods (docs/balancer.md). New clusters start with `replicas` pods. `helm upgrade`
-# and syncs of Argo CD keep the present number. A cluster with a single pod gets `replicas` pods again when it restarts.
+# Lets the controller scale the pods (docs/balancer.md). A new cluster starts with `replicas` pods, and `helm upgrade` and
+# Argo CD syncs keep the current count. A cluster with a single pod returns to `replicas` pods when it restarts.
 autoscaling:
   enabled: false
 
-# Volume of each pod. Kubernetes allows no other size later. To enlarge the volumes, change the size in their claims
-# (`kubectl edit pvc data-RELEASE-0` and so on), delete the stateful set without its pods (`--cascade=orphan`), and run
-# `helm upgrade` with the new size and the present number of `replicas`.
+# The volume of each pod. A StatefulSet's volume size is immutable, so to expand the volumes, resize their claims
+# (`kubectl edit pvc data-RELEASE-0` and so on), delete the StatefulSet without its pods (`--cascade=orphan`), and run
+# `helm upgrade` with the new size and the current number of `replicas`.
 storage:
   size: 20Gi
   className: ""
 
-# For a node on each core, raise the memory limit with the cores: 1Gi for each.
+# To run one broker per core, allow 1Gi of memory per core.
 resources:
   requests: {cpu: "1", memory: 1Gi}
   limits: {memory: 2Gi}
 
-# For the Prometheus operator.
+# Creates a ServiceMonitor for the Prometheus Operator.
 serviceMonitor:
   enabled: false
   interval: 15s
@@ -126,6 +128,6 @@ serviceMonitor:
 nodeSelector: {}
 tolerations: []
 
-# Merged into the template of the pods. Items of lists are merged by `name`; lists without names are replaced.
-# {spec: {priorityClassName: high, containers: [{name: sprawl, livenessProbe: {timeoutSeconds: 10}}]}}
+# Merged into the pod template. List items are merged by `name`; lists without names are replaced.
+# Example: {spec: {priorityClassName: high, containers: [{name: sprawl, livenessProbe: {timeoutSeconds: 10}}]}}
 podOverlay: {}

@@ -28,12 +28,12 @@ pods decide at their start (kubernetes_defaults.py). Without a cluster at hand, 
 {{- $present := $running | default (lookup "v1" "ConfigMap" .Release.Namespace (print $name "-size") | dig "data" "replicas" 1) | int }}
 {{- if and $wanted (lt $wanted $present) (not .Values.autoscaling.enabled) }}
 {{- if lt $wanted 3 }}
-{{- fail (printf "replicas=%d: partitions and the metadata quorum would lose replicas that have no other pod to go to. Keep replicas=%d, or copy the topics to a smaller release with `sprawl-admin link`" $wanted (min $present 3)) }}
+{{- fail (printf "replicas=%d: too few pods would remain for the replicas of partitions and the metadata quorum. Keep replicas=%d, or copy the topics to a smaller release with `sprawl-admin link`" $wanted (min $present 3)) }}
 {{- end }}
 {{- range $number := untilStep $wanted $present 1 }}
 {{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $number) }}
 {{- if or (not $running) (and $pod (not (contains "kubernetes_stop.py" (toJson $pod.spec)))) }}
-{{- fail (printf "replicas=%d: pod %s-%d cannot move its replicas away, because it is stopped or comes from an earlier chart. Upgrade with replicas=%d, wait for `kubectl rollout status statefulset/%s`, then lower the number" $wanted $name $number $present $name) }}
+{{- fail (printf "replicas=%d: pod %s-%d cannot move its replicas away, because it is stopped or was created by an earlier chart. Upgrade with replicas=%d, wait for `kubectl rollout status statefulset/%s`, then scale in" $wanted $name $number $present $name) }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -49,7 +49,7 @@ pods decide at their start (kubernetes_defaults.py). Without a cluster at hand, 
 {{- if and .Values.users.existingSecret (ne (include "sprawl.defaults" .) "0.3") }}true{{ end }}
 {{- else if .Values.authorizer }}
 {{- if not (include "sprawl.hasLogins" .) }}
-{{- fail "authorizer=true needs logins: set users.existingSecret, or tls.existingSecret and tls.clientAuth=required" }}
+{{- fail "authorizer=true requires authentication: set users.existingSecret, or tls.existingSecret and tls.clientAuth=required" }}
 {{- end }}true
 {{- end }}
 {{- end }}
@@ -70,7 +70,7 @@ pods decide at their start (kubernetes_defaults.py). Without a cluster at hand, 
 {{- $nodes := .Values.nodesPerPod | default "auto" | toString }}
 {{- if ne $nodes "auto" }}
 {{- if and .Values.autoscaling.enabled (ne $nodes "1") }}
-{{- fail "autoscaling adds and removes single nodes: set nodesPerPod=1, or autoscaling.enabled=false" }}
+{{- fail "autoscaling requires one broker per pod: set nodesPerPod=1, or autoscaling.enabled=false" }}
 {{- end }}
 {{- $nodes }}
 {{- else if or .Values.autoscaling.enabled (eq (include "sprawl.defaults" .) "0.3") }}1
@@ -86,11 +86,11 @@ pods decide at their start (kubernetes_defaults.py). Without a cluster at hand, 
 {{- $nodes := include "sprawl.nodesPerPod" . | int }}
 {{- $cores := include "sprawl.cores" . | int }}
 {{- if and (lt $nodes $cores) (eq (.Values.nodesPerPod | default "auto" | toString) "auto") -}}
-A pod has {{ $cores }} cores, but nodes for only {{ $nodes }}, because
-{{- if .Values.autoscaling.enabled }} autoscaling adds and removes single nodes. Request one core
-{{- else if eq (include "sprawl.defaults" .) "0.3" }} this cluster has the defaults of 0.3. Set nodesPerPod={{ min $cores 64 }}
+Each pod has {{ $cores }} cores, but its brokers use only {{ $nodes }}, because
+{{- if .Values.autoscaling.enabled }} autoscaling requires one broker per pod. Request one core
+{{- else if eq (include "sprawl.defaults" .) "0.3" }} this cluster uses the defaults of chart 0.3. Set nodesPerPod={{ min $cores 64 }}
 {{- else if eq $nodes 64 }} that is the limit. Use more pods
-{{- else }} each node needs 1Gi of memory. Set resources.limits.memory={{ min $cores 64 }}Gi
+{{- else }} each broker needs 1Gi of memory. Set resources.limits.memory={{ min $cores 64 }}Gi
 {{- end }}
 {{- end }}
 {{- end }}
@@ -118,11 +118,11 @@ because each further node takes the next port. The first listener has the name o
 {{- if has (int .port) $ports }}{{ fail (printf "listener %s: port %v is taken, choose another one" .name .port) }}{{ end }}
 {{- $ports = append $ports (int .port) }}
 {{- else if not $at }}
-{{- fail (printf "listener %s: the first listener is for the nodes, and has no host. Put {name: kafka, port: 9092} before it" .name) }}
+{{- fail (printf "listener %s: the first listener carries inter-broker traffic, and cannot have a host. Put {name: kafka, port: 9092} before it" .name) }}
 {{- else if eq (.routing | default "any") "direct" }}
-{{- fail (printf "listener %s: clients outside cannot reach single pods. Remove `routing: direct`" .name) }}
+{{- fail (printf "listener %s: external clients cannot reach individual pods. Remove `routing: direct`" .name) }}
 {{- else if not (or .insecure (and $encrypts (include "sprawl.hasLogins" $))) }}
-{{- fail (printf "listener %s would be open to the outside: set tls.existingSecret and users.existingSecret, or accept the risk with `insecure: true`" .name) }}
+{{- fail (printf "listener %s would be exposed without TLS or authentication: set tls.existingSecret and users.existingSecret, or accept the risk with `insecure: true`" .name) }}
 {{- end }}
 {{- $names = append $names .name }}
 {{- $protocol := print (empty $.Values.users.existingSecret | ternary "" "SASL_") (empty $encrypts | ternary "PLAINTEXT" "SSL") }}

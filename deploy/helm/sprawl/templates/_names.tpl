@@ -46,9 +46,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
 {{- $separator := eq .key "super.users" "sprawl.openid.allowed" | ternary ";" "," }}
 {{- range $at, $item := .value }}{{ if $at }}{{ $separator }}{{ end }}{{ include "sprawl.value" (dict "key" $.key "value" $item) }}{{ end }}
 {{- else if kindIs "map" .value }}
-{{- fail (printf "settings.%s has settings below it: write a name with all its dots as one key. In --set, put a backslash before each dot" .key) }}
+{{- fail (printf "settings.%s has nested keys: write the full dotted name as one key. In --set, put a backslash before each dot" .key) }}
 {{- else if and (kindIs "float64" .value) (ge (float64 .value) 9.223372036854775807e18) }}
-{{- fail (printf "settings.%s: Helm rounds numbers of this size: put the number in quotes" .key) }}
+{{- fail (printf "settings.%s is so large that Helm would round it: put the number in quotes" .key) }}
 {{- else if kindIs "float64" .value }}{{ toJson .value }}
 {{- else if not (kindIs "invalid" .value) }}{{ .value }}
 {{- end }}

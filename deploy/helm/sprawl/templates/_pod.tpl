@@ -143,7 +143,7 @@ spec:
 
 {{- define "sprawl.overlaidPod" -}}
 {{- $pod := include "sprawl.pod" . | fromYaml }}
-{{- with $pod.Error }}{{ fail (printf "the values do not make a valid pod: %s" .) }}{{ end }}
+{{- with $pod.Error }}{{ fail (printf "the values produce an invalid pod: %s" .) }}{{ end }}
 {{- include "sprawl.overlay" (dict "base" $pod "overlay" .Values.podOverlay) }}
 {{- toYaml $pod }}
 {{- end }}

@@ -1,5 +1,5 @@
 {{- $name := include "sprawl.name" . }}
-# The pods read their number from here, so that a change of size restarts none of them.
+# The pods read the replica count from this ConfigMap, so that scaling does not restart them.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -2,7 +2,7 @@
 {{- with .Values.recoveryOf }}
 {{- $name := include "sprawl.name" $ }}
 {{- if not (regexMatch (printf "^%s-[0-9]+$" $name) .) }}
-{{- fail (printf "recoveryOf=%s: name the pod whose volume is left, such as %s-2" . $name) }}
+{{- fail (printf "recoveryOf=%s: specify a pod whose volume has survived, such as %s-2" . $name) }}
 {{- end }}
 {{- $pod := include "sprawl.overlaidPod" $ | fromYaml }}
 {{- $node := first $pod.spec.containers }}

@@ -18,7 +18,7 @@ spec:
     {{- end }}
     {{- end }}
 ---
-# Gives each pod a name, also before the pod is ready.
+# Gives each pod a DNS name, even before it is ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -37,7 +37,7 @@ spec:
 {{- if .host }}
 {{- $type := .type | default "LoadBalancer" }}
 {{- if and (eq $type "NodePort") (not .nodePort) (or (lt (int .port) 30000) (gt (int .port) 32767)) }}
-{{- fail (printf "listener %s: node ports go from 30000 to 32767. Choose such a port; for another range, also set nodePort" .name) }}
+{{- fail (printf "listener %s: a NodePort must be in the range 30000 to 32767. If your cluster uses another range, also set nodePort" .name) }}
 {{- end }}
 ---
 apiVersion: v1
