@@ -147,6 +147,6 @@ def _read_in_a_loop(content: bytes, at: int, count: int) -> KeyedRecords:
                 raise ProtocolError(f"a record's fields end at byte {at}, and the record at {end} of {total}")
             at = end
     except IndexError:
-        raise ProtocolError("a batch that ends within a record") from None
+        raise ProtocolError("the batch ends in the middle of a record") from None
     begins.append(at)
     return KeyedRecords(begins, times, behind_times, offsets, keys, tombstones)

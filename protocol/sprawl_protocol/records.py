@@ -118,7 +118,7 @@ def records_in(content: memoryview, header: BatchHeader, count: int) -> Iterator
                 timestamp = _wrapped(timestamp)
             yield Record(base_offset + offset, timestamp, key, value, extra)
     except IndexError:
-        raise ProtocolError("a batch that ends within a record") from None
+        raise ProtocolError("the batch ends in the middle of a record") from None
     if at != len(content):
         raise ProtocolError(f"{len(content) - at} trailing bytes after the last record of a batch")
 

@@ -75,7 +75,7 @@ class BalancerState(Struct):
     controller: Annotated[int, "Broker ID of the active controller, which runs the balancer."]
     looked_at: Annotated[int | None, "Last evaluation, in milliseconds since 1970; null: none yet."] = None
     foreseen_by: Annotated[str | None, "Source of the forecast: `model`, `baseline` or `now`; null: no loads."] = None
-    held: Annotated[str, "Reason why no move is planned despite a need; otherwise empty."] = ""
+    held: Annotated[str, "Reason why a needed move is not planned; otherwise empty."] = ""
     worst: Annotated[float | None, "Highest predicted load of any broker within 30 minutes; 1 is full."] = None
     nodes: list[BalancedNode] = field(default_factory=list)
     plan: WaitingPlan | None = None
@@ -133,8 +133,8 @@ class ClusterForecast(Struct):
     minutes: Annotated[list[int], "Horizons of the forecasts."]
     errors: Annotated[
         dict[str, float],
-        "Recent errors of 15-minute forecasts, as a fraction of the actual load: of the ones that were `followed`, of "
-        "the `model`, and of the best `baseline`.",
+        "Recent error of 15-minute forecasts, as a fraction of the actual load: for the forecasts in use (`followed`), "
+        "the `model`, and the best `baseline`.",
     ]
     partitions: list[ForeseenPartition]
 

@@ -241,4 +241,4 @@ def _places(content: bytes, header: BatchHeader) -> Iterator[tuple[int, int, int
             yield header.base_offset + offset, header.base_timestamp + time, key_at, at + max(size, 0), end
             at = end
     except IndexError:
-        raise ProtocolError("a batch that ends within a record") from None
+        raise ProtocolError("the batch ends in the middle of a record") from None

@@ -160,7 +160,7 @@ class Partition:
         except ApiError as refusal:
             self.rejected.observe(header, refusal, self._clock.monotonic())
             raise
-        raise AssertionError("the replica accepts records")
+        raise AssertionError("expected the replica to reject the batch")
 
     def _earlier(self, header: BatchHeader) -> Batch | None:
         """Returns the batch's offsets if it is a duplicate. Raises `ApiError`."""

@@ -79,7 +79,7 @@ def propose(
     ring = ring_of(tuple(candidates))
     if replication_factor > len(ring.candidates):
         raise TooFewNodes(
-            f"{replication_factor} replicas need as many brokers, but there are only {len(ring.candidates)}"
+            f"replication factor {replication_factor} exceeds the number of available brokers ({len(ring.candidates)})"
         )
     placements = Placements(ring)
     placements.counts[:] = [load.replicas.get(node, 0) for node in placements.ids]

@@ -307,7 +307,7 @@ def encode(record: MetadataRecord) -> bytes:
 def decode(value: Buffer) -> MetadataRecord:
     """Raises `UnreadableRecordError`."""
     if len(value) < 3 or max(value[0], value[1], value[2]) >= 0x80:
-        raise UnreadableRecordError("it does not begin with a frame of three small varints")
+        raise UnreadableRecordError("it lacks a valid header (frame version, type and version)")
     frame, key, version = value[0], value[1], value[2]
     if frame != FRAME_VERSION:
         raise NewerRecordError(f"its frame has version {frame}, but this broker supports version {FRAME_VERSION}")

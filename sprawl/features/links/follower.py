@@ -233,4 +233,4 @@ class LinkFollower:
 
 def report_bug(task: asyncio.Task[None]) -> None:
     if not task.cancelled() and task.exception() is not None:
-        log.critical("%s broke; this is a bug", task.get_name(), exc_info=task.exception())
+        log.critical("%s failed unexpectedly; this is a bug", task.get_name(), exc_info=task.exception())

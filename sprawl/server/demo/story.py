@@ -265,7 +265,7 @@ class DemoStory:
 
         self._say(
             f"Each broker's network capacity is set to {NETWORK_BYTES // 1000} KB/s. Utilization: "
-            f"{_network(await self._balancer())}. The demo approves the plan; mode `leaders` needs no approval."
+            f"{_network(await self._balancer())}. The demo approves the plan; by default, leader moves are automatic."
         )
         for move in await self._until("a move", approved):
             self._say(

@@ -217,7 +217,7 @@ def test_a_node_of_twice_the_weight_has_twice_as_much() -> None:
 
 
 def test_too_few_nodes_are_refused() -> None:
-    with pytest.raises(TooFewNodes, match="3 replicas need as many brokers, but there are only 2"):
+    with pytest.raises(TooFewNodes, match=r"factor 3 exceeds the number of available brokers \(2\)"):
         propose(TOPIC, range(1), 3, [*nodes(2), Candidate(9, 0.0, "idle", "")], Load())
 
 

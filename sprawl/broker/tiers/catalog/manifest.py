@@ -223,7 +223,7 @@ class ManifestBuilder:
         if not check_crc(data, at, header):
             raise BadSegment(f"the batch at offset {header.base_offset} has a wrong checksum")
         if header.next_offset <= self._due:
-            raise BadSegment(f"a batch at offset {header.base_offset} where {self._due} was expected")
+            raise BadSegment(f"expected a batch at offset {self._due}, but found {header.base_offset}")
         epoch = self._epochs.epoch_of(header.base_offset)
         if epoch not in (-1, header.partition_leader_epoch):
             raise BadSegment(

@@ -116,7 +116,7 @@ class RecordReading:
         place = offsets.topic, offsets.partition
         topic = self._image.topics.get(offsets.topic)
         if topic is None or not 0 <= offsets.partition < len(topic.partitions):
-            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "it does not exist here")
+            raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist on the target")
         is_here = side is LinkSide.HERE
         reader = _ThrottledReader(self._nodes if is_here else self._source)
         leader = Leader(topic.partitions[offsets.partition].leader) if is_here else self._leaders.get(place, Leader(-1))

@@ -64,7 +64,7 @@ class JsonSchemaValues:
         if value is None:
             return {}, ""
         if self._is_object and not isinstance(value, dict):
-            raise SchemaError("it is not an object, which its schema requires")
+            raise SchemaError("it is not an object, but its schema requires one")
         return (value if self._is_object else {WHOLE: value}), ""
 
     def _kind(self, schema: Any, root: Any, around: tuple[int, ...]) -> pa.DataType:
