@@ -28,10 +28,10 @@ Sprawl implements the protocol of Apache Kafka 4.4. Clients discover the support
 so they can report an unsupported API without sending the request. As with Kafka 4, the Java client and librdkafka must
 be version 2.1 or later. See the [tested clients](compatibility.md).
 
-Clients can use **{served} of {all}** APIs. The table lists the versions that a broker advertises, followed by Kafka's
-where they differ. *Between nodes* marks APIs that are restricted to the cluster's own brokers, and a dash marks those
-that are not advertised. GetTelemetrySubscriptions and PushTelemetry are supported, but are advertised only when the
-broker can export [client telemetry](monitoring.md#client-telemetry).
+By default, clients can use **{served} of {all}** APIs. This count excludes GetTelemetrySubscriptions and PushTelemetry,
+which are supported, but advertised only when the broker can export [client telemetry](monitoring.md#client-telemetry).
+The table lists the versions that a broker advertises, followed by Kafka's where they differ. *Between nodes* marks APIs
+that are restricted to the cluster's own brokers, and a dash marks those that are not advertised.
 
 **Produce versions 0 to 2 are advertised but rejected**, so clients must use version 3 or later. The broker advertises
 them only because librdkafka requires the range to start at 0 (KAFKA-18659).
