@@ -59,7 +59,7 @@ def overload_with_many_partitions(machine):
         latencies = await produce(machine, logs, size=1000, width=20, seconds=2)
         assert max(latencies) < 0.25, "a producer has waited for many slices"
         assert max(wal_sizes(machine)) < 1.7 * WAL_SEGMENT, "the write-ahead log has outgrown its limit"
-        assert machine.manager.volume.is_saturated
+        assert machine.manager.volume.pressure(loop_busy=0) > 0.15
         return [log.log_end_offset for log in logs]
 
     return machine.run(story())

@@ -39,7 +39,7 @@ class NodeLoadMetrics:
         latency_ms: Callable[[], int],
         is_diskless: bool,
         partitions: Iterable[Partition],
-        disk_pressure: Callable[[], float | None],
+        disk_pressure: Callable[[float], float],
     ) -> None:
         """`latency_ms` returns the latency at which the broker is overloaded. If it `is_diskless`, response times
         include the object store, so they do not count toward the load."""
@@ -127,7 +127,7 @@ class NodeLoadMetrics:
             latency = record_latency(wait, answer, delay.pause, delay.in_sockets)
             full = fullness(use.used, latency, delay.lone_batch_seconds / seconds, producers, seconds, within_ms / 1000)
         self.cpu_load = None if full is None else round(full, 3)
-        pressure = self._disk_pressure()
+        pressure = None if use.busy is None else self._disk_pressure(use.busy)
         partitions = yield from self._counting_partitions()
         period = TrafficPeriod(seconds, partitions, producers, consumers, self._previous)
         self._previous = partitions

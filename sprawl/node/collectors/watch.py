@@ -144,7 +144,7 @@ class Watch:
             latency_ms=lambda: services.settings.broker(services.image()).sprawl_capacity_latency_ms,
             is_diskless=services.config.diskless_storage_system_enable,
             partitions=services.records.partitions,
-            disk_pressure=lambda: services.logs.volume.pressure,
+            disk_pressure=services.logs.volume.pressure,
         )
         services.monitoring.history.load = self.load.latest
         self.partitions = PartitionMetrics(

@@ -40,9 +40,12 @@ _ACTIVE_SECONDS: Final = 5.0
 _SLOW_SYNC_SECONDS: Final = 0.010
 _SLOW_SYNC_FACTOR: Final = 4.0
 """An fsync has queued if it takes this many times as long as the fastest one, and at least `_SLOW_SYNC_SECONDS`."""
+_SLOWEST_IDLE_SYNC_SECONDS: Final = 0.006
+"""Stands in for the fastest fsync of a broker that has been saturated since its start."""
 _PRESSURE_SECONDS: Final = 5.0
-_SATURATED: Final = 0.15
-"""Pressure after about one second of continuous queuing."""
+_CONGESTED_SECONDS: Final = 0.02
+_CONGESTED_SHARE: Final = 0.15
+"""Reached after producers have waited for a WAL rotation for about one second."""
 
 
 class SlicePolicy:
@@ -121,13 +124,15 @@ class Volume:
         """Waiters that have started in this event loop iteration."""
         self._pause: asyncio.TimerHandle | None = None
         self._gauge = PressureGauge()
+        self._held_gauge = PressureGauge()
         self._watched: asyncio.Future[None] | None = None
         """The fsync that serves as a sample."""
         self._watched_since = 0.0
         self._has_queued = False
         """True once the sample is known to be slow because of the volume, rather than a busy event loop."""
         self._previous_seconds = 0.0
-        self._fastest_seconds = inf
+        self._mean_seconds = 0.0
+        self._fastest_seconds = _SLOWEST_IDLE_SYNC_SECONDS
 
     # -- acknowledgments ------------------------------------------------------------------------------------
 
@@ -136,20 +141,28 @@ class Volume:
         """True if producers have recently waited for an fsync, here or through a leader."""
         return self._policy.has_producers(self._now())
 
-    @property
-    def pressure(self) -> float:
-        """Share of the last seconds, from 0 to 1, in which acknowledgments waited for a saturated volume."""
+    def pressure(self, loop_busy: float) -> float:
+        """Returns the share of the last seconds, from 0 to 1, in which acknowledgments waited for a saturated volume.
+
+        A WAL rotation needs the event loop too, so waits for it count only up to the loop's idle share.
+        """
+        now = self._now()
         if self._has_queued:
             self.record_wait(self._watched_since)
-        return self._gauge.value(self._now())
+        return max(self._gauge.value(now), min(self._held_gauge.value(now), 1 - loop_busy))
 
     @property
-    def is_saturated(self) -> bool:
-        return self.pressure > _SATURATED
+    def is_congested(self) -> bool:
+        """True while commits are slow, because either the volume or the event loop cannot keep up with the writes."""
+        return self._mean_seconds > _CONGESTED_SECONDS or self._held_gauge.value(self._now()) > _CONGESTED_SHARE
 
     def record_wait(self, began: float) -> None:
-        """Records that acknowledgments have waited for the volume from `began` until now."""
+        """Records that acknowledgments have waited for an fsync from `began` until now."""
         self._gauge.record_wait(began, self._now())
+
+    def record_held(self, began: float) -> None:
+        """Records that acknowledgments have waited for a WAL rotation from `began` until now."""
+        self._held_gauge.record_wait(began, self._now())
 
     def record_sync(self, sync: asyncio.Future[None], size: int) -> None:
         """Records the start of an fsync of `size` bytes that producers wait for."""
@@ -174,6 +187,7 @@ class Volume:
             self.record_wait(self._watched_since)
         self._watched, self._has_queued = None, False
         self._previous_seconds = self._now() - self._watched_since
+        self._mean_seconds += (self._previous_seconds - self._mean_seconds) / 16
         self._fastest_seconds = min(self._fastest_seconds, self._previous_seconds)
 
     # -- background work ------------------------------------------------------------------------------------

@@ -2,7 +2,7 @@
 
 A batch in the write-ahead log reaches the disk again in its segment, which halves a volume's throughput. Once that
 limit is reached, batches of 8 KiB or more wait in memory until their log has enough bytes for an fsync of its own. They
-wait at most 50 ms, which is less than the queue of a saturated volume, and not at all once producers have paused.
+wait at most 50 ms, less than the queue of a saturated volume, and only while batches arrive or fsyncs run.
 """
 
 from __future__ import annotations
@@ -14,10 +14,12 @@ from typing import Final
 
 from sprawl.storage.files.volume import Volume
 from sprawl.storage.log.flusher import LogFlusher
+from sprawl.storage.log.writing import LARGE_RUN
 
 MEDIUM_BATCH: Final = 8 * 1024
 _DIRECT_BYTES: Final = 24 * 1024
 """A direct write costs a request and rewrites a partial page. Below this size, a second copy costs less."""
+_MIN_DIRECT_RATIO: Final = 4
 _MAX_WAIT_SECONDS: Final = 0.05
 _POLL_SECONDS: Final = 0.003
 _REVIEW_SECONDS: Final = 1.0
@@ -27,7 +29,7 @@ _MAX_PERIOD_SECONDS: Final = 60.0
 
 
 class GatheringPolicy:
-    """Starts gathering on a saturated volume, and stops if most bytes still need the write-ahead log."""
+    """Starts gathering on a saturated volume, and stops if over a fifth of the bytes still need the write-ahead log."""
 
     def __init__(self) -> None:
         self._until = -inf
@@ -49,7 +51,7 @@ class GatheringPolicy:
         self._direct_bytes += direct_bytes
         self._logged_bytes += logged_bytes
         if now >= self._review_at:
-            if self._direct_bytes < self._logged_bytes:
+            if self._direct_bytes < _MIN_DIRECT_RATIO * self._logged_bytes:
                 self._until, self._retry_at = now, now + _RETRY_SECONDS
             self._review_at = now + _REVIEW_SECONDS
             self._direct_bytes = self._logged_bytes = 0
@@ -73,7 +75,7 @@ class Gathering:
         if not self._policy.is_active(now):
             if now - self._checked_at > _MAX_WAIT_SECONDS:
                 self._checked_at = now
-                if self._volume.is_saturated:
+                if self._volume.is_congested:
                     self._policy.record_saturation(now)
             return False
         if not self._logs:
@@ -82,16 +84,26 @@ class Gathering:
         return True
 
     def _poll(self, previous_size: int, deadline: float) -> None:
-        size, now = sum([flusher.unlogged_bytes for flusher in self._logs]), self._now()
-        if size != previous_size and now < deadline:
-            asyncio.get_running_loop().call_later(_POLL_SECONDS, self._poll, size, deadline)
-            return
-        logs, self._logs = self._logs, []
-        direct_bytes = 0
+        loop, now, logs = asyncio.get_running_loop(), self._now(), self._logs
+        is_busy = sum([flusher.unlogged_bytes for flusher in logs]) != previous_size or any(map(_is_syncing, logs))
+        may_wait = is_busy and now < deadline
+        self._logs = []
+        direct_bytes = logged_bytes = waiting_bytes = 0
         for flusher in logs:
-            if flusher.unlogged_bytes >= _DIRECT_BYTES:
-                direct_bytes += flusher.unlogged_bytes
-                asyncio.get_running_loop().call_soon(flusher.end_turn)
+            size = flusher.unlogged_bytes
+            if may_wait and size < LARGE_RUN:
+                waiting_bytes += size
+                self._logs.append(flusher)
+            elif size >= _DIRECT_BYTES:
+                direct_bytes += size
+                loop.call_soon(flusher.end_turn)
             else:
+                logged_bytes += size
                 self._write_ahead(flusher)
-        self._policy.record_round(direct_bytes, size - direct_bytes, now)
+        self._policy.record_round(direct_bytes, logged_bytes, now)
+        if self._logs:
+            loop.call_later(_POLL_SECONDS, self._poll, waiting_bytes, deadline)
+
+
+def _is_syncing(flusher: LogFlusher) -> bool:
+    return flusher.log.durable_offset < flusher.log.tail.logged_offset

@@ -257,7 +257,7 @@ class WriteAheadLog:
     def _resume_frames(self) -> None:
         """Retries the frame that waits for the rotation, if there is one."""
         if self._held_since is not None:
-            self.volume.record_wait(self._held_since)
+            self.volume.record_held(self._held_since)
             self._held_since = None
             asyncio.get_running_loop().call_soon(self._write, self._due_for_sync, Durability.FSYNC)
 

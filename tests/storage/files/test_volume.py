@@ -91,9 +91,16 @@ def test_pressure_counts_only_queues_of_the_volume(machine, first_sync, sync, bu
             loop.charge(busy_loop)
             await done
             seconds = sync
-        measured = volume.pressure
+        measured = volume.pressure(loop_busy=0)
         await asyncio.sleep(60)
-        assert volume.pressure < 0.01
+        assert volume.pressure(loop_busy=0) < 0.01
         return measured
 
     assert machine.run(story()) == pytest.approx(pressure, abs=0.05)
+
+
+def test_rotation_that_lacks_cpu_is_not_blamed_on_the_volume():
+    volume = Volume(lambda: 60.0)
+    volume.record_held(began=0)
+    assert volume.pressure(loop_busy=0.2) == pytest.approx(0.8)
+    assert volume.pressure(loop_busy=0.9) == pytest.approx(0.1)
