@@ -47,7 +47,9 @@ def main() -> None:
         if options.volume != "local":
             limits = VolumeLimits(options.latency_ms / 1000, options.iops, options.mib_per_second * 2**20)
             stack.enter_context(emulated_volume(directory, options.volume, options.gib << 30, limits))
-        targets = [ReplayTarget(broker, options.replicas) for broker in _brokers(options, directory)]
+        targets = [
+            ReplayTarget(broker, options.replicas, options.rate * 1e6) for broker in _brokers(options, directory)
+        ]
         for target in targets:
             stack.callback(target.broker.server.kill)
             target.broker.server.start()
@@ -139,6 +141,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("scenarios", nargs="+", type=parse_scenarios, metavar="SCENARIO[:N,...]")
     parser.add_argument("--volume", choices=["local", *MKFS_OPTIONS], default="local", help="emulation needs root")
     parser.add_argument("--replicas", type=int, default=1, help="brokers and replicas, all on the same volume")
+    parser.add_argument("--rate", type=float, default=6, help="MB/s of the scenario partitions (default: 6)")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=120, help="length of a round (default: 120)")
     parser.add_argument("--sprawl-only", action="store_true", help="leave out Kafka")

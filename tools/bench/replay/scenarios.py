@@ -25,11 +25,11 @@ Figures = dict[str, float]
 Round = Callable[[float], Figures]
 """Measures for the given number of seconds."""
 
-STEADY: Final = ReplayLoad(batch_bytes=1000, batches_per_request=48, producers=8, bytes_per_second=15e6)
+STEADY: Final = ReplayLoad(batch_bytes=1000, batches_per_request=48, producers=8)
 SMALL_BATCHES: Final = ReplayLoad(batch_bytes=1000, batches_per_request=12, producers=8, consumers=4)
 """Records with keys from Java producers: one record per batch, and a batch for each of several partitions."""
-FULL_BATCHES: Final = ReplayLoad(batch_bytes=16_000, batches_per_request=12, producers=8)
-"""Java's default `batch.size`."""
+FULL_BATCHES: Final = ReplayLoad(batch_bytes=16_000, batches_per_request=60, producers=8)
+"""Java producers with a backlog, and the default `batch.size` and `max.request.size`."""
 QUIET: Final = ReplayLoad(batch_bytes=200, batches_per_request=1, producers=1, bytes_per_second=5000)
 IMPORT: Final = ReplayLoad(batch_bytes=1_000_000, batches_per_request=1, producers=1, in_flight=32)
 """librdkafka's defaults."""
@@ -47,6 +47,8 @@ class ReplayTarget:
 
     broker: Contender
     replicas: int
+    bytes_per_second: float
+    """The rate of scenarios that do not saturate the broker."""
 
     def topic(self, partitions: int, config: dict[str, str] | None = None) -> AbstractContextManager[str]:
         return self.broker.topic(partitions, self.replicas, config)
@@ -96,17 +98,18 @@ def _latency(result: ReplayResult, label: str = "") -> Figures:
 
 @contextmanager
 def partitions(target: ReplayTarget, count: int = _PARTITIONS) -> Iterator[Round]:
-    """15 MB/s of 1 KB batches, spread over N partitions."""
+    """1 KB batches at the rate of --rate, spread over N partitions."""
+    load = replace(STEADY, bytes_per_second=target.bytes_per_second)
     with target.topic(count) as topic:
-        target.replay(topic, STEADY, _LEAD_IN_SECONDS + count / 500)
-        yield partial(target.measure, topic, STEADY)
+        target.replay(topic, load, _LEAD_IN_SECONDS + count / 500)
+        yield partial(target.measure, topic, load)
 
 
 @contextmanager
-def full_batches(target: ReplayTarget, count: int = _PARTITIONS) -> Iterator[Round]:
-    """As many 16 KB batches as the broker accepts, for N partitions."""
-    with target.topic(count, _BOUNDED) as topic:
-        yield partial(target.measure, topic, FULL_BATCHES)
+def full_batches(target: ReplayTarget, per_request: int = FULL_BATCHES.batches_per_request) -> Iterator[Round]:
+    """As many 16 KB batches as the broker accepts, N in each request."""
+    with target.topic(_PARTITIONS, _BOUNDED) as topic:
+        yield partial(target.measure, topic, replace(FULL_BATCHES, batches_per_request=per_request))
 
 
 @contextmanager

@@ -34,6 +34,7 @@ from tools.harness.fuse_file import (
     respond,
     write_response,
 )
+from tools.harness.waiting import until
 
 MKFS_OPTIONS: Final = {
     "ext4": ("-m0", "-J", "size=256", "-i", "65536", "-E", "nodiscard,lazy_itable_init=0,lazy_journal_init=0"),
@@ -87,7 +88,7 @@ def emulated_volume(mount_point: Path, file_system: str, size: int, limits: Volu
             (queue / name).write_text(value)
         _run(f"mkfs.{file_system}", "-q", *MKFS_OPTIONS[file_system], device)
         _run("mount", device, mount_point)
-        stack.callback(_run, "umount", mount_point)
+        stack.callback(_unmount, mount_point)
         is_limited.value = True
         try:
             yield
@@ -100,6 +101,16 @@ def disk_writes(path: Path) -> tuple[int, int]:
     device = path.stat().st_dev
     fields = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_text().split()
     return int(fields[4]), int(fields[6]) * 512
+
+
+def _unmount(mount_point: Path) -> None:
+    """Retries, because killed brokers close their files a little later."""
+    command = ["umount", str(mount_point)]
+    until(
+        f"{mount_point} is unmounted",
+        lambda: not subprocess.run(command, capture_output=True, check=False).returncode,
+        pause=0.5,
+    )
 
 
 def _run(*command: str | Path) -> str:
