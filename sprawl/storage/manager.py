@@ -231,7 +231,8 @@ class LogManager:
         if partition in self._kept.get(topic_id, ()):
             await self._bring_back(topic_id, partition, path)
         await self._replay(path)
-        async with nullcontext() if self._files.exists(path) else self.volume.background(requests=_DIRECTORY_REQUESTS):
+        is_new = not self._files.exists(path)  # urgent, because leader changes wait until the partitions are open
+        async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=True) if is_new else nullcontext():
             await self._disk.run(lambda: claim(self._files, path, topic_id))
         index = LogIndex(self._store, log_id(topic_id, partition))
         place = f"{self._boot_id} {self._files.identity(f'{path}/{METADATA_FILE}')}" if self._boot_id else None
@@ -239,7 +240,7 @@ class LogManager:
         found, start = await self._recover(path, index, config, place)
         segments = Segments(self._files, path, found.segments)
         if not len(segments):
-            async with self.volume.background():
+            async with self.volume.background(is_urgent=True):
                 await self._disk.run(segments.add, start, self._runtime.clock.wall_ms())
                 await self._disk.run(self._files.sync_dir, path)
         found.epochs.truncate_start(start)

@@ -3,11 +3,14 @@
 import asyncio
 import random
 from dataclasses import replace
+from statistics import median
 
 import pytest
 
+from sprawl.storage.log.flusher import LogFlusher
 from sprawl.storage.log.gathering import GatheringPolicy
 from sprawl.storage.manager import LogManager
+from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers
 from tests import unguarded
 from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
@@ -157,3 +160,29 @@ def test_retention_starts_no_fsync_and_keeps_a_batch_that_is_queued_behind_expir
 
     assert machine.run(story()) == [0, 1]
     assert [path.startswith(LAPS) for path in synced] == [True]
+
+
+def test_slow_disk_without_a_queue_keeps_one_fsync_for_all_partitions(machine):
+    async def story():
+        logs = await machine.start_warm(10)
+        limit_volume(machine, iops=45, latency=0)
+        return await produce(machine, logs, size=30_000, width=10, seconds=0.5, connections=1)
+
+    assert median(machine.run(story())) < 0.1, "ten fsyncs take 0.22 s"
+
+
+def test_failed_rotation_is_retried_although_no_further_one_is_due(machine, monkeypatch):
+    sync_logged, failures = LogFlusher.sync_logged, [ApiError(ErrorCode.KAFKA_STORAGE_ERROR, "the disk is full")]
+
+    async def fail_once(flusher):
+        if failures:
+            raise failures.pop()
+        await sync_logged(flusher)
+
+    async def story():
+        logs = await machine.start_warm(1)
+        monkeypatch.setattr(LogFlusher, "sync_logged", fail_once)
+        return await produce(machine, logs, size=7000, width=1, seconds=3, connections=1)
+
+    assert max(machine.run(story())) < 0.5
+    assert not failures

@@ -159,7 +159,7 @@ class Pipeline:
         """Starts the next request, or queues the connection for the produce window."""
         began, window, context = self._now(), self._turns.window, connection.context
         writer = self._writer = self._writer or WindowWriter()
-        is_exempt = context.peer is not None or context.waits_for_store
+        is_exempt = context.peer is not None or context.waits_for_store or not writer.expects_responses
         if not is_exempt and not window.admits(writer, len(self.received[0]), began):
             self.awaits_turn = True
             window.wait(len(self.received[0]), self._take_window, self._now)
@@ -170,6 +170,7 @@ class Pipeline:
         self._turns.spend(cost)
         if pending is None or not isinstance(request := pending.request, ProduceRequest):
             return
+        writer.expects_responses = request.acks != 0
         if pending.answer is None and self._connection is not None and not (is_exempt or context.waits_for_store):
             pending.admission = window.begin(writer, pending.size, began)
         pace = self._pace

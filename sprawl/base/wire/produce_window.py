@@ -97,10 +97,12 @@ class WindowSize:
 class WindowWriter:
     """One producing connection."""
 
-    __slots__ = ("heavy_until", "overdue", "unacknowledged")
+    __slots__ = ("expects_responses", "heavy_until", "overdue", "unacknowledged")
 
     def __init__(self) -> None:
         self.unacknowledged = 0
+        self.expects_responses = True
+        """False if the last request had acks=0."""
         self.heavy_until = -inf
         self.overdue = 0
         """Requests that wait for something other than the queue, such as a failed follower."""
@@ -163,8 +165,8 @@ class ProduceWindow:
         self._heavy_at = now
         if not self._protects(now) or writer.overdue:
             return True
-        has_turn, self._has_turn = self._has_turn or not self._waiting, False
-        return has_turn and self._has_room(size)
+        has_turn, self._has_turn = self._has_turn, False
+        return has_turn or (not self._waiting and self._has_room(size))
 
     def wait(self, size: int, resume: Callable[[], None], now: Callable[[], float]) -> None:
         """Calls `resume` once there is room, after the connections that already wait."""
@@ -216,9 +218,12 @@ class ProduceWindow:
 
     def _resume_waiting(self) -> None:
         while self._waiting and self._has_room(self._waiting[0][0]):
-            self._has_turn = True
-            self._waiting.popleft()[1]()
-            self._has_turn = False
+            self._resume_next()
+
+    def _resume_next(self) -> None:
+        self._has_turn = True
+        self._waiting.popleft()[1]()
+        self._has_turn = False
 
     def _watch_for_overdue(self, now: Callable[[], float]) -> None:
         if self._timer is None:
@@ -228,10 +233,12 @@ class ProduceWindow:
         """Exempts connections whose requests are stuck, so that one unavailable partition does not block the others."""
         self._timer = None
         limit = now() - self.size.overdue_seconds
-        for admission in [admission for admission in self._admitted if admission.began < limit]:
+        overdue = [admission for admission in self._admitted if admission.began < limit]
+        for admission in overdue:
             self._release(admission)
             admission.is_overdue = True
             admission.writer.overdue += 1
-        self._resume_waiting()
+        for _ in range(len(self._waiting) if overdue else 0):  # others may get stuck too, so they do that concurrently
+            self._resume_next()
         if self._waiting:
             self._watch_for_overdue(now)

@@ -40,8 +40,6 @@ _ACTIVE_SECONDS: Final = 5.0
 _SLOW_SYNC_SECONDS: Final = 0.010
 _SLOW_SYNC_FACTOR: Final = 4.0
 """An fsync has queued if it takes this many times as long as the fastest one, and at least `_SLOW_SYNC_SECONDS`."""
-_SLOWEST_IDLE_SYNC_SECONDS: Final = 0.006
-"""Stands in for the fastest fsync of a broker that has been saturated since its start."""
 _PRESSURE_SECONDS: Final = 5.0
 _CONGESTED_SECONDS: Final = 0.02
 _CONGESTED_SHARE: Final = 0.15
@@ -116,8 +114,10 @@ class Volume:
     def __init__(self, monotonic: Callable[[], float]) -> None:
         self._now = monotonic
         self._policy = SlicePolicy()
-        self._waiting: deque[_Waiter] = deque()
-        self._urgent_waiters = 0
+        self._urgent: deque[_Waiter] = deque()
+        self._ordinary: deque[_Waiter] = deque()
+        self._serving = self._ordinary
+        """The queue that fills the current slice. The two take turns, so that neither starves."""
         self._slice: _Slice | None = None
         self._next_size = SLICE_BYTES
         self._started = 0
@@ -132,7 +132,7 @@ class Volume:
         """True once the sample is known to be slow because of the volume, rather than a busy event loop."""
         self._previous_seconds = 0.0
         self._mean_seconds = 0.0
-        self._fastest_seconds = _SLOWEST_IDLE_SYNC_SECONDS
+        self._fastest_seconds = inf
 
     # -- acknowledgments ------------------------------------------------------------------------------------
 
@@ -154,7 +154,8 @@ class Volume:
     @property
     def is_congested(self) -> bool:
         """True while commits are slow, because either the volume or the event loop cannot keep up with the writes."""
-        return self._mean_seconds > _CONGESTED_SECONDS or self._held_gauge.value(self._now()) > _CONGESTED_SHARE
+        is_slow = self._mean_seconds > max(_CONGESTED_SECONDS, _SLOW_SYNC_FACTOR * self._fastest_seconds)
+        return is_slow or self._held_gauge.value(self._now()) > _CONGESTED_SHARE
 
     def record_wait(self, began: float) -> None:
         """Records that acknowledgments have waited for an fsync from `began` until now."""
@@ -178,6 +179,15 @@ class Volume:
             loop = asyncio.get_running_loop()
             loop.call_later(limit, loop.call_later, _MIN_PAUSE_SECONDS, self._confirm_queue, sync)
 
+    def record_baseline(self, sync: asyncio.Future[None]) -> None:
+        """Times an fsync of the metadata log. Those at startup show the volume's latency before producers load it."""
+        began = self._now()
+
+        def end(_: asyncio.Future[None]) -> None:
+            self._fastest_seconds = min(self._fastest_seconds, self._now() - began)
+
+        sync.add_done_callback(end)
+
     def _confirm_queue(self, sync: asyncio.Future[None]) -> None:
         if not sync.done():
             self._has_queued = True
@@ -196,7 +206,8 @@ class Volume:
     async def background(self, size: int = 0, requests: int = 1, *, is_urgent: bool = False) -> AsyncIterator[None]:
         """Runs the block's disk I/O as part of a slice. The block must not wait for anything else.
 
-        Urgent work skips the pauses, because acknowledgments or replication would stall without it.
+        Urgent work skips the pauses and gets at least every second slice, because acknowledgments, replication
+        or failovers would stall without it.
         """
         admitted: asyncio.Future[_Slice] = asyncio.get_running_loop().create_future()
 
@@ -232,26 +243,28 @@ class Volume:
                     await file.read(start, length)
 
     def _enqueue(self, waiter: _Waiter) -> None:
-        self._waiting.append(waiter)
-        self._urgent_waiters += waiter.is_urgent
+        (self._urgent if waiter.is_urgent else self._ordinary).append(waiter)
         self._admit()
 
     def _admit(self) -> None:
         if self._pause is not None:
-            if not self._urgent_waiters:
+            if not self._urgent:
                 return
             self._pause.cancel()
             self._pause = None
-        while self._waiting and self._started < _STARTS_PER_ITERATION:
+        while (self._urgent or self._ordinary) and self._started < _STARTS_PER_ITERATION:
             current = self._slice
+            if current is None or not current.running:
+                other = self._urgent if self._serving is self._ordinary else self._ordinary
+                self._serving = other or self._serving
             if current is None:
                 deadline = asyncio.get_running_loop().call_later(_MAX_SLICE_SECONDS, self._end_slice)
                 current = self._slice = _Slice(self._now(), self._next_size, deadline)
                 self._policy.begin_slice()
-            elif current.running and self._waiting[0].cost > current.room:
+            queue = self._serving or self._urgent or self._ordinary
+            if current.running and queue[0].cost > current.room:
                 return
-            waiter = self._waiting.popleft()
-            self._urgent_waiters -= waiter.is_urgent
+            waiter = queue.popleft()
             current.room -= waiter.cost
             if not self._started:
                 asyncio.get_running_loop().call_soon(self._next_iteration)
@@ -273,7 +286,7 @@ class Volume:
         ended.deadline.cancel()
         now = self._now()
         pause, size = self._policy.end_slice(now - ended.began, now)
-        self._next_size = size if self._waiting else SLICE_BYTES
+        self._next_size = size if self._urgent or self._ordinary else SLICE_BYTES
         if pause:
             self._pause = asyncio.get_running_loop().call_later(pause, self._end_pause)
         self._admit()

@@ -274,7 +274,7 @@ class LogFlusher:
             if is_first or is_catching_up:
                 self._sync_in_background()
             elif log.topic == _METADATA_TOPIC:
-                self._sync.soon()
+                self._volume.record_baseline(self._sync.soon())
             else:
                 self._volume.record_sync(self._sync.soon(), size)
             log.owner.log_written()

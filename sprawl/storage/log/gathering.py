@@ -24,6 +24,7 @@ _MAX_WAIT_SECONDS: Final = 0.05
 _POLL_SECONDS: Final = 0.003
 _REVIEW_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 5.0
+_TRIAL_SECONDS: Final = 0.5
 _MAX_PERIOD_SECONDS: Final = 60.0
 """Gathering relieves the volume, so only a trial without it shows whether it is still needed."""
 
@@ -43,7 +44,8 @@ class GatheringPolicy:
 
     def record_saturation(self, now: float) -> None:
         if now >= self._retry_at:
-            self._until = self._retry_at = now + _MAX_PERIOD_SECONDS
+            self._until = now + _MAX_PERIOD_SECONDS
+            self._retry_at = self._until + _TRIAL_SECONDS
             self._review_at = now + _REVIEW_SECONDS
             self._direct_bytes = self._logged_bytes = 0
 

@@ -352,6 +352,7 @@ class WriteAheadLog:
                     await _write_segments(self._wal_segment)
                     if (
                         self._wal_segment_is_due.is_set()
+                        or self._rotation_problem
                         or clock.monotonic() - wal_segment_began >= _WAL_SEGMENT_SECONDS
                     ):
                         await self._next_wal_segment()

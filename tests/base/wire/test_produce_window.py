@@ -158,3 +158,17 @@ def test_writer_that_waits_for_something_else_does_not_occupy_the_window(other):
             assert waiting.throughput == pytest.approx(5 * REQUEST / 0.3, rel=0.1)
 
     simulated(story)
+
+
+def test_many_stuck_writers_block_the_window_only_once():
+    async def story():
+        broker = Broker(0.004)
+        broker.client("quiet", 200, 1, pause=0.05)
+        await asyncio.sleep(1)
+        for _ in range(30):
+            broker.client("stuck", REQUEST, 2)
+        heavy = broker.client("import", REQUEST, 10)
+        await broker.measure()
+        assert heavy.throughput > 0.75 * BANDWIDTH
+
+    simulated(story)

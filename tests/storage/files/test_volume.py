@@ -37,6 +37,12 @@ def timeline(machine, jobs, *, with_producers):
         pytest.param([(SLICE_BYTES, 0.004)] * 3, True, [0, 8, 16], id="half of the time beside producers"),
         pytest.param([(SLICE_BYTES, 0.008)] * 2, True, [0, 24], id="less on a volume with a queue"),
         pytest.param([(SLICE_BYTES, 0.008, True)] * 2, True, [0, 8], id="urgent work has no pauses"),
+        pytest.param(
+            [(SLICE_BYTES, 0.004)] * 3 + [(SLICE_BYTES, 0.004, True)] * 2,
+            False,
+            [0, 8, 16, 4, 12],
+            id="urgent work gets every second slice",
+        ),
         pytest.param([(9 * SLICE_BYTES, 0.004)] * 2, False, [0, 4], id="a large job runs alone"),
         pytest.param([(SLICE_BYTES, 60), (SLICE_BYTES, 0)], False, [0, 1000], id="a hung job blocks for a second"),
     ],

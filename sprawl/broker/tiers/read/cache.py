@@ -25,6 +25,8 @@ log = logging.getLogger("sprawl.tiers.cache")
 Name = tuple[str, int]
 """A segment's id, and the number of the chunk."""
 _IN_MEMORY: Final = 16 * 1024 * 1024
+_MAX_PENDING_WRITES: Final = 16
+"""Further chunks skip the disk, because downloads can outpace it, and each waiting chunk holds its memory."""
 _UNREAD_SECONDS: Final = 1800.0
 """Time between two looks for chunks that were not read since the look before."""
 
@@ -37,6 +39,7 @@ class ChunkCache:
         self._runtime = runtime
         self._files = runtime.files
         self._volume = volume
+        self._pending_writes = 0
         self._directory = directory
         self._budget = budget
         self._memory_budget = min(in_memory, budget)
@@ -117,7 +120,7 @@ class ChunkCache:
 
     async def put(self, name: Name, data: Content, topic_id: UUID = NO_ID) -> None:
         self._remember(name, data)
-        if name in self._disk or len(data) > self._budget:
+        if name in self._disk or len(data) > self._budget or self._pending_writes >= _MAX_PENDING_WRITES:
             return
         self._disk[name] = len(data)
         self._topics[name] = topic_id
@@ -135,6 +138,7 @@ class ChunkCache:
                 file.truncate(0)
                 file.append([data])
 
+        self._pending_writes += 1
         try:
             async with self._writing:
                 await self._runtime.in_thread(write)
@@ -143,6 +147,8 @@ class ChunkCache:
         except OSError as problem:
             log.warning("cannot cache chunk %d of segment %s: %s", name[1], name[0], problem)
             self._forget(name)
+        finally:
+            self._pending_writes -= 1
 
     async def _sync(self, name: Name, size: int) -> None:
         """Writes a chunk back now, because the kernel would write hundreds at once and stall acknowledgments."""
