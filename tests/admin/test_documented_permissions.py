@@ -132,7 +132,7 @@ MINIMA = {
     ),
     "manage": Minimum(
         "security.md",
-        "manages ACLs, users or nodes | ALTER on the cluster",
+        "manages ACLs, users or brokers | ALTER on the cluster",
         ("alter --cluster",),
         ("user create {name}", "acl create User:{name} read --topic t", "user delete {name} --yes"),
     ),
@@ -178,7 +178,7 @@ MINIMA = {
         ("topic create {name}.later --set sprawl.deliver.to={name}",),
     ),
     "hotspots": Minimum(
-        "hotspots.md", "needs the right to describe the cluster", ("describe --cluster",), ("hotspots --http",), ()
+        "hotspots.md", "`Describe` permission on the cluster", ("describe --cluster",), ("hotspots --http",), ()
     ),
     "import": Minimum(
         "import.md",
