@@ -48,7 +48,7 @@ class IntelligenceFeature(OptionalFeature):
         self.scaling = ScalingService(
             node.quorum, controller, events, settings, runtime, dict if monitor is None else monitor.past
         )
-        recent_load = RecentLoad(monitor, metadata.calls, metadata.authorizer)
+        recent_load = RecentLoad(monitor, metadata.calls, metadata.authorizer, runtime)
         self.balancer = BalancerService(
             topics,
             controller,
@@ -60,6 +60,7 @@ class IntelligenceFeature(OptionalFeature):
             metadata.calls,
             recent_load.outlook,
             (lambda: None) if monitor is None else monitor.latest,
+            _no_refresh if monitor is None else monitor.refresh_outlook,
         )
         orders = Orders(self.balancer, self.scaling, metadata.authorizer)
         metadata.calls.serve(BALANCER_STATE, orders.state)
@@ -100,6 +101,10 @@ class IntelligenceFeature(OptionalFeature):
             "scaling": self.scaling.run(),
             **({} if self.load_monitor is None else {"loads": self.load_monitor.run()}),
         }
+
+
+async def _no_refresh() -> None:
+    """There is no outlook to refresh while forecasts are disabled."""
 
 
 def _load_monitor(

@@ -4,6 +4,8 @@ Every broker writes one report per minute to `__sprawl_load`, which retains them
 provides an `Outlook`. A single broker does not create the topic; it stores its reports in files (`load/diary.py`) until
 other brokers join. The forecaster starts once there is sustained traffic.
 
+Reports and outlooks are computed in threads, because with 10,000 partitions they take up to 200 ms.
+
 A failure here loses measurements, but never stops the broker.
 """
 
@@ -14,6 +16,7 @@ import logging
 from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sprawl.base.client.topic_client import EARLIEST
@@ -88,32 +91,52 @@ class LoadMonitor:
         """Time from which reports are read."""
         self._outlook: Outlook | None = None
         self._outlook_forecast: Expectation | None = None
+        self._has_new_reports = False
+        """True if reports have arrived since the outlook was computed."""
+        self._computing = asyncio.Lock()
+        """Held while a thread uses `_cluster_load`, and while it is dropped."""
         self.traffic = LastingTraffic()
         self.forecasting: Forecasting | None = None
 
     def outlook(self) -> Outlook | None:
-        """Returns the latest outlook. None if this node is not the controller, or has just become it."""
-        if self._cluster_load is None:
-            return None
-        now_ms = self._clock.wall_ms()
-        is_outdated = self._outlook is None or now_ms - self._outlook.at_ms >= MINUTE_MS
-        if is_outdated or self.latest() is not self._outlook_forecast:
-            self._outlook, self._outlook_forecast = self.outlook_with(()), self.latest()
+        """Returns the latest outlook, which follows new reports and forecasts within about a second.
+
+        Returns None if this broker is not the controller, or has just become it.
+        """
         return self._outlook
 
-    def outlook_with(self, recent: Sequence[LoadReport]) -> Outlook | None:
+    async def refresh_outlook(self) -> None:
+        """Recomputes the outlook if it is a minute old, or if there is a new report or forecast."""
+        async with self._computing:
+            forecast = self.latest()
+            has_expired = self._outlook is not None and self._clock.wall_ms() - self._outlook.at_ms >= MINUTE_MS
+            if has_expired or self._has_new_reports or forecast is not self._outlook_forecast:
+                self._outlook = await self._compute_outlook((), forecast)
+                self._outlook_forecast = forecast
+                self._has_new_reports = False
+
+    async def outlook_with(self, recent: Sequence[LoadReport]) -> Outlook | None:
         """Returns a new outlook, in which reports of the last seconds replace the last minute of their nodes."""
-        if self._cluster_load is None:
+        async with self._computing:
+            return await self._compute_outlook(recent, self.latest())
+
+    async def _compute_outlook(self, recent: Sequence[LoadReport], forecast: Expectation | None) -> Outlook | None:
+        cluster_load, now_ms, image = self._cluster_load, self._clock.wall_ms(), self._quorum.image
+        if cluster_load is None:
             return None
-        outlook = self._cluster_load.outlook(self._clock.wall_ms(), self._quorum.image, recent)
-        if outlook is None or (expected := self.latest()) is None:
-            return outlook
-        from sprawl.intelligence.load.present import with_forecast
 
-        return with_forecast(outlook, expected)
+        def compute() -> Outlook | None:
+            outlook = cluster_load.outlook(now_ms, image, recent)
+            if outlook is None or forecast is None:
+                return outlook
+            from sprawl.intelligence.load.present import with_forecast
 
-    def recent_report(self) -> bytes | None:
-        return self._reporter.recent()
+            return with_forecast(outlook, forecast)
+
+        return await self._runtime.in_thread(compute)
+
+    async def recent_report(self) -> bytes | None:
+        return await self._runtime.in_thread(self._reporter.recent)
 
     def past(self) -> Past:
         """Returns the usage of all nodes since this time yesterday; empty on nodes other than the controller."""
@@ -132,6 +155,7 @@ class LoadMonitor:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(_forever(self._report_load), name="telling loads")
                 tasks.create_task(_forever(self._gather), name="gathering loads")
+                tasks.create_task(_forever(self._keep_outlook_current), name="refreshing the outlook")
                 tasks.create_task(_forever(self._forecast), name="foreseeing loads")
         finally:
             self._local_reports.close()
@@ -145,9 +169,9 @@ class LoadMonitor:
         await sleep(self._until_poll())
         watched = (partition for partition in self._partitions() if partition.topic != LOAD_TOPIC)
         now, now_ms, cpu_seconds = self._clock.monotonic(), self._clock.wall_ms(), self._cpu_seconds()
-        latest = await finish_cooperatively(self._reporter.sampling(now, now_ms, watched, cpu_seconds, lags))
-        if latest is not None:
-            self._waiting.append(latest)
+        minute = await finish_cooperatively(self._reporter.sampling(now, now_ms, watched, cpu_seconds, lags))
+        if minute is not None and (report := await self._runtime.in_thread(partial(self._reporter.close, minute))):
+            self._waiting.append(report)
         if not self._waiting:
             return
         if not self._topic.exists:
@@ -208,7 +232,8 @@ class LoadMonitor:
     async def _gather(self) -> None:
         """Reads the next reports. Raises `ApiError`, `ClientError`."""
         if not self._quorum.leading:
-            self._cluster_load = self._outlook = self._offset = None
+            async with self._computing:
+                self._cluster_load = self._outlook = self._offset = None
             await self._quorum.until_leading()
             return
         if self._cluster_load is None:
@@ -233,6 +258,11 @@ class LoadMonitor:
         if data and self._quorum.leading:
             self._offset = await self._take(data)
 
+    async def _keep_outlook_current(self) -> None:
+        await self._quorum.until_leading()
+        await sleep(_PAUSE)
+        await self.refresh_outlook()
+
     async def _forecast(self) -> None:
         await self._quorum.until_leading()
         await sleep(_PAUSE)
@@ -253,11 +283,15 @@ class LoadMonitor:
         """Takes record batches and returns the next offset."""
         collected = self._cluster_load
         assert collected is not None, "only the controller collects reports"
-        if not collected.prepared:
-            await self._runtime.in_thread(collected.prepare)
-        self._outlook = None
-        self.traffic.take(data, self._clock.wall_ms(), self._quorum.image)
-        return collected.take(data, self._clock.wall_ms())
+        now_ms, image = self._clock.wall_ms(), self._quorum.image
+
+        def take() -> int:
+            self.traffic.take(data, now_ms, image)
+            return collected.take(data, now_ms)
+
+        async with self._computing:
+            self._has_new_reports = True
+            return await self._runtime.in_thread(take)
 
 
 async def _forever(work: Callable[[], Awaitable[None]]) -> None:

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from sprawl.base.config.balance import BalancerMode
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.intelligence.balancer.balancer import Balancer, Proposal
 from sprawl.intelligence.balancer.move_history import MOVED, OUTCOME, BalancerMove, MoveHistory, outcome_in_words
@@ -84,3 +85,37 @@ def test_nothing_is_proposed_while_a_node_is_emptied() -> None:
     balancer = Balancer(300, MoveHistory())
     survey = replace(of(ALL_ON_1, outlook(BUSY)), settled=False)
     assert (balancer.poll(0, survey).moves, balancer.poll(0, survey).held) == ((), HoldReason.NODES)
+
+
+@pytest.mark.parametrize("mode", [BalancerMode.LEADERS, BalancerMode.AUTO])
+def test_revert_suspends_automatic_moves_from_its_broker_also_after_a_failover(mode: BalancerMode) -> None:
+    balancer = Balancer(300, MoveHistory())
+    survey = of(placed(*[at([1, 2, 3], 1, [1, 2, 3])] * 12), outlook([0.1] * 12))
+    for move in balancer.poll(0, survey, mode).moves:
+        balancer.move_history.add(move)
+    for move in balancer.back(MINUTE):
+        balancer.move_history.add(move)
+    successor = Balancer(300, MoveHistory(events(balancer.move_history)))
+    suspended = successor.poll(16 * MINUTE - 1, survey, mode)
+    assert suspended.moves, "an operator can still approve moves"
+    assert not suspended.is_automatic
+    other_broker = of(placed(*[at([2, 1, 3], 2, [1, 2, 3])] * 12), outlook([0.1] * 12))
+    for resumed in (successor.poll(2 * MINUTE, other_broker, mode), successor.poll(16 * MINUTE, survey, mode)):
+        assert resumed.moves
+        assert resumed.is_automatic
+
+
+AFTER_RESTART_OF_3 = placed(
+    *[at([1, 2, 3], 1, [1, 2, 3]), at([2, 3, 1], 2, [1, 2, 3])] * 4,
+    *[at([3, 1, 2], 1, [1, 2, 3]), at([3, 2, 1], 2, [1, 2, 3])] * 2,
+)
+
+
+@pytest.mark.parametrize(
+    ("mode", "load", "elects"),
+    [(BalancerMode.LEADERS, 0.15, True), (BalancerMode.LEADERS, 0.01, False), (BalancerMode.ADVISE, 0.15, False)],
+)
+def test_nothing_is_reordered_before_preferred_leaders_return(mode: BalancerMode, load: float, elects: bool) -> None:
+    proposal = Balancer(300, MoveHistory()).poll(0, of(AFTER_RESTART_OF_3, outlook([load] * 12)), mode)
+    assert proposal.moves == ()
+    assert (proposal.held, proposal.elects_preferred_leaders) == (HoldReason.PREFERRED_LEADERS, elects)

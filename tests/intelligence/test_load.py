@@ -7,6 +7,7 @@ import struct
 from dataclasses import dataclass
 from itertools import permutations
 from types import SimpleNamespace
+from typing import Any
 from uuid import UUID
 
 import numpy as np
@@ -32,6 +33,11 @@ class Partition:
     bytes_in: int = 0
     reads: int = 0
     bytes_out: int = 0
+
+
+def sampled(reporter: LoadReporter, *measurement: Any) -> bytes | None:
+    minute = finish(reporter.sampling(*measurement))
+    return None if minute is None else reporter.close(minute)
 
 
 def test_traffic_before_first_measurement_is_not_reported() -> None:
@@ -130,7 +136,7 @@ def test_an_idle_node_says_so_once_and_then_once_an_hour() -> None:
     for second in range(0, 4 * 3600, 10):
         if second == 600:
             partition.bytes_in, partition.appends = 60_000, 60
-        report = finish(telling.sampling(second, second * 1000, [partition], None, {}))
+        report = sampled(telling, second, second * 1000, [partition], None, {})
         if report is not None:
             told.append(parse(report))
     assert [each.minute for each in told] == [0, 1, 9, 10, 61, 121, 181]
@@ -141,7 +147,7 @@ def test_lags_are_told_when_they_change_and_once_an_hour() -> None:
     telling, told = LoadReporter(node_id=1), []
     for second in range(0, 3 * 3600, 10):
         lags = {(ORDERS, 0): 7 if second < 600 else 3} | ({(USERS, 1): 0} if second < 1200 else {})
-        report = finish(telling.sampling(second, second * 1000, [], None, lags))
+        report = sampled(telling, second, second * 1000, [], None, lags)
         if report is not None:
             found = parse(report)
             told.append((found.minute, dict(zip(found.lag_partition.tolist(), found.lag.tolist(), strict=True))))
@@ -247,9 +253,7 @@ def test_recent_reports_replace_the_last_minute_only_in_their_view() -> None:
 def test_follower_that_leads_nothing_reports_while_it_has_work(full: float, minutes: list[int]) -> None:
     reporter = LoadReporter(node_id=1)
     followed = SimpleNamespace(topic_id=ORDERS, index=0, appends=0, bytes_in=0, reads=0, bytes_out=0, leading=False)
-    reports = [
-        finish(reporter.sampling(second, second * 1000, [followed], full * second, {})) for second in range(0, 600, 10)
-    ]
+    reports = [sampled(reporter, second, second * 1000, [followed], full * second, {}) for second in range(0, 600, 10)]
     assert [parse(report).minute for report in reports if report is not None] == minutes
 
 
@@ -259,7 +263,7 @@ def test_recent_report_has_the_last_twenty_seconds() -> None:
     assert reporter.recent() is None
     for second in range(0, 80, 10):
         led.bytes_in += 10 * (9000 if second > 50 else 100)
-        finish(reporter.sampling(second, second * 1000, [led], None, {}))
+        sampled(reporter, second, second * 1000, [led], None, {})
     assert parse(reporter.recent() or b"").load[0].tolist() == [pytest.approx(9000, rel=1e-3)]
 
 

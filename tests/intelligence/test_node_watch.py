@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.base.contract.loads import NodeLoad
+from sprawl.base.contract.loads import LoadAttribution, LoadLimit, NodeLoad
 from sprawl.intelligence.balancer.node_watch import NodeWatch, PlanVerdict
 
 
@@ -89,3 +89,44 @@ def test_the_death_of_a_node_is_not_blamed_on_a_plan():
     assert watch.checked_plan == "first"
     watch.observe_nodes({1, 2})
     assert not any(watch.sample([node(1.0, 70)]) for _ in range(20))
+
+
+def disk_bound(full: float) -> NodeLoad:
+    attribution = LoadAttribution(
+        limit=LoadLimit.DISK, topics=[], partitions=[], clients=[], replication=0.0, unattributed=0.0
+    )
+    return NodeLoad(full=full, attribution=attribution)
+
+
+@pytest.mark.parametrize(
+    ("loads", "is_urgent"),
+    [
+        ([node(1.3), node(0.95)], False),
+        ([disk_bound(1.3), node(0.3)], False),
+        ([disk_bound(1.3), node(1.3), node(0.3)], True),
+        ([node(1.3), NodeLoad()], True),
+    ],
+    ids=["all overloaded", "only a disk", "a disk and a CPU", "unknown load"],
+)
+def test_overload_is_urgent_only_if_a_move_could_relieve_it(loads: list[NodeLoad], is_urgent: bool) -> None:
+    watch, urgent = NodeWatch(), []
+    for _ in range(12):
+        watch.sample(loads)
+        urgent.append(watch.is_urgent)
+    assert any(urgent) == is_urgent
+    assert watch.needs_recent_load
+
+
+def test_plan_after_a_revert_is_compared_with_the_restored_latency() -> None:
+    watch = after_a_plan()
+    for _ in range(8):
+        watch.sample([node(1.0, 70), node(0.6, 70)])
+    watch.restored()
+    settling = []
+    for latency in (300, 200, 46, 46):
+        settling.append(watch.is_settling)
+        watch.sample([node(1.1, latency), NodeLoad(full=0.6)])
+    assert (settling, watch.is_settling, watch.is_urgent) == ([True] * 4, False, True)
+    watch.moved("second", is_for_load=True)
+    (verdict,) = filter(None, [watch.sample([node(1.0, 70)]) for _ in range(8)])
+    assert (verdict.before.latency_ms, verdict.has_harmed) == (46, True)

@@ -190,16 +190,18 @@ def test_another_controller_remembers_and_can_take_back() -> None:
 
 
 def overload_node_1(one: Story, latency_ms: Callable[[int], float]) -> None:
-    """Lets all nodes report an overload, with a latency by the number of leaders that node 1 has left."""
+    """Makes broker 1 report an overload, and all brokers a latency that depends on the leaders left on broker 1."""
     one.load = (0.25, 0.25)
     for member in one.cluster.members.values():
         assert member.node is not None
         services = member.node.services
         assert services is not None
 
-        async def load(*_: object, image: Callable[[], MetadataImage] = services.image) -> NodeLoad:
+        full = 1.2 if services.quorum.node_id == 1 else 0.8
+
+        async def load(*_: object, image: Callable[[], MetadataImage] = services.image, full: float = full) -> NodeLoad:
             led = sum(each.leader == 1 for each in image().topics[TOPIC].partitions)
-            return NodeLoad(full=1.2, wait_ms=0.0, produce_p50_ms=latency_ms(led), records_per_second=100.0)
+            return NodeLoad(full=full, wait_ms=0.0, produce_p50_ms=latency_ms(led), records_per_second=100.0)
 
         async def no_recent_outlook() -> None: ...
 
@@ -247,9 +249,53 @@ def test_moves_that_harm_clients_are_reverted_and_not_tried_again(mode: str) -> 
         moves = await one.order("history", limit=100)
         assert [bool(each["undoes"]) for each in moves] == [False] * 4 + [True] * 4
         assert moves[-1]["reason"].startswith("reverted: estimated latency was 46 ms before the plan and 70 ms after")
-        assert "no move would relieve" in (await one.order("state"))["held"]
+        held = (await one.order("state"))["held"]
+        assert "automatic moves from broker 1 are suspended" in held
+        assert "no move would relieve" in held
 
     tell(story, sprawl_balancer_mode=mode, sprawl_balancer_interval_ms="300000")
+
+
+@pytest.mark.long
+def test_undo_lasts_in_mode_leaders_and_the_status_explains_why() -> None:
+    async def story(one: Story) -> None:
+        await one.unpin()
+        await begin_reports(one)
+        overload_node_1(one, lambda led: 20.0 * led)
+        one.load = (0.17, 0.17)
+        await one.until_led_by(lambda leaders: set(leaders) != {1})
+        await one.order("undo")
+        held = (await one.order("state"))["held"]
+        await asyncio.sleep(75)
+        assert set(await one.leaders()) == {1}, "other partitions have moved"
+        assert "automatic moves from broker 1 are suspended for 15 min" in held
+
+    tell(story, sprawl_balancer_mode="leaders", sprawl_balancer_interval_ms="300000")
+
+
+@pytest.mark.parametrize("auto_rebalance", ["true", "false"])
+def test_overload_restores_preferred_leaders_unless_their_election_is_disabled(auto_rebalance: str) -> None:
+    async def story(one: Story) -> None:
+        await one.leaders()
+        await reassign_by_hand(one, {2: [2, 3, 1], 3: [2, 1, 3], 4: [3, 1, 2], 5: [3, 2, 1]})
+        await one.unpin()
+        await asyncio.sleep(5)
+        assert set(await one.leaders()) == {1}, "without an overload, the regular election is early enough"
+        one.load = (0.25, 0.25)
+        await asyncio.sleep(10)
+        moves = await one.order("history", limit=100)
+        if auto_rebalance == "true":
+            assert not moves, "replicas were reordered"
+            assert await one.leaders() == [1, 1, 2, 2, 3, 3]
+        else:
+            assert len(moves) == 4
+
+    tell(
+        story,
+        sprawl_balancer_mode="leaders",
+        auto_leader_rebalance_enable=auto_rebalance,
+        leader_imbalance_check_interval_seconds="300",
+    )
 
 
 async def reassign_by_hand(one: Story, replicas: dict[int, list[int]]) -> None:
@@ -352,6 +398,16 @@ BALANCER = "sprawl.intelligence.balancer.balancer:Balancer"
             Mutant("harm-not-reverted", f"{SERVICE}._judge", "is_own_plan or ", ""),
             lambda: test_moves_that_harm_clients_are_reverted_and_not_tried_again("leaders"),
             "still in effect",
+        ),
+        (
+            Mutant("undo-not-suspended", f"{BALANCER}.suspensions", "if move.undoes and", "if False and"),
+            test_undo_lasts_in_mode_leaders_and_the_status_explains_why,
+            "other partitions have moved",
+        ),
+        (
+            Mutant("preferred-leaders-ignored", f"{BALANCER}.poll", "survey.awaits_preferred_leaders", "False"),
+            lambda: test_overload_restores_preferred_leaders_unless_their_election_is_disabled("true"),
+            "replicas were reordered",
         ),
     ],
     ids=lambda value: getattr(value, "name", ""),

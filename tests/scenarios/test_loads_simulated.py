@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from typing import Any
 
 import numpy as np
 import pytest
@@ -15,7 +16,9 @@ from sprawl.cluster.metadata.image import LOAD_TOPIC
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Outlook
 from sprawl.intelligence.feature import IntelligenceFeature
+from sprawl.intelligence.load import picture, recent, report
 from sprawl.intelligence.load.hottest import ForecastQueries
+from sprawl.intelligence.load.present import Present
 from sprawl.intelligence.load.report import parse
 from sprawl_protocol.batches import headers
 from sprawl_protocol.messages import (
@@ -224,3 +227,39 @@ def test_a_node_alone_knows_its_load_after_a_restart_and_brings_it_into_a_cluste
         cluster = SimulatedCluster(world, 1)
         world.run(story(), limit=900)
         assert not any(member.endings for member in cluster.members.values())
+
+
+@pytest.mark.long
+def test_reports_and_outlooks_are_computed_off_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    """With 10,000 partitions, each of these steps takes tens or hundreds of milliseconds."""
+    steps = [(report, "joined"), (report, "pack"), (picture, "parse"), (recent, "parse"), (Present, "outlook")]
+    calls: set[tuple[str, bool]] = set()
+
+    def record_calls(owner: Any, name: str) -> None:
+        original = getattr(owner, name)
+
+        def recording(*arguments: Any) -> Any:
+            # The simulation hides its event loop from the work of threads.
+            calls.add((f"{owner.__name__}.{name}", asyncio._get_running_loop() is not None))
+            return original(*arguments)
+
+        monkeypatch.setattr(owner, name, recording)
+
+    async def story() -> None:
+        cluster.start()
+        operator = Operator(world, cluster)
+        await operator.make_topic(1, 2, 3)
+        producer = asyncio.create_task(produce(operator))
+        await busiest(cluster, lambda load: load > 0)
+        member = cluster.members[controller(cluster)]
+        assert await member.machine.run(member.node.services.feature(IntelligenceFeature).balancer._recent_outlook())
+        producer.cancel()
+        cluster.stop()
+
+    for step in steps:
+        record_calls(*step)
+    with Simulation(5, strict=False) as world:
+        cluster = SimulatedCluster(world, 3)
+        world.run(story(), limit=300)
+    assert [name for name, is_on_loop in calls if is_on_loop] == []
+    assert len(calls) == len(steps)

@@ -461,14 +461,22 @@ class PeriodicTasks:
             return
         self._leaders_return_at = now + static.leader_imbalance_check_interval_seconds
         try:
-            if count := await self._handovers.commit(self._returning):
+            if count := await self.elect_preferred_leaders():
                 log.info("preferred leaders elected for %d partitions", count)
         except ApiError as problem:
             log.warning("preferred leader election failed, retrying: %s", problem)
 
     def _returning(self, image: MetadataImage) -> list[MetadataRecord]:
-        unfit = self._brokers.wrong_clocks | self._brokers.cut_off
-        return elections.return_leaders(image, leadership_rules(self._settings, image), but=unfit)
+        return elections.return_leaders(image, leadership_rules(self._settings, image), but=self.ineligible_leaders)
+
+    @property
+    def ineligible_leaders(self) -> frozenset[int]:
+        """Brokers that automatic preferred leader election skips although they are in sync."""
+        return self._brokers.wrong_clocks | self._brokers.cut_off
+
+    async def elect_preferred_leaders(self) -> int:
+        """Runs automatic preferred leader election now, and returns the number of new leaders. Raises `ApiError`."""
+        return await self._handovers.commit(self._returning)
 
     def _leadership_changed(self, in_charge: bool) -> None:
         if not in_charge:

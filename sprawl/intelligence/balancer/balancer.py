@@ -18,7 +18,7 @@ from sprawl.base.config.balance import BalancerMode
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.balancer.cluster import NOBODY
 from sprawl.intelligence.balancer.move_history import BalancerMove, MoveForecast, MoveHistory
-from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, MoveKind, PlannedMove
+from sprawl.intelligence.balancer.moves import AUTOMATIC_MODES, BalancePlan, Goal, HoldReason, MoveKind, PlannedMove
 from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
 from sprawl.intelligence.balancer.survey import ClusterSurvey, renumbered
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Mask
@@ -43,6 +43,8 @@ class Proposal:
     """The fix that would help, if no move does."""
     is_automatic: bool = False
     """True if the mode allows these moves without approval."""
+    elects_preferred_leaders: bool = False
+    """True if an overload should not wait for the next regular preferred leader election."""
 
     @property
     def why_held(self) -> str:
@@ -53,7 +55,8 @@ class Balancer:
     def __init__(self, step_seconds: float, move_history: MoveHistory, settings: PolicySettings | None = None) -> None:
         """`step_seconds` is the time between two regular evaluations."""
         self.move_history = move_history
-        self._balancer = BalancingPolicy(HORIZON_MINUTES, max(1, round(step_seconds)), settings or PolicySettings())
+        self._settings = settings or PolicySettings()
+        self._balancer = BalancingPolicy(HORIZON_MINUTES, max(1, round(step_seconds)), self._settings)
         self._partitions: tuple[TopicIdPartition, ...] = ()
 
     def poll(
@@ -61,7 +64,8 @@ class Balancer:
     ) -> Proposal:
         """Proposes moves. `step` is True for a regular evaluation.
 
-        In mode `leaders`, a plan that needs approval is proposed only if no automatic leader move helps.
+        A plan that needs approval is proposed only if no automatic move helps. Nothing is proposed while preferred
+        leader election is pending, because moves would permanently compensate for a temporary imbalance.
         """
         if survey.partitions != self._partitions:
             self._balancer.renumber(renumbered(self._partitions, survey.partitions))
@@ -69,21 +73,40 @@ class Balancer:
         self._balancer.remember(self._recent(now_ms, survey))
         barred = self._barred(now_ms, survey)
         make_plan = partial(self._balancer.plan, now_ms / 1000, survey.cluster, survey.resources, survey.under_way)
+        suspensions = self.suspensions(now_ms) if mode in AUTOMATIC_MODES else {}
+        suspended = [index for index, broker in enumerate(survey.nodes) if broker in suspensions]
         if mode is BalancerMode.LEADERS:
-            plan = make_plan(learn=step, barred=barred | survey.pinned, leaders_only=True)
-            is_automatic = bool(plan.moves)
-            if not is_automatic:
-                plan = make_plan(learn=False, barred=barred)
+            plan = make_plan(learn=step, barred=barred | survey.pinned, suspended=suspended, leaders_only=True)
         else:
-            plan = make_plan(learn=step, barred=barred)
-            is_automatic = mode is BalancerMode.AUTO
+            plan = make_plan(learn=step, barred=barred, suspended=suspended)
+        is_automatic = mode in AUTOMATIC_MODES and bool(plan.moves)
+        if not plan.moves and (mode is BalancerMode.LEADERS or suspended):
+            plan = make_plan(learn=False, barred=barred)
         if not survey.settled:
             plan = BalancePlan(held=HoldReason.NODES, worst=plan.worst)
+        elif survey.awaits_preferred_leaders and plan.held is not HoldReason.UNDER_REPLICATED:
+            plan = BalancePlan(held=HoldReason.PREFERRED_LEADERS, worst=plan.worst)
+        elects = (
+            mode in AUTOMATIC_MODES and plan.held is HoldReason.PREFERRED_LEADERS and plan.worst > self._settings.limit
+        )
         wanted = sorted(plan.moves, key=lambda move: move.what is MoveKind.REPLICA)
         id_ = self._id(survey, wanted)
         moves = tuple(_made(survey, move, f"{id_}-{at}", id_, now_ms) for at, move in enumerate(wanted))
         remedy = (survey.remedy or "add a broker") if plan.held is HoldReason.NO_HELP else ""
-        return Proposal(id_, now_ms, moves, plan.held, plan.worst, remedy, is_automatic)
+        return Proposal(id_, now_ms, moves, plan.held, plan.worst, remedy, is_automatic, elects)
+
+    def suspensions(self, now_ms: int) -> dict[int, int]:
+        """Returns the brokers from which nothing moves automatically, with the remaining milliseconds.
+
+        A revert suspends the broker that it restores, because the next plan would otherwise repeat the reverted one
+        with other partitions. Suspensions are derived from the stored moves, so they survive a controller failover.
+        """
+        rest_ms = round(self._settings.rest_seconds * 1000)
+        return {
+            move.target: move.time_ms + rest_ms - now_ms
+            for move in self.move_history
+            if move.undoes and now_ms - move.time_ms < rest_ms
+        }
 
     def back(self, now_ms: int, reason: str = "reverted by an operator") -> list[BalancerMove]:
         """Returns the moves that revert the last plan."""

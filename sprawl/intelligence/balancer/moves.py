@@ -4,6 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import Enum, IntEnum
+from typing import Final
+
+from sprawl.base.config.balance import BalancerMode
+
+AUTOMATIC_MODES: Final = (BalancerMode.LEADERS, BalancerMode.AUTO)
+"""The modes in which some moves need no approval."""
 
 
 class Goal(IntEnum):
@@ -66,6 +72,7 @@ class HoldReason(Enum):
     NOT = ""
     UNDER_REPLICATED = "partitions are under-replicated"
     NODES = "a broker is being drained, or is still receiving its share of replicas"
+    PREFERRED_LEADERS = "preferred leader election is pending"
     NO_HELP = "a broker is overloaded or predicted to be, and no move would relieve it"
 
 

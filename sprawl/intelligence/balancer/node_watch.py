@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Final
 
-from sprawl.base.contract.loads import NodeLoad
+from sprawl.base.contract.loads import LoadLimit, NodeLoad
 from sprawl.base.reporting.fullness import record_latency
 
 SAMPLE_SECONDS: Final = 10.0
@@ -23,6 +23,8 @@ _URGENT_SAMPLES: Final = (2, 4)
 _AGAIN_SAMPLES: Final = 6
 _SETTLING_SAMPLES: Final = 2
 """Samples after a move that do not count, because clients look for the new leaders."""
+_BASELINE_SAMPLES: Final = 2
+"""Minimum number of samples before a plan with which its effect is compared."""
 _JUDGED_SAMPLES: Final = 3
 _HARMED_ROUNDS: Final = 2
 """Rounds of samples in a row that must show harm, because other work on a host slows brokers for a while too."""
@@ -103,6 +105,10 @@ class NodeWatch:
         self._services: deque[ClientService] = deque(maxlen=_JUDGED_SAMPLES)
         self._overloaded = 0
         """Consecutive samples with an overloaded broker."""
+        self._relievable = 0
+        """Consecutive samples with an overload that a move could relieve."""
+        self._until_baseline = 0
+        """Samples until the latency of a restored placement is known."""
         self._outdated = 0
         """Samples until brokers have reported a whole minute after the last moves."""
         self._check: _PlanCheck | None = None
@@ -116,7 +122,12 @@ class NodeWatch:
     @property
     def is_urgent(self) -> bool:
         """True if the last sample calls for a plan: soon after an overload has begun, and then once a minute."""
-        return self._overloaded in _URGENT_SAMPLES or (self._overloaded > 0 and self._overloaded % _AGAIN_SAMPLES == 0)
+        return self._relievable in _URGENT_SAMPLES or (self._relievable > 0 and self._relievable % _AGAIN_SAMPLES == 0)
+
+    @property
+    def is_settling(self) -> bool:
+        """True while a new plan could not be checked, because the latency of a restored placement is not known yet."""
+        return self._until_baseline > 0
 
     @property
     def checked_plan(self) -> str | None:
@@ -125,9 +136,18 @@ class NodeWatch:
 
     def moved(self, plan: str, *, is_for_load: bool) -> None:
         """Records a plan that has just been executed. A plan against load is checked, if the latency is known."""
-        before = list(self._services)[-max(self._overloaded, 2) :]
+        before = list(self._services)[-max(self._overloaded, _BASELINE_SAMPLES) :]
         self._check = _PlanCheck(plan, ClientService.usual(before)) if before and is_for_load else None
         self._outdated = _REPORTED_SAMPLES if before else 0
+
+    def restored(self) -> None:
+        """Records a revert or a preferred leader election, and discards the samples of the placement before it."""
+        if self._services or self.is_settling:
+            self._until_baseline = _SETTLING_SAMPLES + _BASELINE_SAMPLES
+            self._outdated = _REPORTED_SAMPLES
+        self._services.clear()
+        self._check = None
+        self._relievable = 0
 
     def observe_nodes(self, active: Set[int]) -> None:
         """Abandons the check of a plan if a broker has gone, because the latency then says nothing about the plan."""
@@ -141,8 +161,10 @@ class NodeWatch:
         `is_settled` is False while replicas are copied or out of sync, or a broker has not answered.
         """
         self._overloaded = self._overloaded + 1 if _fullest(loads) >= _OVERLOADED else 0
+        self._relievable = self._relievable + 1 if _is_relievable(loads) else 0
         self._outdated = max(0, self._outdated - 1)
-        service = ClientService.of(loads)
+        service = ClientService.of(loads) if self._until_baseline <= _BASELINE_SAMPLES else None
+        self._until_baseline = max(0, self._until_baseline - 1)
         if service is None:
             self._services.clear()
         else:
@@ -159,6 +181,16 @@ class NodeWatch:
             return None
         self._check = None
         return verdict
+
+
+def is_disk_bound(load: NodeLoad) -> bool:
+    return load.attribution is not None and load.attribution.limit is LoadLimit.DISK
+
+
+def _is_relievable(loads: Collection[NodeLoad]) -> bool:
+    """Returns True if a broker is overloaded by something other than its disk, and another may have spare capacity."""
+    overloaded = [load for load in loads if load.full is not None and load.full >= _OVERLOADED]
+    return len(overloaded) < len(loads) and not all(map(is_disk_bound, overloaded))
 
 
 def _fullest(loads: Collection[NodeLoad]) -> float:

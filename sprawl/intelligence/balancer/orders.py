@@ -66,6 +66,7 @@ class Orders:
     def _state(self, requester: Requester) -> BalancerState:
         balancer = self._balancer
         state = BalancerState(balancer.mode.value, balancer.paused, balancer.node_id)
+        state.held = balancer.why_held
         state.pinned = [name for name in balancer.pinned_topics if may_see_topic(self._authorizer, requester, name)]
         if balancer.last is not None:
             _add_evaluation(state, balancer.last)
@@ -81,7 +82,6 @@ def _add_evaluation(state: BalancerState, evaluation: Evaluation) -> None:
     survey, proposal = evaluation.survey, evaluation.proposal
     cpu, network = survey.used(Goal.CPU), survey.used(Goal.NETWORK)
     state.looked_at = evaluation.time_ms
-    state.held = proposal.why_held
     state.nodes = [BalancedNode(node, _part(cpu.get(node)), _part(network.get(node))) for node in survey.nodes]
     if survey.resources and evaluation.outlook is not None:
         state.foreseen_by = evaluation.outlook.foreseen_by

@@ -103,12 +103,14 @@ class BalancingPolicy:
         learn: bool = True,
         barred: Mask | None = None,
         leaders_only: bool = False,
+        suspended: Collection[int] = (),
     ) -> BalancePlan:
         """Returns the moves to make now, and remembers them as made.
 
         `cluster` is the current cluster without replicas that are being copied. `under_way` are their partitions, which
         are left alone. `learn` is True if a step has passed. `barred` are the partitions whose leader must stay.
-        `leaders_only` restricts the plan to leader moves that relieve an overload.
+        `leaders_only` restricts the plan to leader moves that relieve an overload. Nothing moves away from the
+        `suspended` brokers.
         """
         for goal, resource in resources.items():
             margin = self._margins.setdefault(goal, Margin(self._steps))
@@ -119,7 +121,7 @@ class BalancingPolicy:
         if cluster.under_replicated:
             return BalancePlan(held=HoldReason.UNDER_REPLICATED, worst=worst)
         demands = {goal: resources[goal].demand(cluster) for goal in sorted(resources)}
-        abandoned: set[int] = set()
+        excluded = set(suspended)
         while True:
             draft = _PlanDraft(
                 now,
@@ -127,13 +129,14 @@ class BalancingPolicy:
                 {goal: self._projection(goal, cluster, demand) for goal, demand in demands.items()},
                 np.isin(np.arange(len(cluster.leader)), list(under_way)),
                 np.zeros(len(cluster.leader), np.bool_) if barred is None else barred,
-                abandoned,
+                excluded=excluded,
+                suspended=suspended,
             )
             self._fill(draft, 0 if leaders_only else self._settings.replica_moves - len(under_way))
             unrelieved = self._unrelieved(draft, measured)
             if not unrelieved:
                 break
-            abandoned |= unrelieved
+            excluded |= unrelieved
         if self._settings.even and not leaders_only and not draft.moves and not draft.pressed:
             self._even_out(draft, self._settings.replica_moves - len(under_way))
         for move in draft.moves:
@@ -193,7 +196,7 @@ class BalancingPolicy:
         resting = self._recent_moves.resting(draft.now, len(draft.cluster.leader)) | draft.busy
         for find in (rack_move, disk_move):
             move = find(draft.cluster, self._settings.disk_limit, resting)
-            if move is not None:
+            if move is not None and move.source not in draft.suspended:
                 found = self._replica_moves(draft.cluster, move.source)
                 same = (found.partitions == move.partition) & (found.targets == move.target)
                 draft.make(move, found.where(same))
@@ -205,7 +208,7 @@ class BalancingPolicy:
         earlier goals."""
         projection = draft.projections[goal]
         pressure = projection.pressure()
-        pressure[list(draft.abandoned)] = 0.0
+        pressure[list(draft.excluded)] = 0.0
         best: tuple[float, Candidates, int, int] | None = None
         for source in np.argsort(-pressure)[:_SOURCES]:
             if pressure[source] <= min_gain:
@@ -245,7 +248,7 @@ class BalancingPolicy:
         if copies > 0:
             uneven.append((Goal.REPLICAS, replica_count_candidates(draft.cluster, self._settings.disk_limit)))
         for goal, each in uneven:
-            if each is None:
+            if each is None or each[0] in draft.suspended:
                 continue
             source, found = each
             found = self._allowed(draft, found)
@@ -277,8 +280,10 @@ class _PlanDraft:
     """[partition]: True while it is being copied, or once this plan moves it."""
     barred: Mask
     """[partition]: True if its leader must stay."""
-    abandoned: Collection[int]
-    """Brokers that an earlier draft could not relieve enough."""
+    excluded: Collection[int]
+    """Brokers whose load stays, because they are suspended or an earlier draft could not relieve them enough."""
+    suspended: Collection[int]
+    """Brokers from which nothing moves, whatever the goal."""
     moves: list[PlannedMove] = field(default_factory=list)
     largest_relief: dict[int, float] = field(default_factory=dict)
     """The most that one move has freed, by source."""

@@ -4,14 +4,15 @@ Its inputs are the metadata image, the load outlook, disk usage, the `sprawl.bal
 (`orders.py`). It moves nothing until it has read the moves of earlier controllers. If a move is rejected, the cluster
 has changed, so the rest of the plan is dropped.
 
-Between evaluations it polls the brokers (`node_watch.py`). An overload or a new forecast triggers an immediate
-evaluation, and automatic moves that increased client latency are reverted.
+Between evaluations it polls the brokers (`node_watch.py`). A new forecast, or an overload that a move could relieve,
+triggers an immediate evaluation, and automatic moves that increased client latency are reverted.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -37,6 +38,7 @@ from sprawl.cluster.metadata.new_cluster_defaults import balancer_mode
 from sprawl.cluster.metadata.pinned_topics import pin_records, pinned_topics
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
+from sprawl.intelligence.balancer.moves import AUTOMATIC_MODES
 from sprawl.intelligence.balancer.node_watch import SAMPLE_SECONDS, NodeWatch, PlanVerdict
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -85,10 +87,12 @@ class BalancerService:
         calls: NodeCalls,
         recent_outlook: Callable[[], Awaitable[Outlook | None]],
         forecast: Callable[[], Expectation | None],
+        refresh_outlook: Callable[[], Awaitable[None]],
     ) -> None:
         """`outlook` returns the present and predicted load of the partitions. `recent_outlook` does so with the load of
         the last seconds. `evaluated` is called after each of the balancer's own evaluations, with True for a regular
-        one. `forecast` returns the same object until there is a new forecast.
+        one. `forecast` returns the same object until there is a new forecast. `refresh_outlook` brings the result of
+        `outlook` up to date.
         """
         self._dependencies, self._quorum = dependencies, dependencies.quorum
         self._controller = controller
@@ -98,6 +102,7 @@ class BalancerService:
         self._balancer: Balancer | None = None
         self._calls = calls
         self._recent_outlook = recent_outlook
+        self._refresh_outlook = refresh_outlook
         self._forecast = forecast
         self._evaluated_forecast: Expectation | None = None
         self._loads: Mapping[int, NodeLoad] = {}
@@ -127,6 +132,20 @@ class BalancerService:
     @property
     def pinned_topics(self) -> list[str]:
         return sorted(pinned_topics(self._quorum.image))
+
+    @property
+    def why_held(self) -> str:
+        """The reasons why nothing moves automatically; may be empty."""
+        reasons = []
+        if self._balancer is not None and self.mode in AUTOMATIC_MODES:
+            reasons = [
+                f"automatic moves from broker {broker} are suspended for {math.ceil(remaining_ms / 60_000)} min, "
+                "because a plan was reverted"
+                for broker, remaining_ms in sorted(self._balancer.suspensions(self._runtime.clock.wall_ms()).items())
+            ]
+        if self.last is not None and self.last.proposal.why_held:
+            reasons.append(self.last.proposal.why_held)
+        return "; ".join(reasons)
 
     async def run(self) -> None:
         """Runs until the broker stops."""
@@ -215,17 +234,25 @@ class BalancerService:
             self.evaluated(poll.survey, is_regular)
             self._record_outcomes(poll)
             proposal = poll.proposal
+            if proposal.elects_preferred_leaders and not self.paused:
+                await self._elect_preferred_leaders()
             if not proposal.moves or self.paused:
                 return
             if proposal.is_automatic:
                 is_measuring = self._watch.checked_plan is not None and not self._is_copying()
-                if not is_measuring:
+                if not is_measuring and not self._watch.is_settling:
                     self._automatic_plan = proposal.id
                     await self._make(self._unpinned(proposal.moves))
             elif proposal.id != self._proposed:
                 self._proposed = proposal.id
                 moves = [move.event_fields() for move in proposal.moves]
                 self._events.record(PLANNED, f"plan {proposal.id}", proposal.moves[0].reason, moves=moves)
+
+    async def _elect_preferred_leaders(self) -> None:
+        if count := await self._controller.periodic_tasks.elect_preferred_leaders():
+            log.info("balancer: preferred leaders elected for %d partitions to relieve an overload", count)
+            self._watch.restored()
+            await self._evaluate(step=False)  # so that the status no longer reports a pending election
 
     # -- requests of operators ------------------------------------------------------------------------------------
 
@@ -290,13 +317,17 @@ class BalancerService:
         balancer, image = await self._of_this_term(), self._quorum.image
         mode = self.mode
         disks = await disks_of([broker.id for broker in image.brokers.values() if broker.active], self._dependencies)
-        outlook = (await self._recent_outlook() if self._watch.needs_recent_load else None) or self.outlook()
+        outlook = await self._recent_outlook() if self._watch.needs_recent_load else None
+        if outlook is None:
+            await self._refresh_outlook()
+            outlook = self.outlook()
         image, now_ms = self._quorum.image, self._runtime.clock.wall_ms()
+        facts = {broker.id: self._node_of(broker) for broker in image.brokers.values()}
 
         def work() -> Evaluation:
             from sprawl.intelligence.balancer.survey import survey
 
-            found = survey(image, outlook, disks, self._node_of)
+            found = survey(image, outlook, disks, lambda broker: facts[broker.id])
             return Evaluation(now_ms, outlook, found, balancer.poll(now_ms, found, mode, step=step))
 
         self.last = await self._runtime.in_thread(work)
@@ -313,6 +344,7 @@ class BalancerService:
             setting_of(image, broker.id, CAPACITY, static.sprawl_capacity_network_bytes),
             host_label(broker),
             self._loads.get(broker.id),
+            static.auto_leader_rebalance_enable and broker.id not in self._controller.periodic_tasks.ineligible_leaders,
         )
 
     async def _make(self, moves: Iterable[BalancerMove]) -> PlanResult:
@@ -330,7 +362,9 @@ class BalancerService:
                 break
             balancer.move_history.add(made)
             done.made.append(made)
-        if done.made:
+        if done.made and done.made[0].undoes:
+            self._watch.restored()
+        elif done.made:
             self._watch.moved(
                 done.made[0].plan, is_for_load=any(move.foreseen.source is not None for move in done.made)
             )

@@ -7,7 +7,7 @@ loads or capacities are unknown, and a broker that does not report its disk gets
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass, replace
 from typing import Final
 from uuid import UUID
@@ -22,6 +22,7 @@ from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, Move, Part
 from sprawl.cluster.metadata.pinned_topics import pinned_topics
 from sprawl.intelligence.balancer.cluster import NOBODY, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal
+from sprawl.intelligence.balancer.node_watch import is_disk_bound
 from sprawl.intelligence.balancer.projection import Expected, NodeResource, Outlook
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 from sprawl.intelligence.load.costs import BYTES_IN
@@ -46,6 +47,8 @@ class NodeFacts:
     machine: str = ""
     load: NodeLoad | None = None
     """The broker's latest measurement; None if it was not polled or did not respond."""
+    regains_leadership: bool = True
+    """True if the controller automatically elects the broker wherever it is the preferred leader and in sync."""
 
     @property
     def records_per_batch(self) -> float:
@@ -56,8 +59,7 @@ class NodeFacts:
 
     @property
     def is_disk_bound(self) -> bool:
-        attribution = None if self.load is None else self.load.attribution
-        return attribution is not None and attribution.limit is LoadLimit.DISK
+        return self.load is not None and is_disk_bound(self.load)
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +79,8 @@ class ClusterSurvey:
     """[partition]: True for pinned topics, and for internal ones, whose leaders are also coordinators."""
     remedy: str
     """The best fix for the busiest broker other than moves or more brokers, from its load attribution; may be empty."""
+    awaits_preferred_leaders: bool
+    """True if automatic preferred leader election is about to change leaders, for example after a restart."""
 
     def used(self, goal: Goal) -> dict[int, float]:
         """Returns the used part of its capacity for each live broker."""
@@ -136,6 +140,7 @@ def survey(
     pins = pinned_topics(image)
     pinned = np.array([topic.internal or topic.name in pins for topic, _ in found], np.bool_)
     max_replicas = max((len(Move.of(each).original) for topic, each in found if not topic.internal), default=1)
+    electable = {id_ for id_ in fit if facts[id_].regains_leadership}
     return ClusterSurvey(
         nodes=nodes,
         partitions=partitions,
@@ -147,7 +152,14 @@ def survey(
         max_replicas=max_replicas,
         pinned=pinned,
         remedy=remedy(node.load for node in facts.values() if node.load is not None),
+        awaits_preferred_leaders=any(_awaits_preferred_leader(partition, electable) for _, partition in found),
     )
+
+
+def _awaits_preferred_leader(partition: PartitionImage, electable: Set[int]) -> bool:
+    preferred = partition.replicas[0]
+    is_displaced = partition.leader != preferred and preferred in partition.isr
+    return is_displaced and preferred in electable and not Move.of(partition).under_way
 
 
 def _placed(partitions: list[PartitionImage], number: Mapping[int, int]) -> tuple[Integers, Integers, Mask]:

@@ -50,20 +50,20 @@ class ClusterUsage:
         """Bytes per second and part of a core, by step and node."""
 
     def take(self, report: LoadReport) -> None:
+        """May run in a thread during `past`, because it replaces the dictionaries instead of changing them."""
         step = report.minute // STEP_MINUTES
-        if step not in self._steps:
-            self._forget_old(report.minute)
-        self._steps.setdefault(step, {})[report.node] = float(report.load[:2].sum()), report.cpu
+        steps = self._steps if step in self._steps else self._kept(report.minute)
+        usage = float(report.load[:2].sum()), report.cpu
+        self._steps = {**steps, step: {**steps.get(step, {}), report.node: usage}}
 
-    def _forget_old(self, minute: float) -> None:
+    def _kept(self, minute: float) -> dict[int, dict[int, tuple[float, float]]]:
         oldest = (minute - KEPT_MINUTES) // STEP_MINUTES
-        self._steps = {step: nodes for step, nodes in self._steps.items() if step >= oldest}
+        return {step: nodes for step, nodes in self._steps.items() if step >= oldest}
 
     def past(self, now_ms: int) -> Past:
         now = now_ms / MINUTE_MS
-        self._forget_old(now)
         found: dict[str, list[tuple[float, float]]] = {"network": [], "cpu": []}
-        for step, nodes in sorted(self._steps.items()):
+        for step, nodes in sorted(self._kept(now).items()):
             ago = 60 * (now - (step + 0.5) * STEP_MINUTES)
             for resource, used in zip(found.values(), map(sum, zip(*nodes.values(), strict=True)), strict=True):
                 if not math.isnan(used):
@@ -76,12 +76,8 @@ class ClusterLoad:
         self._present: Present | None = None
         self.course = ClusterUsage()
 
-    @property
-    def prepared(self) -> bool:
-        return self._present is not None
-
     def prepare(self) -> Present:
-        """Imports numpy, once. May run in a thread."""
+        """Imports NumPy, once."""
         if self._present is None:
             from sprawl.intelligence.load.present import Present
 

@@ -152,8 +152,11 @@ class LoadReporter:
         """True if the node had work as a follower in the last minute."""
 
     def recent(self) -> bytes | None:
-        """Returns a report of the last twenty seconds, without lags; None before the second measurement."""
-        span = joined(self.meter.recent)
+        """Returns a report of the last twenty seconds, without lags; None before the second measurement.
+
+        May run in a thread during a measurement, because it copies the list of spans, which are immutable.
+        """
+        span = joined(tuple(self.meter.recent))
         return pack(self._node_id, self._minute, replace(span, lags={})) if span.seconds else None
 
     def sampling(
@@ -163,15 +166,20 @@ class LoadReporter:
         partitions: Iterable[Counting],
         cpu_seconds: float | None,
         lags: Lags,
-    ) -> Generator[None, None, bytes | None]:
-        """Takes a measurement, in turns. Returns a report if a minute has ended and there is something to report."""
+    ) -> Generator[None, None, int | None]:
+        """Takes a measurement, yielding regularly. Returns the minute that has just ended, if any, for `close`."""
         yield from self.meter.sampling(now, partitions, cpu_seconds, lags)
         before, self._minute = self._minute, now_ms // MINUTE_MS
-        if before in (-1, self._minute):
-            return None
+        return None if before in (-1, self._minute) else before
+
+    def close(self, minute: int) -> bytes | None:
+        """Returns the report of an ended minute, or None if there is nothing to report.
+
+        May run in a thread, but must finish before the next measurement.
+        """
         span = self.meter.close_minute()
         idle = not any(any(partition[:4]) for partition in span.partitions.values())
-        listed = before % HOUR == self._node_id % HOUR
+        listed = minute % HOUR == self._node_id % HOUR
         was_working, self._works = self._works, self.meter.follows and span.used >= _WORKING
         is_news = span.partitions or span.lags or self._works or was_working
         if idle and self.idle and not is_news and not listed:
@@ -179,5 +187,5 @@ class LoadReporter:
         self.idle = idle
         if listed:
             everything = {key: span.partitions.get(key, PartitionTraffic()) for key in self.meter.led()}
-            span = replace(span, partitions={**span.partitions, **everything}, lags={**span.lags, **lags})
-        return pack(self._node_id, before, span)
+            span = replace(span, partitions={**span.partitions, **everything}, lags={**span.lags, **self.meter.lags})
+        return pack(self._node_id, minute, span)
