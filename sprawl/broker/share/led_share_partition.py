@@ -289,7 +289,7 @@ class LedSharePartition:
             self._timer = None
         wake_at_ms = self.records.wake_at_ms
         if not isinf(wake_at_ms) and self._refusal is None:
-            delay = max(wake_at_ms - self._now_ms(), 0.0) / 1000
+            delay = max(wake_at_ms - self._now_ms(), 1.0) / 1000  # a rounding error must not make the timer spin
             self._timer = asyncio.get_running_loop().call_later(delay, self._expire)
 
     def _expire(self) -> None:
