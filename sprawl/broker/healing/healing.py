@@ -437,7 +437,8 @@ class RingPlacement:
         except dht.TooFewNodes as problem:
             raise ApiError(
                 ErrorCode.INVALID_REPLICATION_FACTOR,
-                f"Unable to replicate the partition {replication_factor} time(s): {problem} that are not drained.",
+                f"Unable to replicate the partition {replication_factor} time(s): {problem}. "
+                "Drained brokers do not count.",
             ) from problem
 
     def _count(self, image: MetadataImage) -> None:

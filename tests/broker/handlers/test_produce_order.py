@@ -36,6 +36,7 @@ class Node:
     def __init__(self) -> None:
         self.config = TopicConfig.of({"cleanup.policy": "compact"})
         self.rules = self.config.append_rules
+        self.flusher = SimpleNamespace(durability=self.config.durability)
         self.log = self
         self.taken: list[int] = []
         """Numbers of records, batch by batch."""

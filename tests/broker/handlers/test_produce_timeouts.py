@@ -28,7 +28,9 @@ class Node:
     """Partition 1 waits for other replicas, the others for this node alone."""
 
     replica = SimpleNamespace(accepting=True, write_if_alone=lambda: None)
-    log = SimpleNamespace(rules=TopicConfig().append_rules)
+    log = SimpleNamespace(
+        rules=TopicConfig().append_rules, flusher=SimpleNamespace(durability=TopicConfig().durability)
+    )
     open_partitions = OpenPartitions()
     topic = "orders"
     latest_producer = 0

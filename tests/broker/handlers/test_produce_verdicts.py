@@ -24,7 +24,9 @@ class Refusing:
     """A router, and the partition that it finds."""
 
     replica = SimpleNamespace(accepting=True, has_leader_lease=True, write_if_alone=lambda: None)
-    log = SimpleNamespace(rules=TopicConfig().append_rules)
+    log = SimpleNamespace(
+        rules=TopicConfig().append_rules, flusher=SimpleNamespace(durability=TopicConfig().durability)
+    )
     open_partitions = OpenPartitions()
     topic = "orders"
     latest_producer = 0

@@ -33,7 +33,7 @@ def test_drained_nodes_are_given_nothing() -> None:
 
 
 def test_with_too_few_nodes_left_the_topic_is_refused() -> None:
-    with pytest.raises(ApiError, match="there are only 2 that are not drained") as refused:
+    with pytest.raises(ApiError, match=r"available brokers \(2\). Drained brokers do not count") as refused:
         placement({1, 2, 3, 4})
     assert refused.value.code is ErrorCode.INVALID_REPLICATION_FACTOR
 

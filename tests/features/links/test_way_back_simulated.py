@@ -48,6 +48,7 @@ class Moved:
                 await order(self.copy, "alter", link_name=LINK, settings={"writes": "forward"})
                 wanted = {"topics": [TOPIC], "quiet": 0, "plan": False}
                 await order(self.copy, "promote", link_name=LINK, **wanted)
+                await asyncio.sleep(0.1)  # the controller responds before the leader has applied the promotion
                 return
             await asyncio.sleep(0.5)
 

@@ -62,8 +62,8 @@ def obstacle(left: Sequence[Placed], broker: int, others: Collection[int], disks
                 (disk.sizes.get((partition.topic, partition.partition), 0) for disk in nodes.values()), default=0
             )
             reason = (
-                f"{name} has {size / _MB:,.0f} MB, and the disk of {_named(free)} has no room for it ({SPARE:.0%} of a "
-                "disk stay free): free or add disk space there, or add a broker"
+                f"{name} has {size / _MB:,.0f} MB, and the disk of {_named(free)} has no room for it ({SPARE:.0%} of "
+                "each disk is kept free): free or add disk space there, or add a broker"
             )
         stuck = stuck or reason
     return stuck
