@@ -40,12 +40,14 @@ class ConsumerCounts:
 class ConsumerTraffic:
     def __init__(self) -> None:
         self._counts: dict[tuple[int, str], ConsumerCounts] = {}
+        self.is_collected = False
+        """True once something calls `end_period` regularly. A broker without `--http` counts nothing."""
 
     def fetched(self, client: ConnectedClient, topic: str, partition: int, size: int, is_new_read: bool) -> None:
         key = (reader_id(client), client.client_id[:LONGEST_NAME])
         counts = self._counts.get(key)
         if counts is None:
-            if len(self._counts) >= _MAX_CONSUMERS:
+            if not self.is_collected or len(self._counts) >= _MAX_CONSUMERS:
                 return
             counts = self._counts[key] = ConsumerCounts(key[1], str(client.principal), client.client_host)
         name = (topic, partition)

@@ -52,6 +52,7 @@ class NodeLoadMetrics:
         self._latency_ms = latency_ms
         self._producers = producers
         self._traffic = traffic
+        traffic.by_topic.consumers.is_collected = True
         self._loop_use = loop_use
         self._now = now
         self._measured_at = now()
