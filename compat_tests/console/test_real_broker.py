@@ -228,12 +228,15 @@ def test_the_pretended_cluster_answers_as_the_api_says(ask: Ask) -> None:
 
     document, cluster = ask("GET", "/v1/openapi.json"), PretendedCluster()
     examples = {"name": "orders.placed", "id": "1"}
+    problems = []
     for pattern in (each for each in cluster.answers if not each.startswith("/v1/schema-registry/")):
         path = re.sub(r"{(\w+)}", lambda part: examples[part[1]], pattern)
         [declared] = [each for each in document["paths"] if _shape(each) == _shape(pattern)]
         operation = document["paths"][declared]["post" if path.endswith("/search") else "get"]
         schema = operation["responses"]["200"]["content"]["application/json"]["schema"]
-        Draft202012Validator({**schema, "components": document["components"]}).validate(cluster.ask(path))
+        validator = Draft202012Validator({**schema, "components": document["components"]})
+        problems += [f"{path} {error.json_path}: {error.message}" for error in validator.iter_errors(cluster.ask(path))]
+    assert not problems, "\n".join(problems)
 
 
 def test_an_order_is_found_by_its_customer_and_sent_again(page: Browser, node: str, ask: Ask) -> None:

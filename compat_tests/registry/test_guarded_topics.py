@@ -98,4 +98,4 @@ def test_java_learns_which_records_are_wrong(broker: SprawlServer) -> None:
             assert line == "appended"
         else:
             assert line.startswith("InvalidRecordException")
-            assert f"record 0 of the batch breaks the subject {kind}-value" in line
+            assert f"record 0 of the batch violates the subject {kind}-value" in line

@@ -530,6 +530,7 @@ class PretendedCluster:
                 "reason": "broker 1 is expected to reach 91% of its network in 15 minutes",
                 "minutes": 15,
                 "foreseen": [0.91, 0.44],
+                "predicted": [0.82, 0.4],
                 "came": None,
                 "undoes": None,
             }
@@ -543,6 +544,7 @@ class PretendedCluster:
             "foreseen_by": "model",
             "held": "",
             "worst": 0.91,
+            "pinned": [],
             "nodes": [
                 {"id": id_, "cpu": 0.2 + 0.07 * id_ % 0.3, "network": (0.82, 0.41, 0.52, 0.38, 0.44)[id_ - 1]}
                 for id_ in range(1, 6)
