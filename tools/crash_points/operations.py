@@ -48,10 +48,11 @@ async def _append(stage: StorageStage, disk: SimulatedDisk) -> None:
 async def _append_under_quota(stage: StorageStage, disk: SimulatedDisk) -> None:
     """Lets a quota cut a frame short, and writes other records to the offsets of the refused ones."""
     disk.quota_block = stage.rng.choice((256, 512))
+    disk.quota_shortfall = stage.rng.choice((0, 1))  # one byte leaves all entries of the frame intact
     while not any(log.full for log in stage.logs.values()):
         await stage.write(1, everywhere=True)
     await asyncio.sleep(0.05)
-    disk.quota_block = None
+    disk.quota_block, disk.quota_shortfall = None, 0
     while any(log.full for log in stage.logs.values()):
         await asyncio.sleep(0.1)
 

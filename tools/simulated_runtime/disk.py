@@ -176,6 +176,8 @@ class SimulatedDisk:
     def __init__(self, rng: random.Random) -> None:
         self.capacity = 1 << 40
         self.used = 0
+        self.quota_shortfall = 0
+        """Bytes by which each write that extends a file exceeds the quota; 0 leaves that to `quota_block`."""
         self.quota_block: int | None = None
         """If set, a quota keeps each file within its last block of this size. The free space does not show that."""
         self.sync_seconds = (0.0003, 0.004)
@@ -222,6 +224,7 @@ class SimulatedDisk:
     def heal(self) -> None:
         self.slowness = 1.0
         self.quota_block = None
+        self.quota_shortfall = 0
         self.failing_syncs = self.failing_reads = self.failing_appends = 0
 
     def lose_power(self) -> None:
@@ -253,6 +256,8 @@ class SimulatedDisk:
 
     def within_quota(self, inode: Inode, end: int) -> int:
         """Returns how far a write may go that would end at `end`."""
+        if self.quota_shortfall:
+            return min(end, max(len(inode.data), end - self.quota_shortfall))
         return end if self.quota_block is None else min(end, -(-len(inode.data) // self.quota_block) * self.quota_block)
 
     def give_space(self, size: int) -> None:

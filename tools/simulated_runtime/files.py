@@ -63,15 +63,16 @@ class SimulatedFile:
         assert offset <= self.size, "files have no holes"
         disk = self._process.node.disk
         disk.fail_append(self._path)
-        if (allowed := disk.within_quota(self._inode, offset + len(data)) - offset) < len(data):
-            self.write_at(offset, data[:allowed])
-            raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT), self._path)
+        wanted = len(data)
+        data = data[: disk.within_quota(self._inode, offset + wanted) - offset]
         if (growth := offset + len(data) - self.size) > 0:
             disk.take_space(growth, self._path)
         self._inode.write_at(offset, bytes(data))
         self._inode.modified_ms = self._process.clock.wall_ms()
         self._process.loop.charge(_SECONDS_PER_APPEND + len(data) * _SECONDS_PER_BYTE)
         self._process.trace(Event.APPEND, len(data), zlib.crc32(data))
+        if len(data) < wanted:
+            raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT), self._path)
 
     def read_now(self, offset: int, size: int) -> bytes | bytearray | None:
         self._check()
