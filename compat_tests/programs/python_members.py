@@ -69,10 +69,17 @@ PYTHON = {
 
 def kafka_python(number):
     from kafka import KafkaConsumer
+    from kafka.errors import RetriableError
 
     settings = dict(setting.replace(".", "_").split("=") for setting in SETTINGS)
-    for message in KafkaConsumer(NAME, **PYTHON | settings):
-        handle(message.partition, message.offset)
+    consumer = KafkaConsumer(NAME, **PYTHON | settings)
+    while True:
+        try:
+            for message in consumer:
+                handle(message.partition, message.offset)
+        except RetriableError as error:
+            # kafka-python 3.0 raises this if FindCoordinator and the next Metadata request both go to a dead broker.
+            logging.warning("polling again after %r", error)
 
 
 def aiokafka(number):
@@ -86,6 +93,13 @@ def aiokafka(number):
     asyncio.run(read())
 
 
+def exit_process(failure):
+    """A member whose thread has ended would keep its partitions, because its client still sends heartbeats."""
+    threading.__excepthook__(failure)
+    os._exit(1)
+
+
 logging.basicConfig()
+threading.excepthook = exit_process
 for member in range(3):
     threading.Thread(target=globals()[CLIENT], args=(member,)).start()
