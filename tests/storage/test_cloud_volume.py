@@ -136,13 +136,13 @@ def test_saturated_volume_gets_medium_batches_once(machine):
 
 def test_gathering_stops_if_the_batches_still_need_the_write_ahead_log():
     policy = GatheringPolicy()
-    policy.record_saturation(0)
+    policy.record_congestion(0)
     policy.record_round(direct_bytes=900, logged_bytes=100, now=1)
     assert policy.is_active(1)
     policy.record_round(direct_bytes=100, logged_bytes=900, now=2)
-    policy.record_saturation(3)
+    policy.record_congestion(3)
     assert not policy.is_active(3)
-    policy.record_saturation(7)
+    policy.record_congestion(7)
     assert policy.is_active(7)
     assert not policy.is_active(67), "the volume may have capacity again"
 

@@ -42,7 +42,7 @@ class GatheringPolicy:
     def is_active(self, now: float) -> bool:
         return now < self._until
 
-    def record_saturation(self, now: float) -> None:
+    def record_congestion(self, now: float) -> None:
         if now >= self._retry_at:
             self._until = now + _MAX_PERIOD_SECONDS
             self._retry_at = self._until + _TRIAL_SECONDS
@@ -78,7 +78,7 @@ class Gathering:
             if now - self._checked_at > _MAX_WAIT_SECONDS:
                 self._checked_at = now
                 if self._volume.is_congested:
-                    self._policy.record_saturation(now)
+                    self._policy.record_congestion(now)
             return False
         if not self._logs:
             asyncio.get_running_loop().call_later(_POLL_SECONDS, self._poll, 0, now + _MAX_WAIT_SECONDS)

@@ -152,7 +152,7 @@ class WriteAheadLog:
         self.round = Round()
         self._gathering = Gathering(volume, runtime.clock.monotonic, self._enqueue)
         self._rotation = RotationProgress(wal_segment_bytes)
-        self._rotation_problem = ""
+        self._rotation_fails = False
         self._held_since: float | None = None
         """Time since which `_due_for_sync` has waited for the rotation; None if it does not."""
         self.replay = Replay(runtime, directory)
@@ -203,7 +203,7 @@ class WriteAheadLog:
         wal_segment = self._wal_segment
         if wal_segment is None or wal_segment.has_ended or self._failed:
             return False
-        if self._rotation_problem and self._is_ahead_of_rotation:
+        if self._rotation_fails and self._is_ahead_of_rotation:
             return False
         now = self._runtime.clock.monotonic()
         if now >= self._has_room_until:
@@ -352,7 +352,7 @@ class WriteAheadLog:
                     await _write_segments(self._wal_segment)
                     if (
                         self._wal_segment_is_due.is_set()
-                        or self._rotation_problem
+                        or self._rotation_fails
                         or clock.monotonic() - wal_segment_began >= _WAL_SEGMENT_SECONDS
                     ):
                         await self._next_wal_segment()
@@ -360,14 +360,14 @@ class WriteAheadLog:
                         self._wal_segment_has_ended.set()
                         wal_segment_began = clock.monotonic()
                     await self._sync_receipts(self._wal_segment)
-                self._rotation_problem = ""
+                self._rotation_fails = False
                 await set_within(self._wal_segment_is_due, _WRITE_SECONDS)
             except (ApiError, OSError) as error:
-                if not self._rotation_problem:
+                if not self._rotation_fails:
                     log_.error("cannot rotate the write-ahead log, so produce latency may rise; retrying: %s", error)
-                self._rotation_problem = str(error) or repr(error)
+                self._rotation_fails = True
                 self._resume_frames()
-            if self._rotation_problem:
+            if self._rotation_fails:
                 await sleep(_WRITE_SECONDS)
 
     async def overwrite(self) -> None:

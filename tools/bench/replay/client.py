@@ -11,6 +11,7 @@ import select
 import socket
 import struct
 import time
+from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -108,7 +109,7 @@ def _producer_id(port: int) -> int:
     return int(until("a producer ID", granted, _TIMEOUT_SECONDS, pause=0.1).producer_id)
 
 
-class _Line:
+class _Line(ABC):
     """A non-blocking connection that passes each response to `on_response`."""
 
     def __init__(self, port: int) -> None:
@@ -138,8 +139,8 @@ class _Line:
             self.on_response(received)
             del received[:end]
 
-    def on_response(self, frame: bytearray) -> None:
-        raise NotImplementedError
+    @abstractmethod
+    def on_response(self, frame: bytearray) -> None: ...
 
 
 class _ReplayProducer(_Line):
