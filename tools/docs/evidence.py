@@ -6,14 +6,16 @@ from tools.trial import stored_trials
 
 _HEAD = """# Evidence
 
-The last results of the trials that take too long for `make test`. [Simulation](inside/simulation.md) and
-[chaos tests](inside/chaos.md) describe what they check. A result holds for its commit, not for later ones.
+This page lists the results of Sprawl's long-running tests, such as crash, failover and power-failure tests, which take
+too long for `make test`. Each result applies to the commit in its row. [Simulation](inside/simulation.md) and
+[chaos tests](inside/chaos.md) describe what the tests check.
 
-This page is generated. To repeat a trial and store its result, run `python -m tools.trial "NAME" -- COMMAND`.
-Trials that ran in parts have a summary in place of their last line. Many of Kafka's own request tests do not pass,
-because of [known differences](differences.md#in-answers).
+Kafka's own request tests are not in the table. Many of them fail because of
+[known differences](differences.md#differences-in-responses).
 
-| trial | outcome | last line of its output | commit | day | command |
+This page is generated. To run a test and store its result, use `python -m tools.trial "NAME" -- COMMAND`.
+
+| test | outcome | summary | commit | date | command |
 |---|---|---|---|---|---|
 """
 

@@ -30,11 +30,12 @@ be version 2.1 or later. See the [tested clients](compatibility.md).
 
 By default, clients can use **{served} of {all}** APIs. This count excludes GetTelemetrySubscriptions and PushTelemetry,
 which are supported, but advertised only when the broker can export [client telemetry](monitoring.md#client-telemetry).
-The table lists the versions that a broker advertises, followed by Kafka's where they differ. *Between nodes* marks APIs
+
+The table lists the versions that a broker accepts, followed by Kafka's where they differ. *Between nodes* marks APIs
 that are restricted to the cluster's own brokers, and a dash marks those that are not advertised.
 
-**Produce versions 0 to 2 are advertised but rejected**, so clients must use version 3 or later. The broker advertises
-them only because librdkafka requires the range to start at 0 (KAFKA-18659).
+**Produce requires version 3 or later**, as in Kafka 4. ApiVersions also advertises versions 0 to 2, because librdkafka
+requires the range to start at 0 (KAFKA-18659), but the broker rejects them.
 
 """
 
@@ -71,7 +72,9 @@ def _served(key: int, served: Mapping[int, VersionRange]) -> str:
         return "between nodes"
     if key not in served:
         return "-"
-    versions, of_kafka = _range(served[key].lowest, served[key].highest), _declared(REQUESTS[ApiKey(key)])
+    api = REQUESTS[ApiKey(key)]
+    lowest_accepted = max(served[key].lowest, api.MIN_VERSION)  # Produce advertises versions that it rejects
+    versions, of_kafka = _range(lowest_accepted, served[key].highest), _declared(api)
     return versions if versions == of_kafka else f"{versions} (Kafka: {of_kafka})"
 
 
