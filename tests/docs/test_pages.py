@@ -31,6 +31,13 @@ USUAL_TERMS = {
     "poison pill": "how-to/consumer-behind.html",
     "ZooKeeper": "differences.html",
 }
+TERMS_IN_HEADINGS = {
+    "failover": "cluster.md",
+    "replication factor": "cluster.md",
+    "authentication": "security.md",
+    "disaster recovery": "operations.md",
+    "consumer lag": "how-to/consumer-behind.md",
+}
 
 
 def test_generated_pages_are_current() -> None:
@@ -58,6 +65,13 @@ def test_the_site_builds_without_a_dead_link(tmp_path: Path) -> None:
     for term, page in USUAL_TERMS.items():
         texts = (f"{part['title']} {part['text']}" for part in sections if part["location"].startswith(page))
         assert any(term in text for text in texts), f"a search for {term} does not find {page}"
+
+
+@pytest.mark.parametrize(("term", "page"), TERMS_IN_HEADINGS.items())
+def test_a_common_search_term_is_in_a_heading_of_its_page(term: str, page: str) -> None:
+    """The site's search ranks a match in a heading far above any number of matches in the text."""
+    headings = re.findall(r"^#+ (.+)$", (DOCS / page).read_text("utf-8"), re.MULTILINE)
+    assert any(term in heading.lower() for heading in headings)
 
 
 def test_the_manual_says_what_to_do_about_each_alert() -> None:
