@@ -32,6 +32,8 @@ USUAL_TERMS = {
     "ZooKeeper": "differences.html",
 }
 TERMS_IN_HEADINGS = {
+    "throughput": "performance.md",
+    "p99": "performance.md",
     "failover": "cluster.md",
     "replication factor": "cluster.md",
     "authentication": "security.md",
