@@ -67,5 +67,5 @@ def correlation_id_of(response: Buffer) -> int:
     """Raises `ProtocolError`."""
     head = window(response, 0, _ID_BYTES)
     if len(head) < _ID_BYTES:
-        raise ProtocolError("a response with a truncated header")
+        raise ProtocolError("the response has a truncated header")
     return read_i32_be(head, 0)

@@ -171,9 +171,9 @@ def read_header(buf: Buffer, pos: int = 0) -> BatchHeader:
     if header.magic != MAGIC:
         raise ProtocolError(f"record batch magic {header.magic} is not supported; only version {MAGIC} is")
     if not HEADER_SIZE <= header.size <= left:
-        raise ProtocolError(f"a batch of {header.size} bytes with only {left} left")
+        raise ProtocolError(f"invalid batch size: {header.size} bytes declared, {left} available")
     if header.last_offset_delta < 0:
-        raise ProtocolError(f"a last offset delta of {header.last_offset_delta}")
+        raise ProtocolError(f"invalid last offset delta {header.last_offset_delta}")
     return header
 
 

@@ -83,9 +83,9 @@ def read_varint(buf: Buffer, pos: int) -> tuple[int, int]:
             break
         shift += 7
         if shift > 28:
-            raise ProtocolError("a varint of more than 32 bits")
+            raise ProtocolError("a varint is longer than 32 bits")
     if value >= 1 << 32:
-        raise ProtocolError("a varint of more than 32 bits")
+        raise ProtocolError("a varint is longer than 32 bits")
     return value, pos
 
 

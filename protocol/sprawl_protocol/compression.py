@@ -292,7 +292,7 @@ def _decompress_snappy(view: memoryview, limit: int) -> Buffer:
         (size,) = _XERIAL_LENGTH.unpack_from(view, pos)
         pos += _XERIAL_LENGTH.size
         if not 0 < size <= len(view) - pos:
-            raise ProtocolError(f"a snappy block of {size} bytes with only {len(view) - pos} left")
+            raise ProtocolError(f"a snappy block declares {size} bytes, but only {len(view) - pos} remain")
         out += _snappy_block(view[pos : pos + size], len(out), limit)
         pos += size
     return out

@@ -72,7 +72,7 @@ def read_contents(
     `TooMuchWorkError` at the `limit`.
     """
     if not 0 < count * MIN_RECORD_BYTES <= len(content):
-        raise ProtocolError(f"{count} records in {len(content)} bytes")
+        raise ProtocolError(f"invalid record count {count} for a batch with {len(content)} bytes of records")
     if limit is None:
         limit = WorkLimit()
     if count > FEW_RECORDS and not _IS_COMPILED:
@@ -132,7 +132,7 @@ class _VarintReader:
     def _read_long(self, max_bytes: i64) -> i64:
         value, end = read_varint(self._window, self.at - self._start)
         if self._start + end - self.at > max_bytes:
-            raise ProtocolError(f"a varint of more than {max_bytes} bytes")
+            raise ProtocolError(f"a varint is longer than {max_bytes} bytes")
         self.at = self._start + end
         return value
 
@@ -199,18 +199,18 @@ def read_in_a_loop(content: Buffer, count: i64, limit: WorkLimit, *, gaps: bool,
 
 def _skip_record_headers(reader: _VarintReader, count: i64, end: i64, limit: WorkLimit) -> None:
     if not 0 <= count <= end - reader.at:
-        raise ProtocolError(f"{count} record headers with only {end - reader.at} bytes left")
+        raise ProtocolError(f"a record declares {count} headers, but only {end - reader.at} bytes remain")
     limit.spend(count * _STEP_NS)
     for _ in range(count):
         size = reader.read(_INT_BYTES)
         if size < 0:
-            raise ProtocolError("a record header without a name")
+            raise ProtocolError("a record header has no name")
         reader.at += size
         size = reader.read(_INT_BYTES)
         if size >= 0:
             reader.at += size
         elif size != -1:
-            raise ProtocolError(f"a record header's value of {size} bytes")
+            raise ProtocolError(f"a record header's value has the invalid length {size}")
 
 
 def _listed(column: Sequence[int] | Column) -> Sequence[int]:
@@ -235,7 +235,7 @@ def read_varint(content: Buffer, at: int) -> tuple[int, int]:
                 break
             shift += 7
             if shift > 63:
-                raise ProtocolError("a varint of more than 64 bits")
+                raise ProtocolError("a varint is longer than 64 bits")
         if value >= 1 << 64:
-            raise ProtocolError("a varint of more than 64 bits")
+            raise ProtocolError("a varint is longer than 64 bits")
     return (value >> 1) ^ -(value & 1), at

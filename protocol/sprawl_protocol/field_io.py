@@ -69,7 +69,7 @@ def uuid_of(raw: bytes) -> UUID:
 
 
 def bad_length(length: int, left: int) -> NoReturn:
-    raise ProtocolError(f"a length of {length} with only {left} bytes left")
+    raise ProtocolError(f"invalid length {length}: {left} bytes remain")
 
 
 def bad_tag(tag: int, previous: int) -> NoReturn:

@@ -105,12 +105,12 @@ def parse_request_header(frame: Buffer) -> FrameHeader:
     if length >= 0:
         end = body + length
         if end > len(frame):
-            raise ProtocolError(f"a client ID of {length} bytes with only {len(frame) - body} left")
+            raise ProtocolError(f"the client ID declares {length} bytes, but only {len(frame) - body} remain")
         data = window(frame, 0, end)[body:end]
         client_id = data.decode("utf-8", "replace") if length <= MAX_UNCHECKED_BYTES else decode_string(data)
         body = end
     elif length != -1:
-        raise ProtocolError(f"a client ID of length {length}")
+        raise ProtocolError(f"invalid client ID length {length}")
     flexible = _FLEXIBLE.get(api_key)
     if flexible is not None and flexible[0] <= api_version <= flexible[1]:
         body = behind_tags(frame, body)
@@ -124,7 +124,7 @@ def behind_tags(frame: Buffer, pos: int) -> int:
             return pos + 1
         count, pos = read_varint(frame, pos)
         if count * 2 > len(frame) - pos:
-            raise ProtocolError(f"{count} tagged fields with only {len(frame) - pos} bytes left")
+            raise ProtocolError(f"the header declares {count} tagged fields, but only {len(frame) - pos} bytes remain")
         for _ in range(count):
             _, pos = read_varint(frame, pos)
             size, pos = read_varint(frame, pos)
@@ -277,7 +277,7 @@ class FrameReader:
     def _why_not(self, head: bytes) -> str:
         size: int = read_i32_be(head, 0)
         wrong = (
-            f"a frame of {size} bytes"
+            f"invalid frame size {size}"
             if size < 0
             else f"a frame of {size} bytes exceeds the limit of {self.max_frame} (socket.request.max.bytes, or less "
             "before authentication)"

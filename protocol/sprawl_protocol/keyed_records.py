@@ -129,7 +129,7 @@ def _read_in_a_loop(content: bytes, at: int, count: int) -> KeyedRecords:
             elif size == -1:
                 keys.append(None)
             else:
-                raise ProtocolError(f"a key of {size} bytes")
+                raise ProtocolError(f"invalid key length {size}")
             size = content[at]
             if size < 0x80:
                 size, at = (size >> 1) ^ -(size & 1), at + 1
@@ -142,7 +142,7 @@ def _read_in_a_loop(content: bytes, at: int, count: int) -> KeyedRecords:
             elif size == -1:
                 tombstones.append(index)
             else:
-                raise ProtocolError(f"a value of {size} bytes")
+                raise ProtocolError(f"invalid value length {size}")
             if not at < end <= total:
                 raise ProtocolError(f"a record's fields end at byte {at}, and the record at {end} of {total}")
             at = end

@@ -106,7 +106,7 @@ class Length(construct.Construct):
 def _fixed(field: construct.FormatField, stream: io.BytesIO) -> Any:
     size = field.sizeof()
     if bytes_left(stream) < size:
-        raise ProtocolError(f"{size} bytes wanted with only {bytes_left(stream)} left")
+        raise ProtocolError(f"expected {size} bytes, but only {bytes_left(stream)} remain")
     return field.parse_stream(stream)
 
 
@@ -219,7 +219,7 @@ class Sequence(construct.Construct):
         if count == NULL:
             return None
         if count * self.minimum > bytes_left(stream):
-            raise ProtocolError(f"{count} array elements with only {bytes_left(stream)} bytes left")
+            raise ProtocolError(f"an array declares {count} elements, but only {bytes_left(stream)} bytes remain")
         return [self.element._parse(stream, context, path) for _ in range(count)]
 
     def _build(self, obj: list[Any] | None, stream: io.BytesIO, context: Any, path: str) -> list[Any] | None:

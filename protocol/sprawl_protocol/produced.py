@@ -104,7 +104,8 @@ def read_produced(buf: Buffer) -> BatchHeader:
     if header.record_count <= 0 or header.last_offset_delta != header.record_count - 1:
         raise ApiError(
             ErrorCode.INVALID_RECORD,
-            f"a batch of {header.record_count} records whose last offset delta is {header.last_offset_delta}",
+            f"the batch's record count {header.record_count} is invalid for its last offset delta "
+            f"{header.last_offset_delta}",
         )
     if header.attributes & ~(CODEC_MASK | TRANSACTIONAL) or header.codec_number >= len(_CODEC_BY_NUMBER):
         _reject_attributes(header)
@@ -151,7 +152,7 @@ def _reject_header(buf: Buffer) -> NoReturn:
         )
     if announced > size:
         raise ApiError(ErrorCode.INVALID_RECORD, f"the batch declares {announced} bytes, but only {size} were received")
-    raise ApiError(ErrorCode.INVALID_RECORD, "a batch with a negative last offset delta")
+    raise ApiError(ErrorCode.INVALID_RECORD, "the batch has a negative last offset delta")
 
 
 def _reject_attributes(header: BatchHeader) -> NoReturn:
@@ -239,7 +240,9 @@ def _check_contents(
     base = header.base_timestamp
     oldest, newest = base + found.oldest, base + found.newest
     if oldest < INT64_MIN or newest > INT64_MAX:
-        raise ApiError(ErrorCode.INVALID_TIMESTAMP, f"timestamps from {oldest} to {newest}")
+        raise ApiError(
+            ErrorCode.INVALID_TIMESTAMP, f"record timestamps from {oldest} to {newest} exceed the 64-bit range"
+        )
     ahead, behind = rules.message_timestamp_after_max_ms, rules.message_timestamp_before_max_ms
     is_untimely = (newest - now_ms > ahead or now_ms - oldest > behind) and not rules.log_append_time
     if is_untimely or (len(found.keyless) and rules.compacts):

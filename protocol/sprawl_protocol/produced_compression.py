@@ -91,7 +91,7 @@ def _one_snappy_stream(data: memoryview, limit: WorkLimit) -> bytearray | None:
             runs.append(data[start:at])
             at = start = at + len(XERIAL_HEADER)
         else:
-            raise ProtocolError(f"a snappy block of {size} bytes")
+            raise ProtocolError(f"invalid snappy block size {size}")
         blocks = _count_block(blocks, limit)
     if at > len(data):
         raise ProtocolError(f"snappy data of {len(data)} bytes ends within a block")

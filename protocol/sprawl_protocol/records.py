@@ -99,7 +99,7 @@ def records_in(content: memoryview, header: BatchHeader, count: int) -> Iterator
             size, at = read_varint(content, at)
             end = at + size
             if size < 0 or end > len(content):
-                raise ProtocolError(f"a record of {size} bytes with only {len(content) - at} left")
+                raise ProtocolError(f"a record declares {size} bytes, but only {len(content) - at} remain")
             timestamp, at = read_varint(content, at + 1)
             timestamp += base_timestamp
             offset, at = read_varint(content, at)
@@ -111,7 +111,7 @@ def records_in(content: memoryview, header: BatchHeader, count: int) -> Iterator
                 extra = []
                 at += 1
             if at != end:
-                raise ProtocolError(f"a record of {size} bytes whose fields take {size + at - end}")
+                raise ProtocolError(f"a record declares {size} bytes, but its fields take {size + at - end}")
             if append_time is not None:
                 timestamp = append_time
             elif not INT64_MIN <= timestamp <= INT64_MAX:
@@ -154,11 +154,11 @@ def _field(content: memoryview, at: int, end: int) -> tuple[memoryview | None, i
     size, at = read_varint(content, at)
     if size < 0:
         if size != -1:
-            raise ProtocolError(f"a field of {size} bytes")
+            raise ProtocolError(f"invalid field length {size}")
         return None, at
     after = at + size
     if after > end:
-        raise ProtocolError(f"a field of {size} bytes with only {end - at} left")
+        raise ProtocolError(f"a field declares {size} bytes, but only {end - at} remain")
     return content[at:after], after
 
 

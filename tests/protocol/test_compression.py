@@ -270,7 +270,7 @@ def test_no_data_are_refused(codec: Codec) -> None:
 
 @pytest.mark.parametrize("size", [-1, 0, 1000])
 def test_a_snappy_block_of_impossible_length_is_refused(size: int) -> None:
-    with pytest.raises(ProtocolError, match=f"block of {size}"):
+    with pytest.raises(ProtocolError, match=f"block declares {size}"):
         decompress(Codec.SNAPPY, b"\x82SNAPPY\x00" + struct.pack(">iii", 1, 1, size) + b"abc")
 
 
