@@ -22,7 +22,7 @@ def test_heat_map_continues_into_the_forecast_and_keys_stay_text(page: Browser) 
     cluster.answers["/v1/hotspots"] = lambda: answer
     with served(cluster) as url:
         page.open(f"{url}/console/#/")
-        page.shows("<b>tenant</b>", "(hidden) 20%", "shop-7", "its time has passed")
+        page.shows("<b>tenant</b>", "(hidden) 20%", "shop-7", "the predicted time has passed")
         cells = page.run(
             "return [...document.querySelector('.heat div').children].map((i) => [i.className, +i.style.opacity])"
         )

@@ -312,7 +312,11 @@ def test_a_group_is_paused_and_shows_the_member_that_still_reads(page: Browser) 
         page.open(f"{url}/console/#/groups/orders-reader")
         page.click("button", "Pause")
         page.click("dialog .primary")
-        page.shows("by User:ada until a resume (<b>1800</b>)", "Still with partitions: billing-7@10.0.3.17", "Resume")
+        page.shows(
+            "by User:ada until a resume (<b>1800</b>)",
+            "Members that still have partitions: billing-7@10.0.3.17",
+            "Resume",
+        )
 
 
 def test_the_worst_group_comes_first_and_is_cured_by_a_plan(page: Browser) -> None:

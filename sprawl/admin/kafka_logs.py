@@ -100,7 +100,7 @@ def examine(partition: KafkaPartition, read: Callable[[int], None] = lambda _: N
         found.end = max(found.end, int(partition.segments[-1].stem))
         if found.end < (partition.high_watermark or 0):
             found.damage = (
-                f"{partition.segments[-1]} ends at offset {found.end}, and records up to {partition.high_watermark} "
+                f"{partition.segments[-1]} ends at offset {found.end}, but records up to {partition.high_watermark} "
                 "were committed"
             )
         found.damage = found.damage or _records_elsewhere(partition.path)
@@ -228,9 +228,9 @@ def _next(path: Path, view: memoryview, position: int, due: int) -> BatchHeader 
             return None
         raise _Damage(path, position, str(problem)) from None
     if not check_crc(view, position, header):
-        raise _Damage(path, position, "a batch with a wrong checksum")
+        raise _Damage(path, position, "a batch has a wrong checksum")
     if header.base_offset < due or header.producer_id < -1 or header.magic != MAGIC:
-        raise _Damage(path, position, f"a batch at offset {header.base_offset} where {due} was expected")
+        raise _Damage(path, position, f"a batch starts at offset {header.base_offset} instead of {due}")
     return header
 
 

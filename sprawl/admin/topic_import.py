@@ -221,10 +221,11 @@ class _Import:
             if not found.error_code:
                 if found.base_offset == first:
                     return
-                told = f"{part[0]}-{part[1]}: sent for offset {first}, appended at {found.base_offset}: this broker "
-                raise ClusterRefusedError(
-                    told + "does not support imports, because it changed the offset. Delete the topic"
+                told = (
+                    f"{part[0]}-{part[1]}: a batch for offset {first} was appended at offset {found.base_offset}, so "
+                    "this broker "
                 )
+                raise ClusterRefusedError(told + "does not support imports. Delete the topic")
             if found.error_code not in _FOR_A_MOMENT or not tries_left:
                 break
             if client.leaders:

@@ -130,9 +130,12 @@ def _drop(topic: str, level: Level, shortfall: TrafficShortfall) -> TrafficDrop:
     seconds = shortfall.minutes * 60
     cause = f"topic {topic} received {shortfall.records:,.0f} records in {duration_text(seconds)}, "
     if shortfall.limit is None:
-        cause += f"after {shortfall.usual / shortfall.minutes:,.0f} a minute"
+        cause += f"down from {shortfall.usual / shortfall.minutes:,.0f} per minute"
     else:
-        cause += f"where {shortfall.usual:,.0f} are usual at this time. Its learned limit is {shortfall.limit:.0%}"
+        cause += (
+            f"compared with the usual {shortfall.usual:,.0f} at this time. Its learned threshold is "
+            f"{shortfall.limit:.0%} of the usual traffic"
+        )
     return TrafficDrop(
         kind="traffic-dropped",
         level=level,

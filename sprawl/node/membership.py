@@ -347,7 +347,11 @@ class Membership:
             self._controller.brokers.heartbeats.died(node_id)
         if self._found_dead.get(node_id) is not dead:
             self._found_dead[node_id] = dead
-            verdict = "process is gone" if dead else "silent, keeps its partitions until its session expires"
+            verdict = (
+                "its process has exited"
+                if dead
+                else "not responding, but keeps its partitions until its session expires"
+            )
             log.info("broker %d: %s (%s)", node_id, verdict, problem)
 
     def _doubts_life_of(self, gossip: Gossip, node_id: int) -> bool:

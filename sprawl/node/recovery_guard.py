@@ -106,7 +106,7 @@ class RecoveryGuard:
         try:
             other = msgspec.json.decode(history, type=RecoveryHistory) if history else RecoveryHistory()
         except msgspec.DecodeError as problem:
-            raise PeerRefused(f"the recoveries of {peer} cannot be read: {problem}") from problem
+            raise PeerRefused(f"the quorum recovery history of {peer} cannot be read: {problem}") from problem
         own = self._own()
         if own.is_rival_of(other):
             raise self._reject_rival(peer, own, other)

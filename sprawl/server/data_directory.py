@@ -139,7 +139,10 @@ def check_single(config: BrokerConfig) -> None:
 
 def _check_not_moving(top: str, runtime: Runtime) -> None:
     if (node_id := moving_node(top, runtime)) is not None:
-        reason = f"the move to {directory_of(top, node_id)} was interrupted. `sprawl start --nodes N` completes it."
+        reason = (
+            f"moving the broker's data to {directory_of(top, node_id)} was interrupted. `sprawl start --nodes N` "
+            "completes it."
+        )
         raise ConfigError("log.dirs", top, reason)
 
 

@@ -130,7 +130,7 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
         yield from _losses(partitions)
     if any(part.fate is not PartitionFate.COMPLETE for part in plan.partitions):
         yield "Warning: transactions committed after the last record of such a partition may be incomplete."
-        yield "  Other partitions keep their part. Before consumers start, compare the topics and group offsets that"
+        yield "  Their records in other partitions remain. Before consumers start, compare the topics and offsets that"
         yield "  your transactions write together, and produce the missing records again."
         yield "Warning: new records reuse the offsets of lost ones. Groups and share groups that are past these offsets"
         yield "  would skip them: rewind such groups with `sprawl-admin group seek` before producers start."
@@ -168,7 +168,7 @@ def _losses(partitions: Sequence[SurvivingPartition]) -> Iterator[str]:
         elif part.end_offset is None:
             yield f"  {name}: continues with the records on broker {' or '.join(map(str, part.eligible))}"
         elif part.end_offset:
-            yield f"  {name}: has the records before offset {part.end_offset}, and continues there"
+            yield f"  {name}: has the records before offset {part.end_offset}, and resumes from that offset"
             if part.may_diverge:
                 yield "    A later leader may have acknowledged different records at the last of these offsets."
         else:

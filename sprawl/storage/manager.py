@@ -328,7 +328,7 @@ class LogManager:
                 segment.file.close()
             await self._disk.run(begin_reset, self._files, path, start)
             return await self._recover(path, index, config, place)
-        found.damaged = found.damaged or f"its records begin at {start}, its files end at {end}"
+        found.damaged = found.damaged or f"its log start offset is {start}, but its segment files end at offset {end}"
         return found, end
 
     def apply_config(self, log: Log, config: TopicConfig) -> None:

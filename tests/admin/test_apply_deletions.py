@@ -142,7 +142,7 @@ def test_steps_wait_for_a_granted_right_and_precede_its_end(admin):
     plan(admin.apply([{"topics": {"old": None}, "acls": [minimum, deletes]}], "--yes"))
     creates = {"principal": "User:ANONYMOUS", "allow": "create", "topic": "new"}
     documents = [{"claims": {"topics": "*", "principals": "*"}, "topics": {"new": None}, "acls": [minimum, creates]}]
-    assert "a claim covers all principals" in admin.apply(documents, "--yes", "--prune").stdout
+    assert "the files claim the ACLs of all principals" in admin.apply(documents, "--yes", "--prune").stdout
     assert list(admin.state().topics) == ["new"]
 
 

@@ -128,7 +128,7 @@ def test_an_address_of_another_cluster_is_refused(cluster: Cluster) -> None:
     async def ask_elsewhere(session: Session) -> None:
         await session.brokers()
         session._cluster_id = "another"
-        with pytest.raises(ClusterRefusedError, match="does not lead to this broker"):
+        with pytest.raises(ClusterRefusedError, match="cannot tunnel to the requested broker"):
             await session.versions(3)
 
     run(Target((address(cluster),), 60.0), ask_elsewhere)

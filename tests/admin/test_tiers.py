@@ -253,7 +253,7 @@ def test_restore_states_the_time_of_the_oldest_log_end_that_it_uses(place: Place
         (None, ["from 0 on: the backup does not record how many records followed"]),
     ]
     assert (told["known_until"], told["backup_written"]) == ("2023-11-14T22:13:20+00:00", "2023-11-14T22:14:10+00:00")
-    assert "Records committed after 2023-11-14T22:13:20+00:00 may be missing without being listed" in said
+    assert "Records committed after 2023-11-14T22:13:20+00:00 may be missing even if they are not listed" in said
 
 
 def test_the_bucket_passes_to_the_new_cluster_which_can_itself_be_restored(place: Place) -> None:

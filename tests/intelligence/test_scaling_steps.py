@@ -61,7 +61,7 @@ def test_the_next_controller_goes_on_with_what_was_leaving() -> None:
 
 
 def test_a_command_with_a_quote_too_many_is_refused_as_a_setting() -> None:
-    with pytest.raises(ConfigError, match="quotes match"):
+    with pytest.raises(ConfigError, match="balanced quotes"):
         BrokerConfig.of({"sprawl.autoscale.command": "scale 'up"})
 
 

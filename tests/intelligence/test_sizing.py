@@ -38,7 +38,7 @@ def test_sizing_adds_nodes_only_after_two_high_measurements() -> None:
 def test_sizing_names_reason_while_nodes_are_missing() -> None:
     sizing = Sizing()
     assert after(sizing, demand(2.9), 6).reason.startswith(
-        "forecast: 2.9 brokers of CPU within 30 minutes, plus one spare"
+        "forecast: 2.9 brokers' worth of CPU needed within 30 minutes, plus one spare"
     )
     assert after(sizing, demand(2.0), 1, 6 * LOOK).reason == "5 brokers were needed recently"
     assert after(sizing, demand(2.0, nodes=5), 1, 7 * LOOK).reason == "5 brokers are sufficient"

@@ -217,7 +217,7 @@ def test_a_node_that_refuses_connections_is_not_fenced_while_its_heartbeats_arri
         del world.network.listening[f"n{victim}", PORT]  # no new connections; it goes on with those it has
         caplog.clear()
         assert await fenced_after(world, f"n{leader}", victim, 30) == float("inf")
-        assert any(f"broker {victim}: process is gone" in each.getMessage() for each in caplog.records)
+        assert any(f"broker {victim}: its process has exited" in each.getMessage() for each in caplog.records)
 
     with Simulation(2, strict=False) as world:
         cluster = SimulatedCluster(world, 3, SLOW)

@@ -150,7 +150,7 @@ def test_producers_are_back_within_20_seconds_and_the_node_returns(ailment: str,
         assert busy.aside == {victim.node_id}
         await eventually(busy.is_whole, 25)
         [event] = await busy.events("stepped-aside")
-        assert event["reason"].startswith(f"syncs on the disk of broker {victim.node_id} take ")
+        assert event["reason"].startswith(f"fsyncs on the disk of broker {victim.node_id} take ")
         assert sorted(event["sync_ms"].values())[1] < 10 < 400 <= event["sync_ms"][str(victim.node_id)]
         assert len(await busy.events("stepped-back")) == 1
         assert f"leader broker {victim.node_id}: slow disk" in [

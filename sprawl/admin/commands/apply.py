@@ -27,7 +27,7 @@ def apply(
         list[str], Argument(help="YAML files, or directories of them. - is standard input.", metavar="FILE...")
     ],
     prune: Annotated[
-        bool, Option("--prune", help="Also delete resources that the files claim but do not list.")
+        bool, Option("--prune", help="Also delete undeclared resources whose names match the `claims` of the files.")
     ] = False,
     check: Annotated[bool, Option("--check", help="Exit with code 7 if the cluster differs from the files.")] = False,
     allow_lockout: Annotated[

@@ -52,7 +52,10 @@ def broker_list(where: Target, output: OutputOption = None, watch: Watch = None)
     async def rows(session: Session) -> list[ListedBroker]:
         brokers = await list_brokers_with_machines(session)
         if silent := [broker.id for broker in brokers if broker.state is BrokerStatus.SILENT]:
-            click.echo(f"incomplete: no response from {brokers_named(silent)}; version and drain unknown", err=True)
+            click.echo(
+                f"incomplete: no response from {brokers_named(silent)}, so version and drain status are unknown",
+                err=True,
+            )
             offline = [broker.id for broker in brokers if not broker.is_active]
             if is_majority_offline(await known_voters(session), offline):
                 click.echo("The metadata quorum has no majority. See: sprawl-admin cluster doctor", err=True)
@@ -174,7 +177,10 @@ def broker_drain(
             "Undelete them, purge them with `topic delete --purge`, or wait until they expire. Then drain again.",
             CONFLICT,
         )
-    click.echo(f"{chosen.name} is empty: you can stop it, and then `unregister` it. It gets no replicas until `resume`")
+    click.echo(
+        f"{chosen.name} is empty: you can stop it, and then `unregister` it. It gets no new replicas until you run "
+        "`broker resume`"
+    )
     click.echo("run `cluster doctor` to check that the remaining hosts can still tolerate a failure")
 
 

@@ -175,7 +175,7 @@ def cluster_restore(
     accept_loss: Annotated[bool, Option("--accept-loss", help="Skip missing and damaged objects.")] = False,
     newest_offsets: Annotated[
         bool,
-        Option("--newest-offsets", help="Do not rewind consumer groups, even if the output of their work is lost."),
+        Option("--newest-offsets", help="Do not rewind consumer groups, even if records that they produced are lost."),
     ] = False,
     force: Annotated[
         bool, Option("--force", help="Take over the bucket without checking that its cluster has stopped.")
@@ -239,7 +239,11 @@ def cluster_restore(
             err=True,
         )
     later = f"Records committed after {report.known_until}" if report.known_until else "Records"
-    click.echo(f"{said}. {later} may be missing without being listed, and so may new topics and schemas", err=True)
+    click.echo(
+        f"{said}. {later} may be missing even if they are not listed as lost. The same applies to new topics "
+        "and schemas",
+        err=True,
+    )
 
 
 def _moment_lines(report: RestoreReport) -> Iterator[str]:

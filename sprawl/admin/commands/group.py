@@ -437,8 +437,8 @@ def group_skip(
     rows = run(where, work, once=yes)  # a second run would skip further records
     show_rows(rows, output)
     if offset is None:
-        doubt = f"offset {rows[0].offset} follows the last commit, but a later record may be the one that fails"
-        click.echo(f"warning: {doubt}; specify that record with --offset", err=True)
+        doubt = f"offset {rows[0].offset} is the first uncommitted record, but the failing record may be a later one"
+        click.echo(f"warning: {doubt}; specify the failing record with --offset", err=True)
     done = f"{group} continues after these records; `group seek --undo` reverts this"
     step = f"--yes applies the plan, and {LIVE_EFFECT}" if live else f"{STOP_FIRST}. Then add --yes to proceed"
     click.echo(done if yes else f"nothing was changed; {step}", err=True)

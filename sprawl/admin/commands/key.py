@@ -106,5 +106,5 @@ def encoding_hint(key: str) -> str:
         ]
         return f" If keys are binary numbers, use --base64 with {' or '.join(forms)}."
     if key.startswith(("{", "[")):
-        return " JSON without a schema must have the same spaces and order as the record's key."
+        return " A JSON key without a schema must match exactly, including whitespace and field order."
     return ""

@@ -62,7 +62,9 @@ Topic = Annotated[str, Argument(complete=completion.topics)]
 Format = Annotated[
     LineFormat,
     Option(
-        "--format", "-f", help="Format of each line. value: the value; keyed: key, separator, value; json: an object."
+        "--format",
+        "-f",
+        help="Format of each line: `value` (the value only), `keyed` (key, separator and value) or `json` (an object).",
     ),
 ]
 Separator = Annotated[

@@ -102,7 +102,11 @@ def tier_reset(
         lost = sum(row.lost_offsets or 0 for row in change.partitions)
         size = sum(row.upload_bytes or 0 for row in change.partitions)
         effect = f"{lost:,} offsets {verb} lost, and {size:,} bytes {verb} uploaded again"
-    outcome = f"started over with {change.url}" if yes else f"nothing was changed; --yes starts over with {change.url}"
+    outcome = (
+        f"reset the cloud tier to {change.url}"
+        if yes
+        else f"nothing was changed; --yes resets the cloud tier to {change.url}"
+    )
     click.echo(f"{outcome}: {effect}", err=True)
 
 
@@ -215,13 +219,15 @@ def tier_verify(
         click.echo(f"not verified, because they are too new to be in the backup: {names}", err=True)
     elif report.age_seconds is None and all(finding.kind is not Trouble.NO_BACKUP for finding in report.findings):
         click.echo(
-            "the age of the backup is unknown, as in a second region, shortly after a broker start or a leader change, "
+            "the age of the backup is unknown. This is expected in a second region, shortly after a broker start or "
+            "a leader change, "
             "or with a broker of version 0.3.0 or older",
             err=True,
         )
     if report.lacks_journals:
         click.echo(
-            "there are no journals, as in a copy in a second region: the newest records of diskless topics are missing",
+            "the newest records of diskless topics are missing, because the bucket has no diskless journals (a "
+            "second region never has them)",
             err=True,
         )
     for step in dict.fromkeys(finding.step for finding in report.findings):

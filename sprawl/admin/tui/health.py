@@ -84,7 +84,7 @@ def backup_state(backup: ClusterBackup) -> tuple[Level, str]:
         return Level.UNKNOWN, "backup age unknown"
     age = seconds_text(backup.age_seconds)
     if excluded := len(backup.topics_without_backup):
-        return Level.ADVICE, f"backup {age} old, lacks {counted(excluded, 'topic')}"
+        return Level.ADVICE, f"backup {age} old, excludes {counted(excluded, 'topic')}"
     return Level.OK, f"backup current ({age} old)"
 
 

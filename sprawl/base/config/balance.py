@@ -51,7 +51,7 @@ class BalanceConfig:
         "",
         "Command that scales the cluster. The active controller runs it without a shell, replacing `{nodes}` with "
         "the recommended number of brokers. If empty, the number is only a recommendation.",
-        Allowed("a command whose quotes match", lambda value: not value or _can_be_split(value)),
+        Allowed("a command with balanced quotes", lambda value: not value or _can_be_split(value)),
     )
     sprawl_autoscale_timeout_ms: int = setting(
         LONG,
@@ -68,7 +68,7 @@ class BalanceConfig:
     sprawl_autoscale_calm_ms: int = setting(
         LONG,
         3_600_000,
-        "How long one broker fewer must have been sufficient, in ms, before the cluster scales in.",
+        "Time, in ms, for which the load must fit on one fewer broker before the cluster scales in.",
         at_least(0),
         dynamic=True,
     )

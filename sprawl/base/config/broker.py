@@ -168,7 +168,8 @@ class BrokerConfig(
         STRING,
         "",
         "Hostname or IP address at which other brokers reach this one. Defaults to the host of the first listener. "
-        "If that is `0.0.0.0`, its advertised host applies, or `sprawl.host` with `sprawl.routing=any`.",
+        "If that host is `0.0.0.0`, the default is the listener's advertised host, or `sprawl.host` when "
+        "`sprawl.routing=any`.",
     )
     sprawl_node_id_step: int = setting(
         INT,

@@ -88,7 +88,10 @@ class GroupSettingChecks:
         session_timeout_ms = self._of_group(own, f"{kind}.session.timeout.ms")
         if self._of_group(own, interval) < session_timeout_ms:
             return None
-        return f"group.{kind}.session.timeout.ms", f"must be greater than {interval}. It is {session_timeout_ms}."
+        return (
+            f"group.{kind}.session.timeout.ms",
+            f"must be greater than {interval}, but the session timeout is {session_timeout_ms}.",
+        )
 
 
 def lowest(default: int, name: str, allowed: Allowed = _ONE, *, internal: bool = False) -> Any:

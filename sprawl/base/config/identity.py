@@ -137,7 +137,7 @@ def open_kept_twice(runtime: Runtime, directory: str) -> KeptTwice:
     if not opened:
         raise OSError(f"{next(iter(damaged.values()))}. {_WITHOUT}")
     for path, damage in damaged.items():
-        log.error("%s; renamed, and restored from its copy", damage)
+        log.error("%s; the damaged file was renamed, and restored from its copy", damage)
         for ending in (_JOURNAL, ""):
             if files.exists(path + ending):
                 files.rename(path + ending, path + _DAMAGED + ending)
@@ -187,10 +187,13 @@ class KeptTwice(SmallState):
             newest = max(rows, key=lambda row: int(row["generation"]))
             behind = max(int(newest["generation"]) - int(row["generation"]) for row in rows)
             if len(rows) < len(values):
-                log.error("%s or its copy is damaged at %r: using the other. Check the disk", STATE_FILE, name)
+                log.error(
+                    "%s or its copy has a damaged entry %r: using the intact file. Check the disk", STATE_FILE, name
+                )
             elif behind > 1:
                 log.warning(
-                    "%s or its copy is %d changes behind at %r, as if restored from an old backup: using the newest "
+                    "%s or its copy is %d changes behind for the entry %r, as if restored from an old backup: using "
+                    "the newest "
                     "value",
                     STATE_FILE,
                     behind,

@@ -291,7 +291,7 @@ _ADDRESS: Final = "removed in Kafka 3: use listeners=PLAINTEXT://HOST:PORT"
 _ADVERTISED: Final = "removed in Kafka 3: use advertised.listeners=PLAINTEXT://HOST:PORT"
 _PLUGIN: Final = "a setting of a Java plugin, which Sprawl cannot load"
 _NUMBERS: Final = "use node.id"
-_FORMAT: Final = "records are kept in Kafka's present format, and clients of any version since 0.11 can read them"
+_FORMAT: Final = "records are kept in Kafka's current format, and clients of any version since 0.11 can read them"
 _QUOTAS: Final = "removed in Kafka 3: use sprawl-admin quota alter --user '*'"
 
 _FOREIGN_KEYS: Final = {

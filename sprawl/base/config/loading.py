@@ -223,7 +223,7 @@ def closed_listeners(config: BrokerConfig) -> Iterator[Notice]:
     """Controller listeners that stay closed, because the node can serve clients without them."""
     for listener in config.controller_listeners:
         if isinstance(listener, ConfigError):
-            yield Notice(listener.key, listener.source, f"{listener.value} is not opened: {listener.problem}")
+            yield Notice(listener.key, listener.source, f"{listener.value} was not opened: {listener.problem}")
 
 
 def _listener_names(chosen: Mapping[str, Setting]) -> list[str]:

@@ -66,7 +66,7 @@ class QuotaConfig:
         "",
         "Connection limits for specific hosts, which override `max.connections.per.ip`: `ADDRESS:COUNT` or "
         "`NAME:COUNT`, separated by commas.",
-        Allowed("HOST:COUNT, several with commas", lambda value: counts_by_host(value) is not None),
+        Allowed("a comma-separated list of HOST:COUNT", lambda value: counts_by_host(value) is not None),
         dynamic=True,
     )
     max_connection_creation_rate: int = setting(

@@ -45,7 +45,7 @@ class StreamsGroupConfig(GroupSettingChecks):
         LIST,
         (STICKY,),
         "Task assignors that streams groups may use.",
-        Allowed(f"{STICKY}, the only one that there is", lambda value: value == (STICKY,)),
+        Allowed(f"{STICKY}, the only supported assignor", lambda value: value == (STICKY,)),
     )
     group_streams_assignment_interval_ms: int = setting(
         INT,

@@ -53,7 +53,7 @@ class MadeMoves(Struct):
 
 class NeededNodes(Struct):
     hours: Annotated[int, "Hours from now."] = field(name="in")
-    nodes: Annotated[int, "Number of brokers needed then."]
+    nodes: Annotated[int, "Number of brokers needed at that time."]
 
 
 class SizeAdvice(Struct):

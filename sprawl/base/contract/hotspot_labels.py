@@ -18,7 +18,7 @@ REASONS: Final = {
     HotspotReason.YESTERDAY: "as yesterday at this time",
     HotspotReason.LAST_WEEK: "as a week ago at this time",
     HotspotReason.RISING: "its traffic is rising",
-    HotspotReason.UNSTEADY: "its traffic has varied that much",
+    HotspotReason.UNSTEADY: "its traffic has varied this much before",
 }
 
 

@@ -46,7 +46,7 @@ _Rates = list[float | None]
 class ForecastStep(Struct):
     at: Annotated[int, "Start of these five minutes, in milliseconds since 1970."]
     median: float
-    upper: Annotated[float, "Exceeded with 10% probability."]
+    upper: Annotated[float, "Upper bound of the forecast (p90), exceeded with 10% probability."]
     source: HotspotSource
 
 
@@ -58,9 +58,11 @@ class LoadCourse(Struct):
     times: Annotated[list[int], "Start of each step, in milliseconds since 1970."]
     actual: Annotated[_Rates, "Measured traffic of the last three hours."]
     said: Annotated[_Rates, "The forecast for this step that was made 15 minutes before its end."]
-    median: Annotated[_Rates, "The present forecast for 5, 15 and 30 minutes."]
-    upper: Annotated[_Rates, "Its upper limit, exceeded with 10% probability."]
-    ahead: Annotated[list[ForecastStep], "The whole half hour; empty: no forecast yet."] = field(default_factory=list)
+    median: Annotated[_Rates, "The current forecast for 5, 15 and 30 minutes."]
+    upper: Annotated[_Rates, "Upper bound of the forecast (p90), exceeded with 10% probability."]
+    ahead: Annotated[
+        list[ForecastStep], "All forecast steps of the next 30 minutes; empty if there is no forecast yet."
+    ] = field(default_factory=list)
 
     @property
     def peak(self) -> ForecastStep | None:
@@ -70,7 +72,10 @@ class LoadCourse(Struct):
 class LoadRise(Struct, kw_only=True):
     at: Annotated[int, "Start of the hotspot, in milliseconds since 1970."]
     chance: Annotated[float | None, "Probability of the hotspot, at most 0.9; null: it has begun."]
-    reason: Annotated[HotspotReason | None, "What in the history supports the forecast; null: it has begun."]
+    reason: Annotated[
+        HotspotReason | None,
+        "The pattern in the traffic history that supports the forecast; null if the hotspot has begun.",
+    ]
     usual: Annotated[float, "Mean traffic per second in the hour before."]
     peak: Annotated[float, "Expected traffic per second, or the present one if the hotspot has begun."]
 
@@ -88,7 +93,7 @@ class CourseOfPartition(Struct):
 class NodePeak(Struct):
     """The predicted peak of a broker within 30 minutes."""
 
-    full: Annotated[float | None, "1 is full; null: unknown."] = None
+    full: Annotated[float | None, "Utilization, where 1 is full capacity; null: unknown."] = None
     network: Annotated[float | None, "Utilization of `sprawl.capacity.network.bytes`; null: unknown or not set."] = None
     full_at: Annotated[
         int | None,
@@ -97,7 +102,9 @@ class NodePeak(Struct):
 
 
 class HotKey(Struct):
-    key: Annotated[str | None, "Text, or JSON if it has a schema; null: hidden. Bytes that are no UTF-8 are `\\xff`."]
+    key: Annotated[
+        str | None, "Text, or JSON if it has a schema; null: hidden. Bytes that are not valid UTF-8 are `\\xff`."
+    ]
     share: Annotated[float, "Share of the sample's bytes, or of its records if the partition is hot by batches."]
 
 
@@ -110,11 +117,14 @@ class HotClient(Struct):
 
 
 class HotspotCause(Struct):
-    seconds: Annotated[float, "Length of the sample of clients."]
+    seconds: Annotated[float, "Duration of the client traffic sample."]
     written: Annotated[float, "Bytes or batches per second, from producers."]
-    read: Annotated[float, "Bytes or reads per second, of consumers."]
-    made_by: Annotated[Literal["writes", "reads"] | None, "`reads`: a consumer alone outruns the writes; null: idle."]
-    keys: Annotated[list[HotKey], "Up to three keys with a tenth of the newest records or more."]
+    read: Annotated[float, "Bytes or reads per second, by consumers."]
+    made_by: Annotated[
+        Literal["writes", "reads"] | None,
+        "Dominant traffic: `reads` if one consumer reads faster than producers write; null if idle.",
+    ]
+    keys: Annotated[list[HotKey], "Up to three keys that each have at least 10% of the newest records."]
     clients: Annotated[list[HotClient], "Up to three producers and three consumers."]
     advice: Annotated[str, "The steps of all `causes` in one line."]
     causes: Annotated[list[LoadCause], "Largest share first. Empty if the hotspot is harmless."] = field(
@@ -127,7 +137,7 @@ class Hotspot(CourseOfPartition):
     leader: Annotated[int, "Broker ID; -1: the partition is offline."]
     leader_peak: NodePeak
     proposal: Annotated[str, "What the balancer has done or proposes."]
-    text: Annotated[str, "All of this in one line, without keys and clients."]
+    text: Annotated[str, "A one-line summary, without keys and clients."]
     traffic: Annotated[float | None, "Bytes or batches per second within the last minute; null: unknown."] = None
     peak_at: Annotated[int | None, "Start of the forecast's highest step; null: no further rise is expected."] = None
     topic_share: Annotated[float | None, "Share of its topic's traffic; null: not far above the other partitions."] = (
@@ -137,13 +147,15 @@ class Hotspot(CourseOfPartition):
     no_cause: str = ""
     diagnosis: Annotated[Diagnosis | None, "Headline, evidence and action; null from brokers before 0.7.0."] = None
     leader_load: Annotated[float | None, "The leader's load in the last ten seconds; null: unknown."] = None
-    load_share: Annotated[float | None, "Fraction of that load; null: unknown, or not in the leader's top ten."] = None
+    load_share: Annotated[
+        float | None, "The partition's share of its leader's load; null: unknown, or not in the leader's top ten."
+    ] = None
     fills_leader: Annotated[bool, "True for the largest partitions of a leader with at least 80% load."] = False
 
 
 class BusyBroker(Struct):
     node: int
-    load: Annotated[float, "In the last ten seconds; overloaded from 1."]
+    load: Annotated[float, "Load in the last ten seconds. 1 or more means overloaded."]
     summary: Annotated[str, "The load and its limiting resource in one line."]
     attribution: Annotated[LoadAttribution | None, "Null for a broker before 0.7.0."]
     diagnosis: Diagnosis
@@ -153,7 +165,10 @@ class EndedWarning(Struct):
     topic: str
     partition: int
     due: Annotated[int, "Time for which the hotspot was expected, in milliseconds since 1970."]
-    why: Annotated[Literal["passed", "withdrawn"], "Its time has passed, or a newer forecast no longer expects it."]
+    why: Annotated[
+        Literal["passed", "withdrawn"],
+        "Why the warning ended: the predicted time has passed, or a newer forecast no longer predicts the hotspot.",
+    ]
 
 
 class HotspotRecord(Struct):
@@ -163,13 +178,15 @@ class HotspotRecord(Struct):
     foreseen: Annotated[int, "Hotspots that began within 45 minutes of a warning."] = 0
     missed: Annotated[int, "Hotspots without a warning."] = 0
     false: Annotated[int, "Warnings without a hotspot within 45 minutes."] = 0
-    open: Annotated[int, "Warnings whose 45 minutes have not passed."] = 0
+    open: Annotated[int, "Warnings that are less than 45 minutes old, and still undecided."] = 0
 
 
 class ClusterHotspots(Struct):
     summary: Annotated[str, "The first hotspot in one line, or why none is listed."]
-    at: Annotated[int | None, "End of the traffic behind the forecast, in milliseconds since 1970; null: none."] = None
-    hotspots: Annotated[list[Hotspot], "At most ten, the most harmful first."] = field(default_factory=list)
+    at: Annotated[
+        int | None, "End of the traffic history that the forecast is based on, in milliseconds since 1970; null: none."
+    ] = None
+    hotspots: Annotated[list[Hotspot], "At most ten, the most severe first."] = field(default_factory=list)
     busiest: Annotated[CourseOfPartition | None, "The partition with the most bytes; null: no forecast."] = None
     record: HotspotRecord | None = None
     note: Annotated[str, "The setting `sprawl.forecast.note`."] = ""
@@ -179,7 +196,7 @@ class ClusterHotspots(Struct):
     ended: Annotated[list[EndedWarning], "Warnings that have ended without a hotspot in the last half hour."] = field(
         default_factory=list
     )
-    unlisted: Annotated[int, "Least number of further, less harmful hotspots."] = 0
+    unlisted: Annotated[int, "Minimum number of less severe hotspots that are not listed."] = 0
     brokers: Annotated[list[BusyBroker], "Brokers with at least 80% load, busiest first."] = field(default_factory=list)
     silent_brokers: Annotated[list[int], "Brokers that did not report their load in time."] = field(
         default_factory=list

@@ -36,7 +36,9 @@ class MirrorProgress(Struct, frozen=True):
     partitions: Annotated[int, "Number of partitions that are currently being mirrored."]
     lag: Annotated[int | None, "Replication lag in records; null: unknown."]
     lag_seconds: Annotated[float | None, "Replication lag as a time; null: unknown."]
-    direct_per_second: Annotated[float | None, "Records that producers still write at the source; null: unknown."]
+    direct_per_second: Annotated[
+        float | None, "Records/s that producers still write directly to the source; null: unknown."
+    ]
     stale: Annotated[bool, "True: the copy may have missed deletions."]
     stopped: Annotated[str, "Reason why the topic has stopped mirroring; empty if it is mirroring."]
     problem: Annotated[str, "Reason why the mirror is lagging; empty if it is up to date or catching up."]

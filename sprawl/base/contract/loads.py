@@ -77,7 +77,7 @@ class PartitionShare(Struct):
     partition: int
     share: Annotated[float, "Fraction of the broker's load, for serving producers, consumers and followers."]
     bytes_per_second: Annotated[float, "In and out."]
-    batches_per_second: Annotated[float, "Batches in and reads out."]
+    batches_per_second: Annotated[float, "Produced batches plus consumer reads."]
 
     @property
     def name(self) -> str:
@@ -88,11 +88,13 @@ class ClientShare(Struct):
     client_id: str
     principal: str
     host: Annotated[str, "Address of one of the client's connections."]
-    writes: Annotated[bool, "False for a consumer. Only consumers that outrun the writes are listed."]
+    writes: Annotated[bool, "False for a consumer. Only consumers that read faster than producers write are listed."]
     share: Annotated[float, "Fraction of the broker's load. For a producer, it includes reads that keep up."]
     bytes_per_second: float
     batches_per_second: Annotated[float, "0 for a consumer."] = 0.0
-    catch_up_bytes_per_second: Annotated[float, "The rate by which a consumer outruns the writes."] = 0.0
+    catch_up_bytes_per_second: Annotated[
+        float, "The rate by which a consumer's reads exceed the producers' writes."
+    ] = 0.0
 
 
 class LoadAttribution(Struct, kw_only=True):
@@ -139,8 +141,8 @@ class NodeLoad(Struct, kw_only=True):
         float | None,
         (
             "Traffic as a fraction of the broker's maximum throughput within `within_ms`. The broker is overloaded "
-            "from 1, and the value is capped at 2. Null for brokers of version 0.3.0 or older, as are `wait_ms` and "
-            "the next two."
+            "at 1 or more, and the value is capped at 2. Null for brokers of version 0.3.0 or older, as are "
+            "`wait_ms` and the next two fields."
         ),
     ] = None
     highest_records_per_second: Annotated[
@@ -162,7 +164,10 @@ class NodeLoad(Struct, kw_only=True):
     disk_pressure: Annotated[
         float | None, "Fraction of the time in which acknowledgments waited for a saturated disk. Null before 0.7.0."
     ] = None
-    attribution: Annotated[LoadAttribution | None, "Null while `full` is, and from brokers before 0.7.0."] = None
+    attribution: Annotated[
+        LoadAttribution | None,
+        "Breakdown of the load by cause. Null if `full` is null, or the broker is older than 0.7.0.",
+    ] = None
 
 
 class LoadRow(NodeLoad):

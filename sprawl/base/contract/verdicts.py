@@ -154,10 +154,17 @@ class Verdict(Diagnosis, frozen=True, kw_only=True):
     markers: Annotated[
         tuple[MarkerRange, ...], "Transaction markers after the committed offset, which do not count as lag."
     ] = ()
-    causes: Annotated[tuple[VerdictCause, ...], "All causes of the delay, facts first. `message` has them, too."] = ()
-    delay_seconds: Annotated[float, "`behind_seconds` without the time before the group began or was moved back."] = 0.0
+    causes: Annotated[
+        tuple[VerdictCause, ...],
+        "All causes of the lag, observed ones before inferred ones. `message` also includes them.",
+    ] = ()
+    delay_seconds: Annotated[float, "`behind_seconds`, excluding the time before the group started or was rewound."] = (
+        0.0
+    )
     limit_seconds: Annotated[float | None, "Lag above this age is a warning; null: no limit."] = None
-    by_fetches: Annotated[bool, "True if the group is judged by its fetch positions, not by its commits."] = False
+    by_fetches: Annotated[
+        bool, "True if the diagnosis is based on the group's fetch positions instead of its commits."
+    ] = False
     last_departure: Annotated[GroupMemberChange | None, "Set while no consumer reads the topic."] = None
     members: Annotated[int | None, "Members of the group; null: the coordinator is of an earlier release."] = None
     consumers_wanted: Annotated[int | None, "Members that the group needs for all its topics; null: unknown."] = None

@@ -140,7 +140,7 @@ class AzureBlobs:
                 await blob.delete_blob(delete_snapshots="include")
 
     async def delete_many(self, keys: Sequence[str]) -> None:
-        raise Unsupported(f"{self.url} gets one request for each deletion")
+        raise Unsupported(f"{self.url} does not support batch deletion")
 
     async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
         return Upload(key, mark, self._clock.wall_ms())
@@ -171,7 +171,9 @@ class AzureBlobs:
         object_lock: bool | None = None
         reasons = []
         if self._writes_versions is None:
-            reasons.append("Azure reports versioning only to a client that writes")
+            reasons.append(
+                "versioning is unknown until the first write, because Azure reports it only in write responses"
+            )
         try:
             with self._translated("the container's properties"):
                 container = await self._connected().get_container_properties()
@@ -238,7 +240,7 @@ class AzureBlobs:
         if connection := variables.get("AZURE_STORAGE_CONNECTION_STRING"):
             return BlobServiceClient.from_connection_string(connection, **_OPTIONS)
         if not account:
-            raise ValueError("no storage account is named")
+            raise ValueError("no storage account is specified")
         credential: Any = variables.get("AZURE_STORAGE_SAS_TOKEN")
         if key := variables.get("AZURE_STORAGE_KEY"):
             credential = {"account_name": account, "account_key": key}

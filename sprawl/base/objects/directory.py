@@ -417,10 +417,12 @@ def translated(url: str, key: str) -> Iterator[None]:
         place = str(error.filename or key).rstrip("/")
         if url.removeprefix("file://").startswith(place):
             raise NoSuchBucket(f"{place} is a file, but {url} needs a directory", "Change its URL") from error
-        raise InvalidKey(f"{key} cannot be in {url}: {place} is an object", "Choose another name") from error
+        raise InvalidKey(
+            f"{key} cannot be stored in {url}, because its prefix {place} is an existing object", "Choose another name"
+        ) from error
     except PermissionError as error:
         raise AccessDenied(
-            f"the broker has no permission for {error.filename or key} for {url}",
+            f"the broker has no permission to access {error.filename or key} in {url}",
             "Grant read and write permission to the user that runs the broker (chown, chmod)",
         ) from error
     except IsADirectoryError as error:

@@ -141,7 +141,7 @@ def azure_lake_host(place: BucketAt) -> str:
     account = place.account or azure_account()
     if not account:
         raise WrongCredentials(
-            f"no storage account is named for the tables in {place.url}", "Set AZURE_STORAGE_ACCOUNT"
+            f"no storage account is specified for the tables in {place.url}", "Set AZURE_STORAGE_ACCOUNT"
         )
     if account != azure_account():
         return f"{account}.dfs.{_PUBLIC_AZURE}"

@@ -158,7 +158,7 @@ def _oversized_partition(attribution: LoadAttribution, work: float) -> Iterator[
         yield LoadCause(
             kind=LoadCauseKind.OVERSIZED_PARTITION,
             share=round(top.share, 2),
-            cause=f"Partition {top.name} alone would fill any broker, so moving it does not help",
+            cause=f"Partition {top.name} alone would saturate any broker, so moving it does not help",
             step=f"spread the records of {top.name} over {parts} partitions",
             command="sprawl-admin hotspots",
             value=parts,

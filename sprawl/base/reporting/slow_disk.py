@@ -20,7 +20,7 @@ class SlowDisk:
 
     def times_text(self) -> str:
         own = "an unknown time" if self.sync_ms is None else sync_time_text(self.sync_ms)
-        text = f"syncs on the disk of broker {self.node} take {own}"
+        text = f"fsyncs on the disk of broker {self.node} take {own}"
         if len(self.others_ms) > _MAX_NAMED:
             low, high = min(self.others_ms.values()), max(self.others_ms.values())
             return f"{text} ({sync_time_text(low)} to {sync_time_text(high)} on {len(self.others_ms)} other brokers)"

@@ -107,7 +107,9 @@ class CompiledSchemas:
                 if reference.name in begun:
                     continue
                 if len(begun) >= _MAX_REFERENCES or depth >= _DEEPEST:
-                    raise SchemaError(f"its schema refers to too many others: {len(begun):,}, {depth} deep")
+                    raise SchemaError(
+                        f"its schema has too many references: {len(begun):,} schemas, nested {depth} levels deep"
+                    )
                 begun.add(reference.name)
                 further = await self._registry.by_subject(reference.subject, reference.version)
                 await add(further, depth + 1)

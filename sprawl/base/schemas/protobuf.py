@@ -172,7 +172,7 @@ def _read_indexes(source: AvroInput) -> tuple[int, ...]:
     """Their count comes first. Numbers are written as in Avro."""
     count = source.long()
     if not 0 <= count <= source.left:
-        raise SchemaError(f"it identifies its message with {count} indexes")
+        raise SchemaError(f"its Protobuf header has an invalid number of message indexes: {count}")
     return tuple(source.long() for _ in range(count)) or _FIRST
 
 

@@ -197,12 +197,14 @@ class OpenIdProvider:
         if status != 200:
             raise ProviderUnavailable(f"{issuer}{_DISCOVERY} returned status {status}")
         if document.get("issuer") != issuer:
-            raise ProviderUnavailable(f"its document has the issuer {document.get('issuer')!r} instead of {issuer!r}")
+            raise ProviderUnavailable(
+                f"its discovery document has the issuer {document.get('issuer')!r} instead of {issuer!r}"
+            )
         urls = [document.get(name) for name in ("authorization_endpoint", "token_endpoint", "jwks_uri")]
         user_info = document.get("userinfo_endpoint") or ""
         for url in [*urls, user_info] if user_info else urls:
             if not isinstance(url, str) or not _is_safe(url, issuer):
-                raise ProviderUnavailable(f"its document has an endpoint that is not an https URL: {url!r}")
+                raise ProviderUnavailable(f"its discovery document has an endpoint that is not an https URL: {url!r}")
         authorization, token, keys = map(str, urls)
         methods = document.get("token_endpoint_auth_methods_supported", [_BASIC])
         rules = BearerRules(

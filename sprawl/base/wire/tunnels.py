@@ -29,7 +29,7 @@ async def open_tunnel(client: KafkaClient, broker: int = -1, cluster_id: str | N
     )
     answer = await client.request(greeting, expect=ApiVersionsResponse)
     if answer.error_code and broker >= 0:
-        raise NotConnectedError(f"{address(*client.address)} does not lead to this broker")
+        raise NotConnectedError(f"{address(*client.address)} cannot tunnel to the requested broker")
     for feature in answer.supported_features:
         if feature.name.startswith(TUNNEL_FEATURE):
             client.limit_versions({api.api_key: api.max_version for api in answer.api_keys})

@@ -356,7 +356,7 @@ class _RelayedClients:
             host, principal, client_id = client.split(" ", 2)
             client_host, packed = b64decode(host).decode(), b64decode(principal)
         except ValueError:
-            raise ProtocolError("a relayed request without a client") from None
+            raise ProtocolError("a relayed request does not identify its client") from None
         connection = None if latest is None else latest.connection
         if connection is None:
             self._connection_id -= 1

@@ -63,7 +63,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 Label = Callable[[BrokerImage], str]
 _GROWTH_REASONS: Final = {
     Shortage.RECOVERY: "had {} replicas before the cluster was recovered",
-    Shortage.MACHINES: "should have {} replicas, and a host has none",
+    Shortage.MACHINES: "should have {} replicas, and a host without one is available",
 }
 
 

@@ -123,7 +123,8 @@ class CommonTopic:
         fewest = min(len(brokers), 2)
         if alive < fewest:
             raise ApiError(
-                ErrorCode.INVALID_REPLICATION_FACTOR, f"{self.name}: only one broker is alive, too few replicas"
+                ErrorCode.INVALID_REPLICATION_FACTOR,
+                f"{self.name} cannot be created until at least two brokers are active",
             )
         replicas = min(OWN_REPLICAS, alive)
         while True:

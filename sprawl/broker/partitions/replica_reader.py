@@ -119,7 +119,7 @@ def _checked(records: bytes, offset: int) -> LogRead:
         if header.next_offset <= offset:
             continue
         if header.next_offset <= following:
-            raise ProtocolError(f"a batch at offset {header.base_offset} instead of {following}")
+            raise ProtocolError(f"a batch starts at offset {header.base_offset} instead of {following}")
         begin, following = min(begin, position), header.next_offset
     data = memoryview(records)[begin:]
     return LogRead([data] if len(data) else [], len(data), following)

@@ -136,7 +136,8 @@ class Verifications:
         if overtakes:
             raise ApiError(
                 ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
-                f"producer {header.producer_id} sent sequence {header.base_sequence} before {first}",
+                f"producer {header.producer_id} sent sequence {header.base_sequence}, but sequence {first} must "
+                "come first",
             )
 
     def appended(self, producer_id: int) -> None:

@@ -204,7 +204,7 @@ def _split(batch: memoryview, header: BatchHeader, largest: int) -> Iterator[Bat
                 unread = b""
             left -= count or 1
     except IndexError:
-        raise ProtocolError("a batch that ends within a record") from None
+        raise ProtocolError("the batch ends within a record") from None
     if unread or stream.read(1):
         raise ProtocolError("trailing bytes after the last record of a batch")
 
@@ -218,7 +218,7 @@ def _whole_records(content: bytes, maximum: int) -> tuple[int, int, int]:
         except IndexError:
             break
         if size < 0:
-            raise ProtocolError(f"a record of {size} bytes")
+            raise ProtocolError(f"invalid record size {size}")
         if body + size > len(content):
             break
         last = end
@@ -255,7 +255,7 @@ def _last_bytes(stream: DecompressedStream, count: int) -> bytes:
     while count:
         data = stream.read(min(count - _EDGE_BYTES, _PIECE_BYTES) if count > _EDGE_BYTES else count)
         if not data:
-            raise ProtocolError("a batch that ends within a record")
+            raise ProtocolError("the batch ends within a record")
         count -= len(data)
     return data
 

@@ -228,7 +228,7 @@ class TransactionShard:
             metadata = machine.abort_overdue(fresh_id, self._now_ms())
             if metadata is not None:
                 too_long = f"was open for longer than its timeout ({metadata.timeout_ms} ms)"
-                reason = "began before the recovery" if machine.is_former else too_long
+                reason = "began before the quorum recovery" if machine.is_former else too_long
                 log.warning("%s: transaction aborted, because it %s", transactional_id, reason)
                 writes.append(self._write(transactional_id, machine, metadata))
         await asyncio.gather(*writes)

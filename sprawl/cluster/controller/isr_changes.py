@@ -62,15 +62,30 @@ def alter_partition(
 def _check_standing(topic: TopicImage, partition: PartitionImage, broker_id: int, request: IsrChange) -> None:
     name = f"{topic.name}-{partition.index}"
     if request.leader_epoch > partition.leader_epoch:
-        raise ApiError(ErrorCode.NOT_CONTROLLER, f"{name} has leader epoch {partition.leader_epoch} here.")
+        raise ApiError(
+            ErrorCode.NOT_CONTROLLER,
+            f"{name} has leader epoch {partition.leader_epoch} on this controller, but the request has a newer one.",
+        )
     if request.partition_epoch > partition.partition_epoch:
-        raise ApiError(ErrorCode.NOT_CONTROLLER, f"{name} has partition epoch {partition.partition_epoch} here.")
+        raise ApiError(
+            ErrorCode.NOT_CONTROLLER,
+            f"{name} has partition epoch {partition.partition_epoch} on this controller, but the request has a "
+            "newer one.",
+        )
     if request.leader_epoch < partition.leader_epoch:
-        raise ApiError(ErrorCode.FENCED_LEADER_EPOCH, f"{name} is at leader epoch {partition.leader_epoch}.")
+        raise ApiError(
+            ErrorCode.FENCED_LEADER_EPOCH,
+            f"{name} is at leader epoch {partition.leader_epoch}, but the request has an older one.",
+        )
     if broker_id != partition.leader:
-        raise ApiError(ErrorCode.INVALID_REQUEST, f"{name} is led by {partition.leader}, not by {broker_id}.")
+        raise ApiError(
+            ErrorCode.INVALID_REQUEST, f"{name} is led by broker {partition.leader}, not by broker {broker_id}."
+        )
     if request.partition_epoch < partition.partition_epoch:
-        raise ApiError(ErrorCode.INVALID_UPDATE_VERSION, f"{name} is at partition epoch {partition.partition_epoch}.")
+        raise ApiError(
+            ErrorCode.INVALID_UPDATE_VERSION,
+            f"{name} is at partition epoch {partition.partition_epoch}, but the request has an older one.",
+        )
 
 
 def _check_members(

@@ -216,7 +216,7 @@ class StopJudge:
     def _backlog(self, host: frozenset[int]) -> str:
         """Returns the work that the host must finish before other hosts may stop."""
         if count := self._census.awaiting[host]:
-            return f"catching up in {_partitions(count)}; other hosts must keep running"
+            return f"replicas are catching up in {_partitions(count)}; other hosts must keep running"
         count = self._census.only_copies.total() - self._census.only_copies[host]
         if count and sum(min(other) > min(host) for other in self._running) < _BUDGET_HOLDERS:
             return (

@@ -74,7 +74,8 @@ CLUSTER_STATE: Final = (
         "schemas",
         "the schemas of records",
         _RESTORED,
-        "records that use lost schemas cannot be decoded until you register these in IMPORT mode with their former IDs",
+        "records that use lost schemas cannot be decoded until you register the schemas in IMPORT mode with their "
+        "former IDs",
         topic=SCHEMAS_TOPIC,
     ),
     StateItem(

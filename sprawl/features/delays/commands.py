@@ -53,6 +53,8 @@ def topic_due(
         click.echo("nothing was delivered; add --yes to proceed", err=True)
     if problems := [f"partition {row.partition}: {row.problem}" for row in due.problems]:
         rest = (
-            ["the other partitions are delivering their records: repeat the command for these"] if now and yes else []
+            ["the other partitions are delivering their records: repeat the command for the partitions above"]
+            if now and yes
+            else []
         )
         fail("\n".join(problems + rest), PARTIAL)

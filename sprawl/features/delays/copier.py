@@ -113,7 +113,7 @@ class DelayCopier:
         count = 0 if self._plan is None else self._plan.waiting.postponed
         if not count:
             return ""
-        reason = self._refusal or "the next attempt will show why"
+        reason = self._refusal or "the reason is unknown until the next attempt"
         return f"the target rejects {count} of its records, which are kept and retried: {reason}"
 
     def hours(self) -> Counter[int]:
@@ -198,7 +198,7 @@ class DelayCopier:
         assert plan is not None, "_begin has made it"
         while partition.log.log_start_offset <= max(self._log_start, plan.start()):
             if self._find() is not partition:
-                raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} is opened again")
+                raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} was reopened")
             began = clock.monotonic()
             now_ms = present_ms(clock)  # first, so that no earlier cancellation is missed
             await self._read(partition, plan)

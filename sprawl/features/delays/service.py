@@ -211,4 +211,4 @@ async def _deliver_now(copier: DelayCopier, described: DuePartition) -> None:
     try:
         await asyncio.wait_for(copier.deliver_now(), _ORDER_SECONDS)
     except (ApiError, TimeoutError) as problem:
-        described.problem = str(problem) or copier.problem or "its leader has not confirmed in time"
+        described.problem = str(problem) or copier.problem or "its leader did not confirm the delivery in time"

@@ -32,7 +32,7 @@ def link_lagging(feature: LinksFeature) -> Conditions:
     for link, seconds in () if links is None else links.lags().items():
         if seconds > _LATE_SECONDS:
             cause = f"link {link} is lagging by {duration_text(seconds)}"
-            cause += ", in this cluster or in the former source"
+            cause += ", either in mirroring to this cluster or in write-back to the former source"
             command = f"sprawl-admin link describe {link}"
             yield ActiveCondition(Subject(SubjectType.LINK, link), seconds, cause, "find the reason", command)
 

@@ -75,6 +75,7 @@ def why_not_forwarded(producers: Sequence[LowProducer]) -> str:
 def _restart(producer: LowProducer) -> str:
     advice = "give it another transactional ID" if producer.transactional else "restart it"
     return (
-        f"producer {producer.id} of the topic {producer.topic} here, which is older than the first link: "
+        f"producer {producer.id} of the topic {producer.topic} in this cluster, which got its ID before the first "
+        "link was created: "
         f"{advice} and wait {_ACTIVE_MINUTES} minutes"
     )

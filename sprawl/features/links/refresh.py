@@ -66,7 +66,7 @@ async def _last_copy(
     for answer in (*starts.values(), *source_starts.values()):
         check(answer.error_code, f"the leader of a partition of {topic} did not report its log start offset")
     older = sum(max(source_starts[place].offset - starts[place].offset, 0) for place in starts.keys() & leaders.keys())
-    return (f"only this archive still has the oldest {older:,} records", True) if older else ("", False)
+    return (f"only this mirror still has the oldest {older:,} records", True) if older else ("", False)
 
 
 async def _state_there(image: MetadataImage, topic: str, source: SourceCluster) -> LinkedTopic:

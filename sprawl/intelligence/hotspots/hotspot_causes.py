@@ -99,7 +99,7 @@ def _skew(
         yield LoadCause(
             kind=LoadCauseKind.OVERSIZED_PARTITION,
             share=round(share or 0.0, 2),
-            cause=f"Partition {hotspot.name} alone would fill any broker, and has no dominant key",
+            cause=f"Partition {hotspot.name} alone would saturate any broker, and has no dominant key",
             step=f"increase {hotspot.topic} to {needed * partitions} partitions",
             command=_add_partitions(hotspot.topic, needed * partitions),
             value=needed * partitions,

@@ -51,7 +51,7 @@ def hotspot_line(hotspot: Hotspot, now_ms: int) -> str:
         if hotspot.traffic is not None:
             line += f", and {rate_text(hotspot.traffic, course.measure)} in the last reported minute"
     if hotspot.topic_share is not None:
-        line += f", {hotspot.topic_share:.0%} of its topic"
+        line += f", {hotspot.topic_share:.0%} of its topic's traffic"
     if hotspot.fills_leader and hotspot.load_share is not None:
         line += f", {hotspot.load_share:.0%} of its leader's load"
     if step is None or hotspot.fills_leader:

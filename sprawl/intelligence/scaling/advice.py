@@ -179,7 +179,10 @@ def _why(demand: Demand, rules: ScalingRules, current: int, wanted: int, which: 
     if wanted >= current and wanted > demand.nodes and wanted > demand.replicas:
         spare = ", plus one spare" if demand.replicas > 1 else ""
         resource = "CPU" if which == _CPU else which
-        reason = f"forecast: {use.soon + use.fixed * demand.nodes:.1f} brokers of {resource} within 30 minutes{spare}"
+        reason = (
+            f"forecast: {use.soon + use.fixed * demand.nodes:.1f} brokers' worth of {resource} needed within 30 "
+            f"minutes{spare}"
+        )
         if wanted > rules.maximum:
             reason += f"; that requires {wanted} brokers, but sprawl.autoscale.nodes.max is {rules.maximum}"
         elif wanted > current:

@@ -90,9 +90,15 @@ def disk_slow(watch: WatchedNode) -> Conditions:
     the problem has recurred."""
     for disk in watch.services.disks.slow_disks():
         if disk.stepped_aside_ms is None:
-            state = "The broker is still in its ISRs, because leaving needs a quorum and no brokers older than 0.3.0"
+            state = (
+                "The broker is still in its ISRs, because it can leave them only if the metadata quorum is "
+                "available and all brokers run 0.3.0 or newer"
+            )
         else:
-            state = f"The broker left its ISRs at {sync_time_text(disk.stepped_aside_ms)}, and rejoins once it recovers"
+            state = (
+                f"The broker left its ISRs when fsync latency reached {sync_time_text(disk.stepped_aside_ms)}, and "
+                "rejoins once it recovers"
+            )
         seconds = (disk.sync_ms or disk.stepped_aside_ms or 0) / 1000
         step = f"check the disk of broker {disk.node}, and replace it if it stays slow"
         yield ActiveCondition(Subject.broker(disk.node), seconds, f"{disk.times_text()}. {state}", step)

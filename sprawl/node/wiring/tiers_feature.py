@@ -167,7 +167,9 @@ class TiersFeature(NodeFeature):
                 marker = await read_marker(store)
             except StoreError as problem:
                 raise ConfigError(
-                    "sprawl.tier.url", url, f"is new to the cluster, and cannot be accessed: {problem}. {step}"
+                    "sprawl.tier.url",
+                    url,
+                    f"has not been used by this cluster before, and cannot be accessed: {problem}. {step}",
                 ) from problem
             binding = bucket_binding(image, Region.FIRST)
             if marker is None or marker.cluster_id != image.cluster_id or (binding and binding.id != marker.bucket_id):

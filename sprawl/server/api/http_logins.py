@@ -118,7 +118,7 @@ class HttpLogins:
         Raises `Problem`.
         """
         if not request.headers.get("authorization"):
-            raise _refusal("a token needs the name and password of a Kafka user")
+            raise _refusal("requesting a token requires the name and password of a Kafka user")
         user = await self.identify(request)
         scheme, _, earlier = request.headers["authorization"].partition(" ")
         return earlier if scheme.lower() == "bearer" else self._sessions.token_of(user.name)

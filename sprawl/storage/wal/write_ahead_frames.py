@@ -176,7 +176,7 @@ def read_wal_segments(
     marks = [table.synced for wal_segment in frames.values() for table in wal_segment.tables.values()]
     contents = WalSegmentContents(has_all_writes=all(name.boot == boot for name in frames))
     if len(frames) == 1:
-        contents.unreadable = f"the file beside {next(iter(frames))} is missing"
+        contents.unreadable = f"the WAL segment adjacent to {next(iter(frames))} is missing"
     for name, wal_segment in frames.items():
         data = memoryview(files.get(name, b""))
         proven = max([wal_segment.proven, *(mark.size for mark in marks if mark.wal_segment == name.number)])

@@ -73,7 +73,7 @@ def test_kafkas_own_sample_file_starts_a_node() -> None:
 
 def test_closed_controller_listener_is_named() -> None:
     loaded = file(KAFKAS_SAMPLE.replace("CONTROLLER://localhost", "CONTROLLER://", 1))
-    assert reasons(loaded)["listeners"].startswith("CONTROLLER://:9093 is not opened: ")
+    assert reasons(loaded)["listeners"].startswith("CONTROLLER://:9093 was not opened: ")
 
 
 def test_keys_without_effect_are_named_in_one_warning_with_reason_and_place() -> None:

@@ -318,7 +318,7 @@ def test_the_first_batch_of_a_transaction_may_have_the_last_sequence() -> None:
     for sequence in (last, 0):
         verifications.begin(header(sequence=sequence), VERIFIED).verified = True
     verifications.check(header(sequence=last), known=False)
-    with pytest.raises(ApiError, match=f"sent sequence 0 before {last}"):
+    with pytest.raises(ApiError, match=f"sent sequence 0, but sequence {last} must come first"):
         verifications.check(header(sequence=0), known=False)
 
 

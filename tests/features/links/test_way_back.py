@@ -120,7 +120,7 @@ def test_the_way_back_ends_at_a_transaction_after_all_records_before_it() -> Non
     for sequence in range(2):
         assert script.plan() == [(5, sequence)]
         script.answer()
-    with pytest.raises(NoWayBackError, match="a transaction wrote offset 2"):
+    with pytest.raises(NoWayBackError, match="offset 2 belongs to a transaction"):
         script.plan()
 
 

@@ -219,7 +219,7 @@ async def test_a_bearer_token_is_valid_on_all_nodes_until_the_password_changes()
     for other in (node(secret=b"of another cluster"), node(password="changed")):
         with pytest.raises(Problem, match="this token is not valid"):
             await other.identify(bearer(token))
-    with pytest.raises(Problem, match="needs the name and password"):
+    with pytest.raises(Problem, match="requires the name and password"):
         await node().token(asked())
     with pytest.raises(Problem, match="wrong user name"):
         await node().token(asked("ann", "wrong"))

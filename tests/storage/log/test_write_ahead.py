@@ -392,7 +392,7 @@ def test_without_a_power_failure_only_the_last_write_can_be_torn():
 
 
 def test_missing_file_is_damage():
-    assert read_wal_segments([(LAP, frame(0))], None).unreadable == f"the file beside {LAP} is missing"
+    assert read_wal_segments([(LAP, frame(0))], None).unreadable == f"the WAL segment adjacent to {LAP} is missing"
 
 
 def test_lighter_load_leaves_no_record_of_a_busy_lap_and_the_files_keep_their_size(machine):

@@ -60,7 +60,7 @@ async def unknown_alerts(cluster: ClusterQueries) -> str:
         for nodes, state in ((silent, "does not respond"), (fenced, "is fenced"))
         if nodes
     ]
-    return f"without the alerts of {', and of '.join(missing)}" if missing else ""
+    return f"alerts are missing from {', and from '.join(missing)}" if missing else ""
 
 
 async def silence_alert(cluster: ClusterQueries, name: str, subject: str, minutes: int) -> int | None:

@@ -121,7 +121,9 @@ async def last_copies(cluster: HttpQueries, leaving: Collection[int]) -> list[st
     """
     topics = await kept_topics(cluster)
     if any(topic.copies is UNSET for topic in topics):
-        raise ClusterRefusedError("the controller runs an older version, which does not report their location")
+        raise ClusterRefusedError(
+            "the controller runs an older version, which does not report which brokers hold deleted topics"
+        )
     here = [(topic.name, copies) for topic in topics for copies in topic.copies or () if set(copies) & set(leaving)]
     others = {broker for _, copies in here for broker in copies}.intersection(await active_brokers(cluster)) - set(
         leaving

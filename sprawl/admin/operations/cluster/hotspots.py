@@ -12,7 +12,7 @@ from sprawl.base.contract.hotspots import ClusterHotspots, CourseOfPartition, Ho
 
 HOTSPOTS_ROUTE: Final = "/v1/hotspots"
 _BLOCKS: Final = "▁▂▃▄▅▆▇█"
-_ENDINGS: Final = {"passed": "its time has passed", "withdrawn": "a newer forecast no longer predicts it"}
+_ENDINGS: Final = {"passed": "the predicted time has passed", "withdrawn": "a newer forecast no longer predicts it"}
 
 
 def record_text(record: HotspotRecord) -> str:

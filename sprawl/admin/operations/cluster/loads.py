@@ -42,7 +42,7 @@ def latency_caveat(load: NodeLoad) -> str:
     """Returns a warning if the latencies of a node lack a notable wait; empty otherwise."""
     if not is_overloaded(load):
         return ""
-    return "clients wait longer than the latencies show, because their requests wait before the broker reads them"
+    return "clients see higher latencies than these, because requests queue before the broker reads them"
 
 
 def load_sentence(load: NodeLoad) -> str:

@@ -199,7 +199,7 @@ class FilePlan:
                 return [change("create")]
             case AclStep() if not self._why_kept(step):
                 covers_all = "User:" in self._files.claimed[DeclaredKind.ACL]
-                return [change("delete", note="a claim covers all principals" if covers_all else None)]
+                return [change("delete", note="the files claim the ACLs of all principals" if covers_all else None)]
             case DeleteTopicStep() if not self._why_kept(step):
                 (deletion,) = await plan_delete(self._cluster, [step.name])
                 records = f"{'at least ' if deletion.without_leader else ''}{deletion.records} records"

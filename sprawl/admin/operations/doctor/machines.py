@@ -65,7 +65,7 @@ def check_machines(facts: Facts) -> Iterator[Finding]:
             else:
                 yield _PASSED.about([place], _effect_of_failure(outage))
     if needed_for_now:
-        cause = "it must keep running, because other replicas or voters are missing"
+        cause = "stopping it now would cause an outage, because other replicas or voters are unavailable"
         step, caused_by = _catch_up(facts)
         yield PLACE_NEEDED.about(needed_for_now, cause, step, caused_by=caused_by)
 

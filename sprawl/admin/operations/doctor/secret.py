@@ -57,7 +57,7 @@ def _next_step(nodes: Sequence[NodeSecrets], silent: Sequence[int]) -> Finding:
     is_in_use = all({node.signing, *node.sealing_links} == {new} for node in nodes)
     with_old = [node for node in nodes if len(node.in_file) > 1]
     if silent:
-        cause = "no response about the new cluster secret; the old secret is still accepted"
+        cause = "not all brokers have confirmed the new cluster secret, so the old secret is still accepted"
         step = (
             f"start {brokers_named(silent)} with both secrets and version 0.6.0 or newer, or unregister a lost broker"
         )

@@ -50,7 +50,7 @@ HOST_RULES_BLIND: Final = ProblemKind(
     DoctorCheck.SETTINGS,
     Level.WARNING,
     "how-to/load-balancer.md#the-addresses-of-clients",
-    "Rules by client address have no effect",
+    "Rules based on client IP addresses have no effect",
 )
 FEATURE_LOW: Final = ProblemKind(
     "feature-low", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE, "Feature levels can be raised: {names}"

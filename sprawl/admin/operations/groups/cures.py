@@ -150,7 +150,10 @@ class _CurePlanner:
         for node in sorted(set(leaders.values())):
             for disk in await disks_of(cluster, node):
                 if not is_tiered and 0 <= disk.usable < WAIT_FREE_PART * disk.total:
-                    return f"free disk space on broker {node} first, because retention does not wait on a full disk"
+                    return (
+                        f"free disk space on broker {node} first, because retention does not wait for groups while "
+                        "the disk is nearly full"
+                    )
                 for replica in disk.held:
                     if (part := (replica.topic, replica.partition)) in leaders and starts[part] < ends[part]:
                         unread = ends[part] - max(self._commits.get(part, 0), starts[part])
@@ -189,7 +192,7 @@ class _CurePlanner:
         effects = [
             f"skipped, because they are deleted: {sum(row.skipped for row in rows):,} offsets",
             f"read a second time: {sum(row.repeated for row in rows):,} offsets",
-            f"read after later records of their keys: {sum(row.reordered for row in rows):,} offsets",
+            f"read out of order, after newer records with the same key: {sum(row.reordered for row in rows):,} offsets",
             "other partitions are not changed, and `group seek --undo` reverts the fix",
         ]
         if self._live is not None:

@@ -113,9 +113,9 @@ class GroupControl:
                 PauseOptions(LIVE_SECONDS, "its offsets are being moved", move_id), RELEASE_SECONDS
             )
             must_stand_still(status, outcome)
-            outcome = "the move may be incomplete"
+            outcome = "the offset reset may be incomplete"
             result = await work(execute=True, live=self._move)
-            outcome = "the offsets are moved"
+            outcome = "the offsets were reset"
             return result
         finally:
             await self._resume_after(move_id, outcome)

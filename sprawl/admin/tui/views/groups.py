@@ -350,7 +350,9 @@ def _verdict_notes(verdicts: Sequence[Verdict]) -> Iterator[Note]:
         yield from diagnosis_notes(with_fields(verdict, level=_shown_level(verdict)))
     if len(verdicts) > _VERDICTS_SHOWN:
         yield Note(
-            "More", f"Diagnoses for {counted(len(verdicts) - _VERDICTS_SHOWN, 'other topic')}, none of them worse"
+            "More",
+            f"Diagnoses for {counted(len(verdicts) - _VERDICTS_SHOWN, 'other topic')}, none more severe than "
+            "those above",
         )
 
 

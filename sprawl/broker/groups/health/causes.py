@@ -174,7 +174,11 @@ class TopicCase:
             verdict = self._unexplained(is_late)
         if is_late:
             limit = duration_text(self._limit or 0.0)
-            origin = MAX_DELAY if self._limit == self.facts.limit_seconds else "raised by its recurring delays"
+            origin = (
+                MAX_DELAY
+                if self._limit == self.facts.limit_seconds
+                else "raised automatically, because the group lags regularly"
+            )
             step = (
                 verdict.step or f"check the consumers' logs, or raise the group's {MAX_DELAY} if the delay is intended"
             )
@@ -338,7 +342,7 @@ class TopicCase:
         if lag is None:
             return VerdictCause(VerdictKind.STOPPED, cause, step)
         cause += f". It has probably failed, because it left without committing offset {lag.next_offset} of "
-        cause += f"{self.topic}-{lag.partition}, which had arrived before"
+        cause += f"{self.topic}-{lag.partition}, which was available before it left"
         return VerdictCause(VerdictKind.STOPPED, cause, f"check that consumer's log, and {step}", is_guess=True)
 
     def _suspects(self, kind: VerdictKind, parts: Sequence[PartitionProgress]) -> tuple[SuspectOffsets, ...]:
@@ -626,7 +630,10 @@ class TopicCase:
         if not self.facts.is_share and busy and busy.keys() < {owner.id for owner in owners.values()}:
             slow = next(iter(busy.values()))
             others = f" and {len(busy) - 1} more" if len(busy) > 1 else ""
-            cause = f"has lag at {slow}{others}, with {len(slow.assigned[self.topic])} of {count} partitions, "
+            cause = (
+                f"is lagging at {slow}{others}, which is assigned {len(slow.assigned[self.topic])} of {count} "
+                "partitions, "
+            )
             cause += "while other members keep up"
             step = "check that member's host, and assign the same number of partitions to all members"
             return VerdictCause(VerdictKind.SLOW_MEMBER, cause, step, self.command("describe", "--members"))
@@ -647,7 +654,10 @@ class TopicCase:
         # The pace in one topic is too low an estimate for members that read several.
         is_measured = not self.facts.is_share and len(self.facts.subscribed) == 1
         if is_measured and not is_skewed and pace * count < rates.total_arrived:
-            step += f", and process records faster: even {count} consume only {_rate_text(pace * count)} records/s"
+            step += (
+                f", and process records faster: even {count} consumers would read only {_rate_text(pace * count)} "
+                "records/s"
+            )
         return VerdictCause(VerdictKind.TOO_FEW_CONSUMERS, cause, step)
 
     def _consumers_needed(self, rates: ReadingRates, pace: float) -> int:

@@ -119,8 +119,8 @@ class ConsumerDemand:
         members, cause = len(facts.members), verdict.cause
         is_relevant = verdict.topic in facts.subscribed and not _is_hindered(verdict)
         if self.wanted is not None and self.pace is not None and is_relevant:
-            cause += f". Consumers wanted: {self.wanted} (it has {members}; "
-            cause += f"a busy one consumes {self.pace.rate:,.10g} records/s)"
+            cause += f". Consumers needed: {self.wanted} (the group has {members}; "
+            cause += f"a busy consumer reads {self.pace.rate:,.10g} records/s)"
         return with_fields(verdict, cause=cause, members=members, consumers_wanted=self.wanted)
 
     def _measure(self, facts: GroupFacts, cases: Sequence[TopicCase]) -> bool:

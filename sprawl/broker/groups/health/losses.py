@@ -188,7 +188,10 @@ class LossCase:
         alike = [loss for _, loss in memory.passed.values() if loss.reason is latest.reason]
         cause = latest.reason.sentence(alike)
         if latest.reason is LossReason.COMPACTED:
-            step = f"a consumer that stores keys still has the deleted ones: clear its state, and reread {case.topic}"
+            step = (
+                "if a consumer keeps state by key, clear that state, which still has the deleted keys, and reread "
+                f"{case.topic}"
+            )
             return self._says(VerdictKind.LOST, cause, step)
         cause += f", {duration_text(self._now - at)} ago"
         starts = {part.lag.partition: part.lag.start for part in case.partitions}
@@ -215,7 +218,10 @@ class LossCase:
             return self._says(VerdictKind.LOST, cause, "extend retention if the group needs these records")
         keeping = self._keeping(deleted[0])
         step = "stop further losses with `group cure keep`. Then, " if keeping else ""
-        step += "before you start its consumers, move it to the oldest record, so that auto.offset.reset skips no more"
+        step += (
+            "before you start its consumers, reset the group to the oldest record, so that auto.offset.reset does "
+            "not skip more records"
+        )
         return self._says(VerdictKind.LOST, cause, step, Cure(CureKind.RESUME, case.topic), *keeping)
 
     def _may_have_fetched(self, part: PartitionProgress) -> bool:

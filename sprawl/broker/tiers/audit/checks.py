@@ -59,7 +59,7 @@ def unreferenced(backup: Backup, objects: Mapping[str, ListedObject]) -> list[Li
 
 
 def orphan(listed: ListedObject) -> TierFinding:
-    cause = f"{listed.size} bytes without a segment"
+    cause = f"{listed.size} bytes that belong to no segment"
     return TierFinding(kind=Trouble.ORPHANED, level=Level.WARNING, object=listed.key, cause=cause)
 
 

@@ -217,7 +217,7 @@ async def _section(store: ObjectStore, cluster_id: str, name: str) -> Section:
         raise damaged_body(where, problem) from problem
     section = await store.in_thread(partial(Section.parse, raw, where))
     if (section.name, section.cluster_id) != (name, cluster_id):
-        raise damaged_body(where, ValueError(f"it is {section.name} of cluster {section.cluster_id}"))
+        raise damaged_body(where, ValueError(f"it contains the section {section.name} of cluster {section.cluster_id}"))
     return section
 
 

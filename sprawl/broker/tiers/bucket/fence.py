@@ -357,7 +357,10 @@ class BucketFence:
     async def _compare_stamp(self, stamps: DirectoryStamps) -> None:
         known, etag = await _read_stamp(self.store, stamps.directory_id)
         if not stamps.check(known, self.store.url):
-            raise ForeignBucket(f"{self.store.url} has a newer stamp of the broker's data directory")
+            raise ForeignBucket(
+                f"{self.store.url} has recorded a newer state of the broker's data directory, so the directory is an "
+                "old copy"
+            )
         if known is None:
             await self._compare_backup()
         if self._clock.monotonic() - self._stamped_at < _STAMP_SECONDS:

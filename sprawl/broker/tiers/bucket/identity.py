@@ -84,7 +84,7 @@ class ExpectedBucket:
             raise owned_by_other_cluster(url, marker.cluster_id, own.cluster_id)
         if marker.recovery != own.recovery:
             raise ForeignBucket(
-                f"{url} belongs to the brokers of recovery {marker.recovery or 'none'}",
+                f"{url} belongs to the brokers of a different quorum recovery (ID: {marker.recovery or 'none'})",
                 "`sprawl recover-quorum` was run on another host: stop the broker, and rejoin it with an empty "
                 "directory",
             )

@@ -173,7 +173,7 @@ class ChunkCache:
         try:
             return await self._runtime.in_thread(write)
         except OSError as problem:
-            log.warning("records for a slow client stay in memory: %s", problem)
+            log.warning("cannot spill the records for a slow client to disk, so they stay in memory: %s", problem)
             return None
 
     async def drop(self, name: Name) -> None:

@@ -193,7 +193,7 @@ class TierSegmentRepair:
         """Reads the segment's own object, without its manifest. Raises `StoreError`, `BadSegment`."""
         segment, size = entry.segment, self._uploads.chunk_bytes
         if entry.end_offset != segment.end_offset:
-            raise BadSegment("the log was truncated within the segment, and only the manifest records where")
+            raise BadSegment("the log was truncated within the segment, and only the manifest has the truncation point")
         name = object_name(partition.topic_id, partition.index, segment) + LOG
         for at in range(0, segment.size, size):
             data = await self._bucket.store.get(name, at, min(size, segment.size - at))

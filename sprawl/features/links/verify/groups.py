@@ -82,8 +82,13 @@ def _transactions(compared: ComparedGroup) -> Iterator[LinkFinding]:
         and compared.at_source[at].offset == own.offset > promoted_at
     ]
     if skipping:
-        text = "the source has offsets that it committed in transactions here, but not the output of these transactions"
-        remedy = "before it moves back, reset its offsets at the source to those at which it migrated"
+        text = (
+            "the offsets that the group committed in transactions here were copied to the source, but the output of "
+            "these transactions was not"
+        )
+        remedy = (
+            "before the group moves back, reset its offsets at the source to their values at the time of its migration"
+        )
         yield _finding(FindingKind.WAY_BACK_BROKEN, compared, skipping, text, remedy)
     else:
         text = "commits offsets in transactions here, so neither its output nor its offsets reach the source"

@@ -137,7 +137,9 @@ class SourceInventory:
             return self._result
         for description in self._source.wrong_addresses.values():
             text = f"{description}, so the link uses the brokers that it has already discovered"
-            findings.append(self._of_link(FindingKind.WRONG_ADDRESS, text, "specify them with `link alter --from`"))
+            findings.append(
+                self._of_link(FindingKind.WRONG_ADDRESS, text, "specify the source's brokers with `link alter --from`")
+            )
         topics = [topic for topic in answer.topics if not topic.is_internal and (not only or topic.name in only)]
         await self._observe_partitions(topics)
         starts = asyncio.create_task(self._starts(), name=f"first offsets of link {self._link}")
@@ -368,7 +370,7 @@ class SourceInventory:
 
     async def _excluded_groups(self) -> list[LinkFinding]:
         excluded = sorted(filter(self._source.settings.excludes_group, await list_groups(self._source)))
-        return [_not_copied("groups", f"the positions of {some_names(excluded)}", "groups.include")] if excluded else []
+        return [_not_copied("groups", f"the offsets of {some_names(excluded)}", "groups.include")] if excluded else []
 
     async def _clients(self) -> list[LinkFinding]:
         """Names what belongs to clients, and is not copied. A source that does not tell it gets a note, too."""

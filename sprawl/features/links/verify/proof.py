@@ -123,7 +123,9 @@ class RecordProof:
             ]
         if left := len(_unfinished(optional, reading)):
             text = f"the quick check had no time to read the last batches of {left:,} partitions"
-            findings.append(LinkFinding.of(FindingKind.NOTE, "records", text, "only --quick skips them"))
+            findings.append(
+                LinkFinding.of(FindingKind.NOTE, "records", text, "to compare them, run `link verify` without --quick")
+            )
         return findings
 
     async def prepare(self, inventory: LinkVerification, *, is_whole: bool) -> None:

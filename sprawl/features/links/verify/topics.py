@@ -104,7 +104,7 @@ class TopicComparison:
             return _finding(FindingKind.TOPIC_PENDING, name, "is not mirrored yet", remedy)
         here = self._image.topics.get(name)
         if here is not None and here.id == topic.topic_id:
-            text = f"is neither copied nor compared: {reason}, which came from the source earlier"
+            text = f"is neither copied nor compared: {reason}, and it originally came from the source"
             finding = LinkFinding.of(FindingKind.UNCHECKED, f"topic {name}", text, _EXCLUDE, (name,), LinkAspect.TOPICS)
             return finding.acceptable(str(here.id), MoveStep.MOVE_CLIENTS, MoveStep.DELETE)
         if here is None and isinstance(described, Mapping) and DELIVER_TO in described and described[DELIVER_TO].value:
@@ -140,7 +140,7 @@ class TopicComparison:
         if there > here and is_mirror:
             yield _finding(FindingKind.TOPIC_PENDING, name, counts, "wait ten seconds")
         elif there > here:
-            remedy = "add the partitions here, and copy the records that they have there with `topic consume`"
+            remedy = "add the partitions here, and copy their records from the source with `topic consume`"
             yield _finding(FindingKind.RECORDS_ONLY_AT_SOURCE, name, counts, remedy)
         elif there < here and self._goes_back(linked):
             yield _finding(
@@ -178,7 +178,10 @@ class TopicComparison:
                 text = "exists only here, so its clients cannot move back to the source"
                 yield _finding(FindingKind.TOPIC_ONLY_HERE, name, text, f"if they need no rollback, {_EXCLUDE}")
         if earlier:
-            text = f"{some_names(earlier)}: only here since before the promotion, and not written back"
+            text = (
+                f"{some_names(earlier)}: not written back, because they existed only in this cluster before the "
+                "promotion"
+            )
             yield LinkFinding.of(FindingKind.NOTE, "topics", text, "", tuple(earlier))
 
     def _gaps(self) -> Iterator[LinkFinding]:

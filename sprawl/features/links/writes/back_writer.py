@@ -180,7 +180,7 @@ class BackWriter:
         for partition in (await self._source.metadata([name])).topics[0].partitions:
             if partition.partition_index == index:
                 return partition.leader_epoch
-        raise ClientError(f"it has no partition {written.partition}")
+        raise ClientError(f"the former source has no partition {written.partition}")
 
     # -- the ends at the former source ------------------------------------------------------------------------------
 
@@ -204,14 +204,14 @@ class BackWriter:
             written.problem = "the former source does not have the topic, or the link may not see it"
             self._due.set()
         elif topic.topic_id != written.partition.topic_id:
-            self._stop(written, "the topic was deleted and created again there")
+            self._stop(written, "the topic was deleted and created again in the former source")
         elif index >= len(topic.partitions):
             written.problem = f"the former source has only {len(topic.partitions)} partitions of {name}: add more there"
             written.lag.mark_written(0)
         else:
             written.broker = next((part.leader_id for part in topic.partitions if part.partition_index == index), -1)
             if written.broker < 0:
-                written.problem = "the partition has no leader there"
+                written.problem = "the partition has no leader in the former source"
                 self._due.set()
 
     async def _scan(self) -> None:
@@ -266,7 +266,7 @@ class BackWriter:
             return True
         here = written.partition.log.log_end_offset
         if end > here and not written.partition.replica.has_leader_lease:  # another node may lead by now, and have more
-            written.problem = f"it ends at offset {end} there, and at {here} here"
+            written.problem = f"the partition ends at offset {end} in the former source, and at {here} here"
             return False
         written.left_behind = await self._left_behind(written, end)
         self._stop(written, str(written.left_behind), is_only_ahead=written.left_behind.first >= here)
@@ -433,7 +433,11 @@ class BackWriter:
                 written, f"the former source returned {error.name}: {answer.error_message or 'without a reason'}"
             )
         else:
-            self._lose(written, f"offset {sent.last.base_offset} here became {answer.base_offset} there")
+            self._lose(
+                written,
+                f"the batch at offset {sent.last.base_offset} was appended at offset {answer.base_offset} in the "
+                "former source",
+            )
 
     def _observe_progress(self) -> None:
         progress, self._progress = self._progress, asyncio.Event()

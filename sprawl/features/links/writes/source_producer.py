@@ -103,4 +103,6 @@ def _request(batches: Mapping[Place, Buffer], acks: int, timeout_ms: int) -> Pro
 
 
 def _left_out() -> PartitionProduceResponse:
-    return PartitionProduceResponse(error_code=ErrorCode.UNKNOWN_SERVER_ERROR, error_message="no response for it")
+    return PartitionProduceResponse(
+        error_code=ErrorCode.UNKNOWN_SERVER_ERROR, error_message="the source's response omits this partition"
+    )

@@ -55,7 +55,7 @@ def next_sequence(last: int) -> int:
 def _obstacle(header: BatchHeader, due: int) -> str:
     """Returns the reason why no producer can write this batch at offset `due`; empty if a producer can."""
     if header.is_transactional or header.is_control:
-        return f"a transaction wrote offset {header.base_offset}, and no producer can write its marker"
+        return f"offset {header.base_offset} belongs to a transaction, and transaction markers cannot be written back"
     return _deleted(due) if header.base_offset != due or _is_compacted(header) else ""
 
 

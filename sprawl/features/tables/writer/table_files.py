@@ -103,7 +103,11 @@ class TableFiles:
         if base.fitted == base.sequence or all(entry["name"] != REST for entry in base.schema["fields"]):
             return ()
         entries = [entry for entry in await table.files(base) if entry.sequence > base.fitted]
-        log.info("table at %s: looking for numbers in %d files of an earlier version", table.location, len(entries))
+        log.info(
+            "table at %s: scanning %d files written by an earlier Sprawl version for numbers in the `rest` column",
+            table.location,
+            len(entries),
+        )
         for entry in entries:
             await self._ask(LearnRest(await table.read(entry.file)), SeenFile)
         return {entry.file.path for entry in entries}

@@ -433,7 +433,7 @@ class TableWriter:
         if not self._settings.deletes_lost and kept < sum(file.file.rows for file in change.removed):
             raise lost
         if await topic.change(change) is not None:
-            reason = f"{lost}. The table has the records before offset {position.offset}, and continues there"
+            reason = f"{lost}. The table has the records before offset {position.offset}, and resumes from that offset"
             log.warning("table of %s: %s", self._reader.topic, reason)
             self._record_event("table", self._reader.topic, reason)
 

@@ -165,7 +165,7 @@ def test_one_partition_with_most_records_is_not_cured_by_consumers(share: float,
     app.logs[0].keys = KeySample("tenant-7", share)
     app.run(6 * MINUTE)
     verdict = only_cause(app, kind, since=0 if kind is VerdictKind.HOT_KEY else MINUTE)
-    assert (verdict.consumers_wanted is None, "Consumers wanted" in verdict.cause) == (False, False)
+    assert (verdict.consumers_wanted is None, "Consumers needed" in verdict.cause) == (False, False)
     if kind is VerdictKind.HOT_KEY:
         assert names(verdict, "81%")
         assert (verdict.key, "tenant-7" in verdict.cause) == ("tenant-7", False)

@@ -317,7 +317,7 @@ function Paused({ status: { pause, holders } }) {
   const clients = holders.map((member) => `${member.client_id}@${member.host.replace(/^\//, "")}`).join(", ");
   return html`<p role="status">
     <${Badge} tone="warn">paused<//> by ${visible(pause.user)} until ${pause.until ? time(pause.until) : "a resume"}${pause.reason && ` (${visible(pause.reason)})`}.${" "}
-    ${holders.length ? `Still with partitions: ${visible(clients)}.` : "No member has partitions."}
+    ${holders.length ? `Members that still have partitions: ${visible(clients)}.` : "No member has partitions."}
   </p>`;
 }
 

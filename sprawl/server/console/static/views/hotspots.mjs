@@ -14,7 +14,7 @@ const formatOf = (course) => (course.measure === "bytes" ? rate : batches);
 const minute = (ms) => clock(ms, { seconds: false });
 const MAIN_HORIZONS = 3; // the last entries of a course's lists; `ahead` has all steps
 const past = (values) => values.slice(0, -MAIN_HORIZONS);
-const ENDINGS = { passed: "its time has passed", withdrawn: "a newer forecast no longer predicts it" };
+const ENDINGS = { passed: "the predicted time has passed", withdrawn: "a newer forecast no longer predicts it" };
 
 function Course({ partition }) {
   const { course } = partition;

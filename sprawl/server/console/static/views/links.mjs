@@ -214,7 +214,7 @@ export function Link({ at }) {
         <//>
         <${Panel} title="Next step">
           ${[link.problem, ...link.warnings].filter(Boolean).map((text) => html`<p class="error"><${Sentence} text=${text} /></p>`)}
-          ${link.without_login.length > 0 && html`<p>Without a SCRAM password here: ${visible(link.without_login.join(", "))}</p>`}
+          ${link.without_login.length > 0 && html`<p>Users without a SCRAM password in this cluster: ${visible(link.without_login.join(", "))}</p>`}
           <p><${Sentence} text=${link.next_step.text} /></p>
           ${link.next_step.action && html`<p>${button(link.next_step.action, link.next_step.topics, "primary")}</p>`}
         <//>

@@ -17,7 +17,7 @@ const brokerLink = (row) => html`<a href=${`#/brokers/${row.node}`}>${row.node}<
 
 function Full({ load }) {
   if (load.full === null) {
-    const reason = load.unknown ?? "has just started, or is of version 0.3.0 or earlier";
+    const reason = load.unknown ?? "has just started, or runs version 0.3.0 or earlier";
     return html`<span title=${reason}><${Badge} tone="warn">unknown<//></span>`;
   }
   const tone = isOverloaded(load) ? "bad" : load.full >= NEARLY_FULL ? "warn" : "good";

@@ -159,7 +159,7 @@ function NewestOfKey({ topic, name, row }) {
   const [record] = data?.records ?? [];
   const unsure = record && (data.schema_problem || [data.unavailable, data.unfinished, data.held_back, data.left_out].some((gaps) => gaps?.length));
   return record
-    ? html`<${Panel} title="Newest message with this key" note=${unsure ? "Not all messages could be searched, so a newer one may exist." : record.value === null && "It deletes the key."}>
+    ? html`<${Panel} title="Newest message with this key" note=${unsure ? "Not all messages could be searched, so a newer one may exist." : record.value === null && "It is a tombstone, which deletes the key."}>
         <ul class="records" aria-label="Newest message">${row(record, true)}</ul>
       <//>`
     : null;

@@ -18,7 +18,7 @@ export function Query({ topic }) {
   return html`<${Loaded} live=${live} what="the table">
       ${() =>
         table.mode === "off"
-          ? html`<p>SQL can read this topic once it is an Apache Iceberg table, too: files in a directory or a bucket.</p>
+          ? html`<p>To query this topic with external SQL engines, also write it as an Apache Iceberg table in a directory or a bucket.</p>
               <button onClick=${() => setAsked(true)}>Make it a table</button>`
           : table.query === null
             ? html`<p>The first records are in the table within a minute.</p>`
@@ -27,6 +27,6 @@ export function Query({ topic }) {
     <//>
     ${asked &&
     html`<${FormDialog} title="Make it a table" verb="Begin" act=${begin} close=${() => setAsked(false)}>
-      <p>A broker writes all records of the topic into a table, and later ones within a minute.</p>
+      <p>A broker writes the topic's existing records to a table, and adds new records within a minute.</p>
     <//>`}`;
 }

@@ -76,7 +76,7 @@ function Change({ quota, close, changed }) {
   <//>`;
   const names = Object.keys(LIMITS).filter((name) => (name === "connection_creation_rate") === Boolean(entity.ip));
   return html`<${FormDialog} title=${quota ? "Change a quota" : "Set a quota"} verb="Save" act=${save} close=${close} ready=${Object.values(entity).some(Boolean)}>
-    <p class="muted">Applies per broker, immediately. * stands for all that have no quota of their own.</p>
+    <p class="muted">Applies per broker, immediately. * sets the default for users and clients without their own quota.</p>
     <div class="fields">${field("user", "User")}${field("client-id", "Client ID")}${field("ip", "Or an address")}</div>
     <div class="fields">
       ${names.map(

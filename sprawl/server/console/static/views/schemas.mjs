@@ -13,8 +13,8 @@ import { plural, visible } from "../text.mjs";
 const CHECK_MS = 400;
 const LEVELS = ["BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"];
 const EXPLAINED = {
-  BACKWARD: "Consumers with the new schema can read records of the last one.",
-  FORWARD: "Consumers with the last schema can read new records.",
+  BACKWARD: "Consumers with the new schema can read records written with the previous one.",
+  FORWARD: "Consumers with the previous schema can read records written with the new one.",
   FULL: "Both: old and new consumers can read old and new records.",
   NONE: "Every change is allowed.",
 };

@@ -159,7 +159,7 @@ export function Send({ topic, from, close, sent }) {
       <${Field} label="Headers" note="One per line, as name: value">
         <textarea class="short" rows="2" value=${state.headers} onInput=${(event) => change("headers")(event.target.value)} spellcheck="false"></textarea>
       <//>
-      <${Field} label="Partition" note="Empty: by the key">
+      <${Field} label="Partition" note="Default: chosen by the key">
         <input type="number" min="0" max=${topic.partitions - 1} value=${state.partition} onInput=${(event) => change("partition")(event.target.value)} />
       <//>
     </div>

@@ -207,7 +207,7 @@ function Replicas({ topic, close, changed }) {
   };
   const ready = wanted >= 1 && Number(wanted) !== topic.replicas;
   return html`<${FormDialog} title="Change the replication factor" verb="Change" act=${change} close=${close} ready=${ready}>
-    <p>Each replica is on another broker. New replicas are copied in the background, without interrupting clients.</p>
+    <p>Each replica is on a different broker. New replicas are copied in the background, without interrupting clients.</p>
     <${Field} label="Replication factor">
       <input type="number" min="1" value=${wanted} onInput=${(event) => setWanted(event.target.value)} />
     <//>

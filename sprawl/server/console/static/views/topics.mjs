@@ -23,11 +23,11 @@ const MARKS = {
   internal: "The cluster keeps its own state here.",
   compacted: "Keeps only the newest record of each key.",
   protected: "Cannot be deleted while sprawl.delete.protection is set.",
-  validated: "Rejects records without a schema of its subject.",
+  validated: "Rejects records whose schema is not registered under the topic's subject.",
   delayed: "Delivers its records to another topic when they are due.",
   diskless: "Its records are in the object store only.",
   tiered: "Old records are in the cloud tier.",
-  table: "Is an Iceberg table, too.",
+  table: "Also written as an Iceberg table.",
   mirror: "Mirrors a topic of another cluster.",
 };
 
@@ -129,7 +129,7 @@ function Cleanup({ cleanup, setCleanup }) {
           </select>
         </div>
       <//>
-      <${Field} label="At most GB per partition">${number("gigabytes")}<//>
+      <${Field} label="Size limit per partition (GB)">${number("gigabytes")}<//>
     </div>`}`;
 }
 
