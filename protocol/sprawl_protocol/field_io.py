@@ -167,7 +167,7 @@ class FieldReader:
                 if value >> 32:
                     break
                 return value
-        raise ProtocolError("a varint of more than 32 bits")
+        raise ProtocolError("a varint is longer than 32 bits")
 
     def uuid(self) -> UUID:
         return uuid_of(self._bytes(_UUID_BYTES))

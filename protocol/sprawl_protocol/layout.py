@@ -57,7 +57,9 @@ class Tags(construct.Construct):
         values: dict[str, Any] = {}
         count = VARINT.parse_stream(stream)
         if count * 2 > bytes_left(stream):
-            raise ProtocolError(f"{count} tagged fields with only {bytes_left(stream)} bytes left")
+            raise ProtocolError(
+                f"the message declares {count} tagged fields, but only {bytes_left(stream)} bytes remain"
+            )
         previous = -1
         for _ in range(count):
             tag = VARINT.parse_stream(stream)

@@ -48,7 +48,7 @@ def bytes_left(stream: io.BytesIO) -> int:
 def take(stream: io.BytesIO, size: int) -> bytes:
     left = bytes_left(stream)
     if not 0 <= size <= left:
-        raise ProtocolError(f"a length of {size} with only {left} bytes left")
+        raise ProtocolError(f"invalid length {size}: {left} bytes remain")
     return stream.read(size)
 
 
@@ -64,7 +64,7 @@ class UnsignedVarint(construct.Construct):
                 if value >= 1 << 32:
                     break
                 return value
-        raise ProtocolError("a varint of more than 32 bits")
+        raise ProtocolError("a varint is longer than 32 bits")
 
     def _build(self, obj: int, stream: io.BytesIO, context: Any, path: str) -> int:
         value = obj
@@ -90,7 +90,7 @@ class Length(construct.Construct):
     def _parse(self, stream: io.BytesIO, context: Any, path: str) -> int:
         length = VARINT.parse_stream(stream) - 1 if self.compact else _fixed(self.plain, stream)
         if length < 0 and not (self.nullable and length == NULL):
-            raise ProtocolError(f"a length of {length}")
+            raise ProtocolError(f"invalid length {length}")
         return int(length)
 
     def _build(self, obj: int, stream: io.BytesIO, context: Any, path: str) -> int:

@@ -128,7 +128,9 @@ def content_of(buf: Buffer, pos: int, header: BatchHeader, limit: int = MAX_DECO
     body = memoryview(buf)[pos + HEADER_SIZE : pos + header.size]
     content = memoryview(decompress(header.compression, body, limit)) if header.codec_number else body
     if not 0 <= header.record_count * MIN_RECORD_BYTES <= len(content):
-        raise ProtocolError(f"{header.record_count} records in {len(content)} bytes")
+        raise ProtocolError(
+            f"invalid record count {header.record_count} for a batch with {len(content)} bytes of records"
+        )
     return content
 
 
@@ -165,12 +167,12 @@ def _field(content: memoryview, at: int, end: int) -> tuple[memoryview | None, i
 def read_record_headers(content: memoryview, at: int, end: int) -> tuple[list[tuple[str, Buffer | None]], int]:
     count, at = read_varint(content, at)
     if not 0 <= count <= end - at:
-        raise ProtocolError(f"{count} record headers with only {end - at} bytes left")
+        raise ProtocolError(f"a record declares {count} headers, but only {end - at} bytes remain")
     record_headers: list[tuple[str, Buffer | None]] = []
     for _ in range(count):
         name, at = _field(content, at, end)
         if name is None:
-            raise ProtocolError("a record header without a name")
+            raise ProtocolError("a record header has no name")
         value, at = _field(content, at, end)
         record_headers.append((str(name, "utf-8", _NAME_ERRORS), value))
     return record_headers, at

@@ -106,7 +106,7 @@ MALFORMED = [
     (b"\xff" * 20, 1, "64 bits"),
     (b"\x0c\x80\x80\x80\x80\x80\x80", 1, "ends within record 0"),
     (b"", 1, "record count 1 for a batch with 0 bytes"),
-    (NULLS, 0, "0 records"),
+    (NULLS, 0, "record count 0"),
 ]
 
 

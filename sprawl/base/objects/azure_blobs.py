@@ -140,7 +140,7 @@ class AzureBlobs:
                 await blob.delete_blob(delete_snapshots="include")
 
     async def delete_many(self, keys: Sequence[str]) -> None:
-        raise Unsupported(f"{self.url} does not support batch deletion")
+        raise Unsupported(f"{self.url} does not support batch deletion in Sprawl")
 
     async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
         return Upload(key, mark, self._clock.wall_ms())

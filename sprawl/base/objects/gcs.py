@@ -167,7 +167,7 @@ class GoogleCloudStorage:
             await self._ask(key, lambda blob: blob.delete(**_ONCE))
 
     async def delete_many(self, keys: Sequence[str]) -> None:
-        raise Unsupported(f"{self.url} gets one request for each deletion")
+        raise Unsupported(f"{self.url} does not support batch deletion in Sprawl")
 
     async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
         def begin(blob: Any) -> Upload:
