@@ -69,7 +69,7 @@ def uuid_of(raw: bytes) -> UUID:
 
 
 def bad_length(length: int, left: int) -> NoReturn:
-    raise ProtocolError(f"a length of {length} with only {left} bytes left")
+    raise ProtocolError(f"invalid length {length}: {left} bytes remain")
 
 
 def bad_tag(tag: int, previous: int) -> NoReturn:
@@ -167,7 +167,7 @@ class FieldReader:
                 if value >> 32:
                     break
                 return value
-        raise ProtocolError("a varint of more than 32 bits")
+        raise ProtocolError("a varint is longer than 32 bits")
 
     def uuid(self) -> UUID:
         return uuid_of(self._bytes(_UUID_BYTES))

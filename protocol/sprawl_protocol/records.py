@@ -99,7 +99,7 @@ def records_in(content: memoryview, header: BatchHeader, count: int) -> Iterator
             size, at = read_varint(content, at)
             end = at + size
             if size < 0 or end > len(content):
-                raise ProtocolError(f"a record of {size} bytes with only {len(content) - at} left")
+                raise ProtocolError(f"a record declares {size} bytes, but only {len(content) - at} remain")
             timestamp, at = read_varint(content, at + 1)
             timestamp += base_timestamp
             offset, at = read_varint(content, at)
@@ -111,7 +111,7 @@ def records_in(content: memoryview, header: BatchHeader, count: int) -> Iterator
                 extra = []
                 at += 1
             if at != end:
-                raise ProtocolError(f"a record of {size} bytes whose fields take {size + at - end}")
+                raise ProtocolError(f"a record declares {size} bytes, but its fields take {size + at - end}")
             if append_time is not None:
                 timestamp = append_time
             elif not INT64_MIN <= timestamp <= INT64_MAX:
@@ -128,7 +128,9 @@ def content_of(buf: Buffer, pos: int, header: BatchHeader, limit: int = MAX_DECO
     body = memoryview(buf)[pos + HEADER_SIZE : pos + header.size]
     content = memoryview(decompress(header.compression, body, limit)) if header.codec_number else body
     if not 0 <= header.record_count * MIN_RECORD_BYTES <= len(content):
-        raise ProtocolError(f"{header.record_count} records in {len(content)} bytes")
+        raise ProtocolError(
+            f"invalid record count {header.record_count} for a batch with {len(content)} bytes of records"
+        )
     return content
 
 
@@ -154,23 +156,23 @@ def _field(content: memoryview, at: int, end: int) -> tuple[memoryview | None, i
     size, at = read_varint(content, at)
     if size < 0:
         if size != -1:
-            raise ProtocolError(f"a field of {size} bytes")
+            raise ProtocolError(f"invalid field length {size}")
         return None, at
     after = at + size
     if after > end:
-        raise ProtocolError(f"a field of {size} bytes with only {end - at} left")
+        raise ProtocolError(f"a field declares {size} bytes, but only {end - at} remain")
     return content[at:after], after
 
 
 def read_record_headers(content: memoryview, at: int, end: int) -> tuple[list[tuple[str, Buffer | None]], int]:
     count, at = read_varint(content, at)
     if not 0 <= count <= end - at:
-        raise ProtocolError(f"{count} record headers with only {end - at} bytes left")
+        raise ProtocolError(f"a record declares {count} headers, but only {end - at} bytes remain")
     record_headers: list[tuple[str, Buffer | None]] = []
     for _ in range(count):
         name, at = _field(content, at, end)
         if name is None:
-            raise ProtocolError("a record header without a name")
+            raise ProtocolError("a record header has no name")
         value, at = _field(content, at, end)
         record_headers.append((str(name, "utf-8", _NAME_ERRORS), value))
     return record_headers, at

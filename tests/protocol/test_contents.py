@@ -98,15 +98,15 @@ MALFORMED = [
     (b"\x0c\x00\x00\x00\x01\x02\x00", 1, "ends within record 0|differs from that of its fields"),
     (b"\x0e\x00\x00\x00\x01\x01\x00\x00", 1, "differs from that of its fields"),
     (b"\x0a\x00\x00\x00\x01\x01\x00", 1, "differs from that of its fields"),
-    (b"\x0c\x00\x00\x00\x01\x01\x02", 1, "1 record headers with only 0"),
-    (b"\x0c\x00\x00\x00\x01\x01\x01", 1, "-1 record headers"),
-    (b"\x10\x00\x00\x00\x01\x01\x02\x01\x01", 1, "without a name"),
-    (b"\x10\x00\x00\x00\x01\x01\x02\x00\x03", 1, "value of -2"),
+    (b"\x0c\x00\x00\x00\x01\x01\x02", 1, "declares 1 headers, but only 0"),
+    (b"\x0c\x00\x00\x00\x01\x01\x01", 1, "declares -1 headers"),
+    (b"\x10\x00\x00\x00\x01\x01\x02\x01\x01", 1, "has no name"),
+    (b"\x10\x00\x00\x00\x01\x01\x02\x00\x03", 1, "invalid length -2"),
     (b"\x0d" + NULLS[1:], 1, "longer than the batch"),
     (b"\xff" * 20, 1, "64 bits"),
     (b"\x0c\x80\x80\x80\x80\x80\x80", 1, "ends within record 0"),
-    (b"", 1, "1 records in 0 bytes"),
-    (NULLS, 0, "0 records"),
+    (b"", 1, "record count 1 for a batch with 0 bytes"),
+    (NULLS, 0, "record count 0"),
 ]
 
 
