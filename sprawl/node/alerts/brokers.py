@@ -50,8 +50,8 @@ def quorum_at_risk(watch: WatchedNode) -> Conditions:
     sprawl-admin quorum describe
     ```
 
-    Start the voter that is lagging, or that `broker list` shows as fenced. If the cluster has another broker, it
-    replaces that voter after a minute.
+    Start the voter that is lagging, or that `broker list` shows as fenced. If the cluster has a broker that is not
+    a voter, that broker takes the failed voter's place after a minute.
     """
     margin, voters = watch.cluster.margin(), len(watch.services.quorum.voters)
     if margin is not None and margin <= 0 and voters > 1:

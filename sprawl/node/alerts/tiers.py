@@ -97,9 +97,12 @@ def backup_old(watch: WatchedNode) -> Conditions:
 @AlertKind("SprawlBackupAtRisk", Level.WARNING, headline="A restore is at risk", check=DoctorCheck.BACKUP)
 def backup_at_risk(watch: WatchedNode) -> Conditions:
     """An [audit](audits.md) has found missing, damaged or archived objects, or a lifecycle rule that will delete some.
-    Leaders repair the segments that a replica still has, and the alert gives the next step for the rest. It ends within
-    six minutes of a repair, or an hour after you restore an object yourself. After the loss of `cluster.json`, it lasts
-    for a day, or until the broker restarts. It also fires while the store fails the broker's startup probe."""
+    The alert also fires while the object store fails the broker's startup probe.
+
+    Leaders upload the segments that a replica still has again, and the alert gives the next step for the rest. The
+    alert ends within six minutes of such a repair, or an hour after you restore an object yourself. After the loss of
+    `cluster.json`, it lasts for a day, or until the broker restarts.
+    """
     backup = None if (tier := watch.services.tiers.service) is None else tier.report
     if backup is not None and backup.problems and not backup.no_bucket:
         cause = "; ".join(risk.cause for risk in backup.risks)

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 log_ = logging.getLogger("sprawl.storage.flusher")
 
-DISK_FULL: Final = "the disk is full: delete records or add disk space, and the broker accepts records again"
+DISK_FULL: Final = "the disk is full: delete records or add disk space; the broker then accepts records again"
 _METADATA_TOPIC: Final = "__cluster_metadata"
 _NOT_BY_SYNC: Final = (Durability.MEMORY, Durability.STORE)
 """Durabilities for which a sync of the files means nothing."""
