@@ -14,8 +14,8 @@ _INTRODUCTION: Final = """\
 
 <!-- Written by `make docs` from the declarations in sprawl/server/api/. Do not edit. -->
 
-A node describes them at `/v1/openapi.json`, with the fields of requests and answers. [The HTTP API](http-api.md) has
-examples, errors and limits.
+Every broker describes its HTTP routes at `/v1/openapi.json`, with the fields of requests and responses.
+[The HTTP API](http-api.md) has examples, errors and limits.
 """
 
 

@@ -40,7 +40,9 @@ with that option. `sprawl config show` shows the source of each value.
 
 **Secrets.** A value can reference a secret, as with Kafka's config providers: `${env:NAME}` reads an environment
 variable, `${file:PATH:KEY}` a key in a properties file, and `${directory:DIR:FILE}` the contents of a file. References
-are resolved at startup. Quoted values are rejected, because Kafka's files treat the quotes as part of the value.
+are resolved at startup.
+
+**Quotes.** The broker rejects a value in quotes, because Kafka's files treat the quotes as part of the value.
 
 **Listeners.** Other hosts can use a listener only if it has both encryption and authentication, or if the broker runs
 with `--insecure` (see [security](security.md)). As in Kafka, a listener without a host, such as `PLAINTEXT://:9092`,
@@ -51,9 +53,12 @@ Some defaults [differ from Kafka's](differences.md#defaults).
 _WITHOUT_EFFECT: Final = """\
 ## Kafka's broker settings without effect
 
-These settings are accepted so that an existing Kafka configuration works unchanged. The broker also accepts dynamic
-changes that have no effect, and logs them, but rejects those to unsupported TLS and SASL settings. Unknown names are
-accepted because Kafka allows them for plugins, and DescribeConfigs hides their values.
+These settings are accepted so that an existing Kafka configuration works unchanged. You can also change them at
+runtime, and the broker logs that the change has no effect. Only changes to unsupported TLS and SASL settings are
+rejected.
+
+The broker also accepts unknown setting names, because Kafka allows them for plugins. DescribeConfigs hides their
+values.
 """
 
 

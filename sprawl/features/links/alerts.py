@@ -88,10 +88,10 @@ def link_left_behind(feature: LinksFeature) -> Conditions:
     summary="Link $link is not copying part of its source. See sprawl-admin link verify.",
 )
 def link_differs(feature: LinksFeature) -> Conditions:
-    """Part of [the source cluster](how-to/from-kafka.md#verify) has not been copied for 30 seconds, and the link
-    cannot resolve that. Usually the link is paused, its user lacks a permission, or records expired before they were
-    copied. The alert also fires if something could not be compared for five minutes. Clients that migrate now could
-    skip records. `sprawl-admin link verify NAME` lists each issue with its fix."""
+    """Clients that migrate now could skip records, because the link has been unable to copy part of [the source
+    cluster](how-to/from-kafka.md#verify) for 30 seconds. Usually the link is paused, its user lacks a permission, or
+    records expired before they were copied. The alert also fires if the link has been unable to compare part of the
+    two clusters for five minutes. `sprawl-admin link verify NAME` lists each issue with its fix."""
     for link, findings in feature.lasting_findings().items():
         if findings:
             first = findings[0]

@@ -133,10 +133,11 @@ def not_started(watch: WatchedNode) -> Conditions:
     summary="Broker $broker cannot exchange data with other brokers. Check firewalls, routes and the MTU.",
 )
 def network_cut(watch: WatchedNode) -> Conditions:
-    """Two brokers both reach the controller but not each other, or large packets between them are dropped. One of
-    them has released its leaderships, and partitions may have fewer in-sync replicas. A restart does not help. Check
-    firewalls and routes in both directions, and test the MTU with `ping -M do -s 1472 OTHER_HOST`. The broker
-    rejoins automatically ([rules](inside/replication.md#broken-networks))."""
+    """Two brokers can reach the controller but not each other, or the network drops large packets between them. One
+    of the two has handed over the partitions that it led, and partitions may have fewer in-sync replicas. A restart
+    does not help. Check firewalls and routes in both directions, and test the MTU with `ping -M do -s 1472
+    OTHER_HOST`. Once the network is repaired, the broker rejoins automatically
+    ([rules](inside/replication.md#broken-networks))."""
     cuts = watch.services.network.cuts
     for broker in sorted(cuts.cut_off):
         cause = f"broker {broker} is running, but cannot exchange data with {one_of(cuts.others(broker))}"
@@ -185,9 +186,9 @@ def clock_wrong(watch: WatchedNode) -> Conditions:
 
 @AlertKind("SprawlNodeUnwatched", Level.WARNING, headline="Alerts are not evaluated", expr=None)
 def node_unwatched(watch: WatchedNode) -> Conditions:
-    """A broker older than version 0.2.0 evaluates no alerts unless it runs with `--http` or a webhook. Upgrade it,
-    or configure one of them. This alert only appears in lists, and also for ten seconds after such a broker starts
-    with `--http`."""
+    """A broker older than version 0.2.0 evaluates no alerts unless it runs with `--http` or a webhook. Upgrade the
+    broker, or give it `--http` or a webhook. This alert appears only in alert lists. It also appears for ten seconds
+    after such a broker starts with `--http`."""
     return ()  # the broker that lists alerts raises it on behalf of the older one
 
 

@@ -123,9 +123,10 @@ def producer_refused(watch: WatchedNode) -> Conditions:
 )
 def producer_churn(watch: WatchedNode) -> Conditions:
     """A user on one host has created 600 producers in five minutes, probably one per record. Change the application
-    to reuse one producer. Until then, each partition keeps at most 1,000 of these producers once they have been idle
-    for ten minutes. A partition never tracks more than 20,000 producers, and would store a retried batch of an
-    evicted producer twice."""
+    to reuse one producer.
+
+    Until then, partitions evict producer state: each tracks at most 20,000 producers, and at most 1,000 short-lived
+    ones that have been idle for ten minutes. If an evicted producer retries a batch, the batch is stored twice."""
     return watch.harm[HarmKind.PRODUCERS]
 
 

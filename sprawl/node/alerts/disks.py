@@ -62,9 +62,9 @@ def disk_nearly_full(watch: WatchedNode) -> Conditions:
     "retention, or add disk space.",
 )
 def disk_filling(watch: WatchedNode) -> Conditions:
-    """At the rate of the last ten minutes, the disk will be full within six hours. If the rate has lasted for an
-    hour, the alert fires three days ahead. A log counts as growing only until retention deletes as much as it
-    receives. [Free up space](operations.md#a-disk-is-full)."""
+    """The disk will be full within six hours at the rate of the last ten minutes, or within three days at a rate
+    that has lasted for an hour. The prediction allows for retention: a log stops growing once retention deletes as
+    much as the log receives. [Free up space](operations.md#a-disk-is-full)."""
     days = watch.filling.days_left()
     if days is None or days >= _FILLING_DAYS:
         return

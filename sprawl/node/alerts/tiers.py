@@ -113,10 +113,10 @@ def backup_at_risk(watch: WatchedNode) -> Conditions:
 
 @AlertKind("SprawlBucketMissing", Level.CRITICAL, headline="No backup: the bucket is missing", check=DoctorCheck.BACKUP)
 def bucket_missing(watch: WatchedNode) -> Conditions:
-    """The broker's store is empty, or is another bucket than the cluster's. The broker keeps serving from its disk,
-    which grows, and uploads nothing. Records that are only in the bucket, and diskless partitions, are unavailable on
-    it. [Correct the URL or the mount](bucket.md#a-broker-without-its-bucket), and uploads resume within 30 seconds.
-    If a restore has taken the bucket by mistake, [reclaim it](bucket.md#reclaim-the-bucket)."""
+    """The broker's store is empty, or is not the cluster's bucket. The broker uploads nothing, so its disk usage
+    grows. It keeps serving from disk, but cannot serve diskless partitions or records that are only in the bucket.
+    [Correct the URL or the mount](bucket.md#a-broker-without-its-bucket), and uploads resume within 30 seconds. If a
+    restore has taken the bucket by mistake, [reclaim it](bucket.md#reclaim-the-bucket)."""
     if (tier := watch.services.tiers.service) is not None and (missing := tier.backup.no_bucket) is not None:
         headline = "No backup: a restore has taken over the bucket" if missing.taken_by_restore else ""
         yield ActiveCondition(THIS_NODE, 1, missing.cause, missing.step, headline=headline)
