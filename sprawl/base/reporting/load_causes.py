@@ -57,7 +57,7 @@ def load_causes(
 
 def _resources(load: NodeLoad, attribution: LoadAttribution) -> Iterator[LoadCause]:
     is_disk_limited = attribution.limit is LoadLimit.DISK
-    if load.disk_pressure is not None and load.disk_pressure >= DISK_LIMITED:
+    if load.disk_pressure is not None and (is_disk_limited or load.disk_pressure >= DISK_LIMITED):
         yield LoadCause(
             kind=LoadCauseKind.DISK,
             share=1.0 if is_disk_limited else load.disk_pressure,

@@ -22,6 +22,8 @@ DISK_LIMITED: Final = 0.5
 MIN_DISK_BYTES: Final = 2_000_000
 """Bytes per second below which traffic cannot explain a saturated disk."""
 _FULL_DISK_PRESSURE: Final = 0.6
+_LATE_DISK_PRESSURE: Final = 0.1
+"""Replaces `DISK_LIMITED` while responses are late. If readers saturate the disk, few acknowledgments wait for it."""
 _CLIENTS_SHOWN: Final = 10
 
 
@@ -74,11 +76,16 @@ def disk_load(pressure: float | None, stored_rate: float, *, is_late: bool) -> f
     return load if is_late else min(load, stored_rate / MIN_DISK_BYTES)
 
 
-def limiting_resource(use: LoopUse, pressure: float | None) -> LoadLimit:
+def limiting_resource(use: LoopUse, pressure: float | None, *, is_late: bool) -> LoadLimit:
     """Compares the disk with CPU time rather than busy time, because a blocking write also keeps the loop busy."""
     cpu = (use.cores or 0.0) / use.allowed_cores
-    is_disk = pressure is not None and pressure >= max(DISK_LIMITED, cpu * _FULL_DISK_PRESSURE)
+    minimum = _LATE_DISK_PRESSURE if is_late else DISK_LIMITED
+    is_disk = pressure is not None and pressure >= max(minimum, cpu * _FULL_DISK_PRESSURE)
     return LoadLimit.DISK if is_disk else LoadLimit.CPU
+
+
+def is_disk_bound(load: NodeLoad) -> bool:
+    return load.attribution is not None and load.attribution.limit is LoadLimit.DISK
 
 
 def is_overloaded(load: NodeLoad) -> bool:

@@ -12,8 +12,9 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Final
 
-from sprawl.base.contract.loads import LoadLimit, NodeLoad
+from sprawl.base.contract.loads import NodeLoad
 from sprawl.base.reporting.fullness import record_latency
+from sprawl.base.reporting.node_load import is_disk_bound
 
 SAMPLE_SECONDS: Final = 10.0
 """Brokers measure their figures so often."""
@@ -181,10 +182,6 @@ class NodeWatch:
             return None
         self._check = None
         return verdict
-
-
-def is_disk_bound(load: NodeLoad) -> bool:
-    return load.attribution is not None and load.attribution.limit is LoadLimit.DISK
 
 
 def _is_relievable(loads: Collection[NodeLoad]) -> bool:

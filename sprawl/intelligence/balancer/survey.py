@@ -16,13 +16,13 @@ import numpy as np
 
 from sprawl.base.contract.loads import LoadLimit, NodeLoad
 from sprawl.base.reporting.load_causes import remedy
+from sprawl.base.reporting.node_load import is_disk_bound
 from sprawl.broker.healing.healing_service import NodeDisk
 from sprawl.cluster.controller.slow_disks import stepped_aside
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicIdPartition
 from sprawl.cluster.metadata.pinned_topics import pinned_topics
 from sprawl.intelligence.balancer.cluster import NOBODY, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal
-from sprawl.intelligence.balancer.node_watch import is_disk_bound
 from sprawl.intelligence.balancer.projection import Expected, NodeResource, Outlook
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 from sprawl.intelligence.load.costs import BYTES_IN

@@ -70,6 +70,11 @@ class NodeLoadMetrics:
             lambda: self.latest.full,
         )
         registry.gauge(
+            "sprawl_disk_pressure_ratio",
+            "Fraction of time in which acknowledgments waited for a saturated disk.",
+            lambda: self.latest.disk_pressure,
+        )
+        registry.gauge(
             "sprawl_produce_wait_seconds",
             "Mean time that a Produce request is queued before processing starts.",
             lambda: None if self.latest.wait_ms is None else self.latest.wait_ms / 1000,
@@ -132,8 +137,9 @@ class NodeLoadMetrics:
         partitions = yield from self._counting_partitions()
         period = TrafficPeriod(seconds, partitions, producers, consumers, self._previous)
         self._previous = partitions
+        is_late = answer * 1000 > within_ms
         if full is not None:
-            full = max(full, disk_load(pressure, period.stored_rate, is_late=answer * 1000 > within_ms))
+            full = max(full, disk_load(pressure, period.stored_rate, is_late=is_late))
         load = NodeLoad(
             busy=None if use.busy is None else round(use.busy, 3),
             cores=None if use.cores is None else round(use.cores, 3),
@@ -155,7 +161,8 @@ class NodeLoadMetrics:
             disk_pressure=None if pressure is None else round(pressure, 3),
         )
         if full is not None:
-            attribution, clients = yield from attributing(period, limiting_resource(use, pressure), use.cores)
+            limit = limiting_resource(use, pressure, is_late=is_late)
+            attribution, clients = yield from attributing(period, limit, use.cores)
             attribution.causes = load_causes(load, attribution, clients, period, brokers)
             load = with_fields(load, attribution=attribution)
         self.latest = load

@@ -392,7 +392,7 @@ class Watch:
         registry.gauge("sprawl_disk_total_bytes", "Size of the disk of the data directory.", self.total_bytes)
         registry.gauge(
             "sprawl_disk_sync_seconds",
-            "Mean fsync latency over the last few seconds, or the age of an fsync that is stuck.",
+            "Mean latency of recent fsyncs, or the age of an fsync that is stuck.",
             lambda: None if (sync_ms := services.disks.sync_ms) is None else sync_ms / 1000,
         )
         registry.table(

@@ -87,7 +87,7 @@ class ModeledBroker:
         use = LoopUse(min(work, 1), min(work, 1) * self.cores, allowed_cores=self.cores)
         full = max(min(max(work, 1 + 5 * (work - 1)), 2), disk_load(pressure, period.stored_rate, is_late=False))
         load = NodeLoad(busy=use.busy, cores=use.cores, full=full, compiled=self.compiled, disk_pressure=pressure)
-        attribution, clients = finish(attributing(period, limiting_resource(use, pressure), use.cores))
+        attribution, clients = finish(attributing(period, limiting_resource(use, pressure, is_late=False), use.cores))
         attribution.causes = load_causes(load, attribution, clients, period, self.brokers)
         return structs.replace(load, attribution=attribution)
 

@@ -6,12 +6,13 @@ from itertools import product
 
 import pytest
 
+from sprawl.admin.operations.cluster.loads import latency_caveat
 from sprawl.base.contract.loads import LoadCauseKind as Kind
 from sprawl.base.contract.loads import LoadLimit, NodeLoad
 from sprawl.base.reporting.consumer_traffic import ConsumerCounts
 from sprawl.base.reporting.load_attribution import PartitionCounts, TrafficPeriod, attributing
 from sprawl.base.reporting.load_causes import load_diagnosis, remedy
-from sprawl.base.reporting.node_load import RELIEVED, disk_load
+from sprawl.base.reporting.node_load import RELIEVED, LoopUse, disk_load, limiting_resource
 from sprawl.base.runtime.cooperative import finish
 from tests.base.reporting.modeled_broker import MB, ModeledBroker, Writer, scaled_to, skewed
 
@@ -138,6 +139,25 @@ def test_saturated_disk_blames_bytes_rather_than_batches_or_the_cpu() -> None:
 def test_slow_disk_overloads_light_traffic_only_if_it_misses_the_latency_target() -> None:
     assert disk_load(0.9, 50_000, is_late=False) < 0.1
     assert disk_load(0.9, 50_000, is_late=True) > 1
+
+
+@pytest.mark.parametrize(
+    ("cores", "pressure", "is_late", "limit"),
+    [
+        (0.16, 0.22, True, LoadLimit.DISK),
+        (0.16, 0.22, False, LoadLimit.CPU),
+        (0.95, 0.22, True, LoadLimit.CPU),
+        (0.02, 0.03, True, LoadLimit.CPU),
+    ],
+)
+def test_late_responses_of_an_idle_broker_are_attributed_to_its_disk(cores, pressure, is_late, limit) -> None:
+    assert limiting_resource(LoopUse(busy=cores, cores=cores), pressure, is_late=is_late) is limit
+
+
+def test_load_command_names_a_saturated_disk() -> None:
+    writers = [Writer("uploader", "uploads", 400 * MB, MB, [1] * 3)]
+    assert "disk" in latency_caveat(ModeledBroker(writers, disk_bytes=60 * MB).load())
+    assert "disk" not in latency_caveat(ModeledBroker(writers, disk_bytes=4000 * MB).load())
 
 
 @pytest.mark.parametrize("client_id", ["", "*", "line\nbreak"])

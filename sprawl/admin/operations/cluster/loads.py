@@ -9,7 +9,7 @@ from msgspec import structs
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
 from sprawl.base.contract.loads import ClientLoad, ClientLoadRow, LoadRow, NodeLoad
-from sprawl.base.reporting.node_load import is_overloaded
+from sprawl.base.reporting.node_load import is_disk_bound, is_overloaded
 
 
 async def list_loads(cluster: ClusterQueries) -> list[LoadRow]:
@@ -42,7 +42,8 @@ def latency_caveat(load: NodeLoad) -> str:
     """Returns a warning if the latencies of a node lack a notable wait; empty otherwise."""
     if not is_overloaded(load):
         return ""
-    return "clients see higher latencies than these, because requests queue before the broker reads them"
+    cause = "the disk is saturated and " if is_disk_bound(load) else ""
+    return f"clients see higher latencies than these, because {cause}requests queue before the broker reads them"
 
 
 def load_sentence(load: NodeLoad) -> str:
