@@ -6,6 +6,7 @@ Both brokers keep their default durability, so Sprawl fsyncs each record before 
 from __future__ import annotations
 
 import argparse
+import signal
 import sys
 import tempfile
 import time
@@ -42,6 +43,7 @@ class _OtherBuild(SprawlServer):
 
 def main() -> None:
     options = _arguments()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # stops the brokers and unmounts the volume
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="replay-")), "volume")
         if options.volume != "local":
