@@ -110,6 +110,29 @@ def test_planted_overload_bug_is_caught(machine, mutant):
         overload_with_many_partitions(machine)
 
 
+def test_evicted_segment_ends_are_read_in_the_background(machine):
+    """The memory budget makes producers write the segments of logs that were idle, and so have left the page cache."""
+
+    async def story():
+        settings = replace(SETTINGS, memory_bytes=4 << 20, wal_segment_bytes=8 << 20)
+        machine.manager = LogManager(machine.node.runtime, "/data", settings)
+        await machine.manager.start()
+        logs = [
+            await machine.manager.open(TOPIC_ID, "orders", n, config(sprawl_durability="fsync")) for n in range(200)
+        ]
+        await produce(machine, logs, size=100, width=len(logs), seconds=0.3, connections=1)
+        await machine.manager.checkpoint()
+        disk = machine.node.disk
+        disk.evicted.update(log.segments.active.file.path for log in logs)
+        disk.read_seconds = (0.01, 0.01)
+        limit_volume(machine)
+        latencies = await produce(machine, logs, size=1000, width=20, seconds=4, connections=1)
+        assert not disk.evicted
+        return latencies
+
+    assert max(machine.run(story())) < 0.03, "appends have blocked the event loop for 10 ms each"
+
+
 def test_one_busy_log_is_synced_in_slices(machine):
     async def story():
         machine.manager = LogManager(machine.node.runtime, "/data", replace(SETTINGS, wal_segment_bytes=8 << 20))

@@ -188,6 +188,8 @@ class SimulatedDisk:
         """Returns the seconds by which a sync that begins now takes longer."""
         self.thread_limps: list[float] | None = None
         """Collects these seconds while a thread works, because they do not delay the event loop."""
+        self.evicted: set[str] = set()
+        """Files whose last block is not in the page cache, so that an append blocks the event loop for a read."""
         self.cold_reads = 0.05
         """Share of reads that the page cache can't answer."""
         self.tearing = 0.5

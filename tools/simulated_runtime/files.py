@@ -6,6 +6,7 @@ left. Never anything once the process is dead: every operation of a dead process
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import posixpath
@@ -52,11 +53,22 @@ class SimulatedFile:
         if disk.within_quota(self._inode, self.size + len(data)) < self.size + len(data):
             raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT), self._path)
         disk.take_space(len(data), self._path)
+        if self.is_end_evicted():
+            disk.evicted.remove(self._path)
+            self._process.loop.charge(disk.read_time(1))
         self._inode.data += data
         self._inode.modified_ms = self._process.clock.wall_ms()
         self._process.loop.charge(_SECONDS_PER_APPEND + len(data) * _SECONDS_PER_BYTE)
         self._process.trace(Event.APPEND, len(data), zlib.crc32(data))
         return len(data)
+
+    def is_end_evicted(self) -> bool:
+        return not self._closed and self._path in self._process.node.disk.evicted
+
+    def load_end(self) -> asyncio.Future[object]:
+        self._check()
+        disk = self._process.node.disk
+        return self._process.later(disk.read_time(1), lambda: disk.evicted.discard(self._path))
 
     def write_at(self, offset: int, data: Buffer) -> None:
         self._check()

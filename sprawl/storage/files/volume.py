@@ -11,14 +11,18 @@ docs/decisions/0079-volume-budget.md explains the constants.
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from math import exp, inf
 from typing import Final
 
 from sprawl.base.runtime import File
+
+log_ = logging.getLogger("sprawl.storage.volume")
 
 SLICE_BYTES: Final = 1024 * 1024
 REQUEST_BYTES: Final = 32 * 1024
@@ -232,6 +236,22 @@ class Volume:
             sync().add_done_callback(lambda _: self._leave(current))
 
         self._enqueue(_Waiter(size + REQUEST_BYTES, True, start))
+
+    def prepare_append(self, file: File) -> None:
+        """Loads an evicted last block as background work, so that a later append does not read it on the event loop."""
+
+        def start(current: _Slice) -> None:
+            if file.is_end_evicted():
+                current.running += 1
+                file.load_end().add_done_callback(partial(end, current))
+
+        def end(current: _Slice, load: asyncio.Future[object]) -> None:
+            self._leave(current)
+            if not load.cancelled() and (error := load.exception()) is not None:
+                log_.warning("cannot read the end of %s, so the next write to it may fail: %s", file.path, error)
+
+        if file.is_end_evicted():
+            self._enqueue(_Waiter(REQUEST_BYTES, False, start))
 
     async def prefetch(self, file: File, position: int, size: int) -> None:
         """Reads the parts of a range that the page cache lacks, as background work. Raises `OSError`, `ValueError`."""

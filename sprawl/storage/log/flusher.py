@@ -138,6 +138,8 @@ class LogFlusher:
         log, tail = self.log, self._tail
         self._is_scheduled = self.is_catching_up = False
         log.generation.has_entries = True
+        if not tail.logged_bytes:
+            self._volume.prepare_append(log.segments.active.file)
         tail.logged_bytes = tail.unwritten_bytes
         tail.logged_offset = log.log_end_offset
 

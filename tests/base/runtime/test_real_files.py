@@ -142,3 +142,23 @@ def test_many_stores_stay_small(runtime: RealRuntime, tmp_path: Path) -> None:
 
 def _resident_mb() -> int:
     return int(Path("/proc/self/statm").read_text().split()[1]) * resource.getpagesize() >> 20
+
+
+def test_evicted_end_is_loaded_off_the_event_loop(runtime, tmp_path, monkeypatch):
+    def not_cached(*_):
+        raise BlockingIOError
+
+    def unsupported(*_):
+        raise OSError(errno.EOPNOTSUPP, "not supported")
+
+    async def story():
+        file = runtime.files.open(str(tmp_path / "segment"), create=True)
+        monkeypatch.setattr(os, "preadv", not_cached)
+        assert not file.is_end_evicted(), "an empty file has no last block"
+        file.append([b"abc"])
+        assert file.is_end_evicted()
+        assert await file.load_end() == b"c"
+        monkeypatch.setattr(os, "preadv", unsupported)
+        assert not file.is_end_evicted()
+
+    run(story())

@@ -102,6 +102,19 @@ class RealFile:
         self._size += total
         return total
 
+    def is_end_evicted(self) -> bool:
+        if self._closed or not self._size or self._nowait is None:
+            return False
+        try:
+            return self.read_now(self._size - 1, 1) is None and self._nowait is not None  # it detects missing support
+        except OSError:
+            return True  # `load_end` reports the error
+
+    def load_end(self) -> asyncio.Future[object]:
+        self._check_open()
+        last = self._size - 1
+        return self._in_thread(self._readers, lambda: _read_all(self._fd, last, 1))
+
     def write_at(self, offset: int, data: Buffer) -> None:
         self._check_open()
         while data:
