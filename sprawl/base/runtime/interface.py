@@ -138,8 +138,8 @@ class File(Protocol):
         All or nothing: on `OSError` (ENOSPC among them) the file is cut back to its former size.
         """
 
-    def is_end_evicted(self) -> bool:
-        """Returns True if `append` would block, to read the partly filled last block back into the page cache."""
+    def is_end_cold(self) -> bool:
+        """Returns True if `append` may block, to read the partly filled last block back into the page cache."""
 
     def load_end(self) -> asyncio.Future[object]:
         """Reads the last block into the page cache, off the event loop. The future fails with `OSError`."""

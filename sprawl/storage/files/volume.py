@@ -238,10 +238,10 @@ class Volume:
         self._enqueue(_Waiter(size + REQUEST_BYTES, True, start))
 
     def prepare_append(self, file: File) -> None:
-        """Loads an evicted last block as background work, so that a later append does not read it on the event loop."""
+        """Loads a cold last block as background work, so that a later append does not read it on the event loop."""
 
         def start(current: _Slice) -> None:
-            if file.is_end_evicted():
+            if file.is_end_cold():
                 current.running += 1
                 file.load_end().add_done_callback(partial(end, current))
 
@@ -250,7 +250,7 @@ class Volume:
             if not load.cancelled() and (error := load.exception()) is not None:
                 log_.warning("cannot read the end of %s, so the next write to it may fail: %s", file.path, error)
 
-        if file.is_end_evicted():
+        if file.is_end_cold():
             self._enqueue(_Waiter(REQUEST_BYTES, False, start))
 
     async def prefetch(self, file: File, position: int, size: int) -> None:

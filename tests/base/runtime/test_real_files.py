@@ -6,6 +6,7 @@ import errno
 import os
 import resource
 import signal
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -144,21 +145,20 @@ def _resident_mb() -> int:
     return int(Path("/proc/self/statm").read_text().split()[1]) * resource.getpagesize() >> 20
 
 
-def test_evicted_end_is_loaded_off_the_event_loop(runtime, tmp_path, monkeypatch):
-    def not_cached(*_):
-        raise BlockingIOError
-
-    def unsupported(*_):
-        raise OSError(errno.EOPNOTSUPP, "not supported")
+def test_end_of_an_idle_file_is_cold_until_the_next_append(runtime, tmp_path, monkeypatch):
+    now_ns = [time.time_ns()]
+    monkeypatch.setattr(time, "time_ns", lambda: now_ns[0])
 
     async def story():
         file = runtime.files.open(str(tmp_path / "segment"), create=True)
-        monkeypatch.setattr(os, "preadv", not_cached)
-        assert not file.is_end_evicted(), "an empty file has no last block"
+        now_ns[0] += 60 * 10**9
+        assert not file.is_end_cold(), "an empty file has no last block"
         file.append([b"abc"])
-        assert file.is_end_evicted()
+        assert not file.is_end_cold()
+        now_ns[0] += 60 * 10**9
+        assert file.is_end_cold()
         assert await file.load_end() == b"c"
-        monkeypatch.setattr(os, "preadv", unsupported)
-        assert not file.is_end_evicted()
+        file.close()
+        assert not file.is_end_cold()
 
     run(story())

@@ -30,6 +30,8 @@ R = TypeVar("R")
 _REWRITE_CHUNK: Final = 4 * 1024 * 1024
 _MAX_ON_LOOP: Final = 4 * 1024 * 1024
 """Reads beyond this size are copied in a thread, even if the page cache has the data."""
+_COLD_NANOSECONDS: Final = 15 * 10**9
+"""Longer than busy logs wait between two writes to their segments."""
 _IOV_MAX: Final = os.sysconf("SC_IOV_MAX") if hasattr(os, "sysconf") else 1024
 _NOWAIT: Final[int | None] = getattr(os, "RWF_NOWAIT", None)
 _ONE_BYTE: Final = bytearray(1)
@@ -102,13 +104,9 @@ class RealFile:
         self._size += total
         return total
 
-    def is_end_evicted(self) -> bool:
-        if self._closed or not self._size or self._nowait is None:
-            return False
-        try:
-            return self.read_now(self._size - 1, 1) is None and self._nowait is not None  # it detects missing support
-        except OSError:
-            return True  # `load_end` reports the error
+    def is_end_cold(self) -> bool:
+        """Goes by age, because a read with RWF_NOWAIT can block too, while ext4 loads the file's extent tree."""
+        return not self._closed and self._size > 0 and time.time_ns() - self._written_ns > _COLD_NANOSECONDS
 
     def load_end(self) -> asyncio.Future[object]:
         self._check_open()
