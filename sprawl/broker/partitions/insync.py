@@ -8,8 +8,8 @@ The class takes fetches and `now` in seconds, and returns offsets and requested 
   (KIP-497).
 - Nothing is committed while replicas outside the ISR are eligible leaders (KIP-966). The controller relies on that,
   regardless of the min.insync.replicas that this broker sees.
-- A follower leaves the ISR if it has not caught up for `lag` seconds. It joins once it has everything below the high
-  watermark, and everything from before this leader's epoch.
+- A follower leaves the ISR if it lacks records that the leader already had `lag` seconds ago. It joins once it has
+  everything below the high watermark, and everything from before this leader's epoch.
 - The high watermark waits for a follower that is about to join, meaning one that has reached the log end as of its
   previous fetch. Under steady load it would otherwise always lag by a few records, and never join.
 - A follower with a full disk sends `NO_ROOM` as its broker epoch. It never joins the ISR, and leaves immediately if it
@@ -22,7 +22,7 @@ The class takes fetches and `now` in seconds, and returns offsets and requested 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import inf
 from typing import Final
 
@@ -31,6 +31,9 @@ NO_ROOM: Final = -1
 """The broker epoch in the fetches of a follower whose disk is full. The controller takes no such broker into an ISR."""
 JOIN_SECONDS: Final = 0.5
 """Longest time since the last fetch of a follower that is about to join."""
+_SAMPLE_SECONDS: Final = 0.5
+_MAX_SAMPLES: Final = 128
+"""Resolution and number of the earlier log ends that are kept for a lagging follower."""
 
 
 @dataclass(slots=True)
@@ -57,6 +60,9 @@ class FollowerState:
     time."""
     nearly_caught_up: bool = False
     """True if the last fetch was from there, or from the leader's end."""
+    unreached_ends: list[tuple[int, float]] = field(default_factory=list)
+    """Earlier ends of the leader's log with their times, oldest first. Unlike Kafka, the leader appends a producer's
+    pipelined requests before the first is acknowledged, so a healthy follower can stay several fetches behind."""
     has_everything: LatestFetch | None = None
     """Set while the follower stays at the leader's end: all fetches in its session count here, and name only others."""
     followed_after: float = -inf
@@ -81,9 +87,21 @@ class FollowerState:
             self.last_caught_up = self.last_fetch
         else:
             self.nearly_caught_up = False
+            self._track_lag(offset)
+        if self.nearly_caught_up and self.unreached_ends:
+            self.unreached_ends.clear()
         self.end_offset = offset
         self.last_fetch = now
         self.leader_end_then = leader_end
+
+    def _track_lag(self, offset: int) -> None:
+        ends = self.unreached_ends
+        while ends and ends[0][0] <= offset:
+            self.last_caught_up = max(self.last_caught_up, ends.pop(0)[1])
+        if self.leader_end_then >= 0 and (not ends or self.last_fetch - ends[-1][1] >= _SAMPLE_SECONDS):
+            ends.append((self.leader_end_then, self.last_fetch))
+            if len(ends) > _MAX_SAMPLES:
+                del ends[0]
 
 
 class InSync:
