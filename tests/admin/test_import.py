@@ -284,7 +284,7 @@ def test_a_log_that_ends_before_what_was_committed_is_damaged(cluster: Cluster, 
     (tmp_path / "replication-offset-checkpoint").write_text("0\n1\nshorter 0 2\n")
     refused = ask(cluster, "--kafka-log-dir", str(where), "--yes")
     assert refused.exit_code == REFUSED
-    assert "endsatoffset1,andrecordsupto2werecommitted" in "".join(refused.output.split())
+    assert "endsatoffset1,butrecordsupto2werecommitted" in "".join(refused.output.split())
     done = ask(cluster, "--kafka-log-dir", str(where), "--yes", "--accept-loss", "--set", "retention.ms=-1")
     assert rows(done)[0]["records"] == 1
 
