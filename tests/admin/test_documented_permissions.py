@@ -106,14 +106,14 @@ DELETED = ("topic create {name}", "topic delete {name} --yes")
 MINIMA = {
     "erase-check": Minimum(
         "erasure.md",
-        "The plan and the check require READ and DESCRIBE_CONFIGS on the topic",
+        "`topic erase` requires READ and DESCRIBE_CONFIGS on the topic",
         ("read,describe-configs --topic {name}",),
         ("topic erase {name} --key k --http", "topic erase {name} --key other --check --http"),
         COMPACTED,
     ),
     "erase": Minimum(
         "erasure.md",
-        "`--yes` also requires WRITE",
+        "also WRITE with `--yes`",
         ("read,describe-configs,write --topic {name}",),
         ("topic erase {name} --key k --yes --http",),
         COMPACTED,
@@ -257,7 +257,8 @@ def test_link_follows_and_verifies_with_the_documented_permissions(broker):
         assert created.exit_code == 0, created.output
         until("the copy", lambda: "linked" in target.topics() and target.records("linked"), 60, pause=0.2)
         assert "AUTHORIZATION_FAILED" not in run("verify", "source").output
-    assert_documented("how-to/from-kafka.md", "`READ` and `DESCRIBE_CONFIGS` on topics, `DESCRIBE` on groups")
+    assert_documented("how-to/from-kafka.md", "| topics | `READ`, `DESCRIBE_CONFIGS` |")
+    assert_documented("how-to/from-kafka.md", "| all groups | `DESCRIBE` |")
 
 
 def advice_in(result):
