@@ -6,13 +6,23 @@ The client of these tests is no super user, and resources without entries are op
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 import pytest
 
 from sprawl.admin.operations.access.acl_reasons import explain, questions
-from sprawl.admin.operations.access.acls import THE_CLUSTER, Rule, What, create_acls, delete_acls, operation_named
+from sprawl.admin.operations.access.acls import (
+    THE_CLUSTER,
+    Rule,
+    What,
+    create_acls,
+    delete_acls,
+    list_acls,
+    operation_named,
+)
 from sprawl.admin.operations.groups.seeking import seek
+from sprawl.admin.operations.offsets import leaders_of
 from sprawl.admin.operations.topics.topics import create_topic
 from sprawl.admin.session import Session, Target, run
 from sprawl.base.contract.topics import NewTopic
@@ -29,6 +39,7 @@ from sprawl_protocol.messages import (
     MetadataResponse,
 )
 from tools.bench.kafka_dist import KafkaServer
+from tools.harness.waiting import SECONDS, eventually
 
 pytestmark = pytest.mark.needs("java")
 
@@ -75,10 +86,14 @@ def bootstrap(one_kafka: KafkaServer) -> Iterator[str]:
 
 
 async def prepared(session: Session) -> None:
+    """Waits for each change, because Kafka's controller acknowledges it before the broker has applied it."""
     for name in NAMES:
         await create_topic(session, NewTopic(name, 1, 1, {}))
+        await eventually(partial(leaders_of, session, [name], all_there=False), SECONDS)
         await seek(session, name, {(name, 0): 0})
     await create_acls(session, RULES)
+    for rule in RULES:
+        await eventually(partial(list_acls, session, [rule]), SECONDS)
 
 
 async def agreed(session: Session, what: What, error_code: int, operations: int) -> None:
