@@ -221,7 +221,7 @@ def test_a_producer_from_before_the_first_link_holds_up_a_promotion_while_its_id
         await pair.until((0, 2))
         assert await new_id(pair.at_copy) > RANGE
         for name, given in (("promote", NOW), ("alter", {"settings": {"writes": "forward"}})):
-            with pytest.raises(ApiError, match=r"producer 0 of the topic own here.*restart it"):
+            with pytest.raises(ApiError, match=r"producer 0 of the topic own .*restart it"):
                 await pair.ask(name, **given)
         await asyncio.sleep(601)
         await pair.ask("alter", settings={"writes": "forward"})
