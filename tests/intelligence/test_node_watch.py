@@ -37,6 +37,14 @@ def test_overload_is_urgent_after_two_samples_and_then_once_a_minute() -> None:
     assert urgent == [4, 6, 8, 14]
 
 
+def test_only_the_first_sample_of_an_overload_counts_as_a_surge() -> None:
+    watch, surging = NodeWatch(), []
+    for full in (0.3, 1.1, 1.6, 1.6):
+        watch.sample([node(0.2), node(full)])
+        surging.append(watch.is_surging)
+    assert surging == [False, True, False, False]
+
+
 @pytest.mark.parametrize(
     ("loads", "has_harmed"),
     [
@@ -105,8 +113,10 @@ def disk_bound(full: float) -> NodeLoad:
         ([disk_bound(1.3), node(0.3)], False),
         ([disk_bound(1.3), node(1.3), node(0.3)], True),
         ([node(1.3), NodeLoad()], True),
+        ([node(0.97), node(0.92)], False),
+        ([node(0.97), node(0.8)], True),
     ],
-    ids=["all overloaded", "only a disk", "a disk and a CPU", "unknown load"],
+    ids=["all overloaded", "only a disk", "a disk and a CPU", "unknown load", "nearly even", "uneven"],
 )
 def test_overload_is_urgent_only_if_a_move_could_relieve_it(loads: list[NodeLoad], is_urgent: bool) -> None:
     watch, urgent = NodeWatch(), []

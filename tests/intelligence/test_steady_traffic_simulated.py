@@ -90,7 +90,10 @@ def test_overloaded_leader_is_relieved_in_the_first_minutes_and_as_predicted() -
             "one oversized partition",
             Mutant("tiny-gain", f"{POLICY}:BalancingPolicy._unrelieved", "_MIN_PLAN_RELIEF", "0"),
         ),
-        ("healthy with one leader", Mutant("evens-out", f"{POLICY}:BalancingPolicy.plan", "and not leaders_only ", "")),
+        (
+            "healthy with one leader",
+            Mutant("evens-out", f"{POLICY}:BalancingPolicy.planning", "and not leaders_only ", ""),
+        ),
     ],
     ids=lambda value: getattr(value, "name", ""),
 )

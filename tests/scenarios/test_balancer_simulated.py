@@ -228,7 +228,11 @@ def test_present_overload_starts_a_plan_within_a_minute_and_moves_that_help_stay
         overload_node_1(one, lambda led: 20.0 * led)
         led = await one.until_led_by(lambda found: found.count(1) == 2)
         assert asyncio.get_running_loop().time() - began < 30
-        await asyncio.sleep(60)
+        evaluated_at = (await one.order("state"))["looked_at"]
+        await asyncio.sleep(35)
+        assert (await one.order("state"))["looked_at"] == evaluated_at, "evaluated while the plan was being checked"
+        await asyncio.sleep(25)
+        assert (await one.order("state"))["looked_at"] > evaluated_at
         (check,) = await events(one.operator, "balance-check")
         assert (check["harmed"], check["before_ms"], check["after_ms"]) == (False, 120, 40)
         assert await one.leaders() == led
@@ -385,7 +389,7 @@ BALANCER = "sprawl.intelligence.balancer.balancer:Balancer"
             "a pinned topic has moved",
         ),
         (
-            Mutant("copies-without-approval", f"{BALANCER}.poll", ", leaders_only=True", ""),
+            Mutant("copies-without-approval", f"{BALANCER}.polling", ", leaders_only=True", ""),
             test_replica_copies_wait_for_approval_in_mode_leaders,
             "copied without approval",
         ),
@@ -405,9 +409,14 @@ BALANCER = "sprawl.intelligence.balancer.balancer:Balancer"
             "other partitions have moved",
         ),
         (
-            Mutant("preferred-leaders-ignored", f"{BALANCER}.poll", "survey.awaits_preferred_leaders", "False"),
+            Mutant("preferred-leaders-ignored", f"{BALANCER}.polling", "survey.awaits_preferred_leaders", "False"),
             lambda: test_overload_restores_preferred_leaders_unless_their_election_is_disabled("true"),
             "replicas were reordered",
+        ),
+        (
+            Mutant("evaluates-during-check", f"{SERVICE}._sample", " and not self._is_measuring()", ""),
+            test_present_overload_starts_a_plan_within_a_minute_and_moves_that_help_stay,
+            "evaluated while the plan was being checked",
         ),
     ],
     ids=lambda value: getattr(value, "name", ""),

@@ -6,7 +6,7 @@ assignment and a reason.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -15,6 +15,7 @@ from zlib import crc32
 import numpy as np
 
 from sprawl.base.config.balance import BalancerMode
+from sprawl.base.runtime.cooperative import finish
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.intelligence.balancer.cluster import NOBODY
 from sprawl.intelligence.balancer.move_history import BalancerMove, MoveForecast, MoveHistory
@@ -62,7 +63,13 @@ class Balancer:
     def poll(
         self, now_ms: int, survey: ClusterSurvey, mode: BalancerMode = BalancerMode.ADVISE, *, step: bool = True
     ) -> Proposal:
-        """Proposes moves. `step` is True for a regular evaluation.
+        """Runs `polling` without pauses."""
+        return finish(self.polling(now_ms, survey, mode, step=step))
+
+    def polling(
+        self, now_ms: int, survey: ClusterSurvey, mode: BalancerMode, *, step: bool
+    ) -> Generator[None, None, Proposal]:
+        """Proposes moves, yielding regularly. `step` is True for a regular evaluation.
 
         A plan that needs approval is proposed only if no automatic move helps. Nothing is proposed while preferred
         leader election is pending, because moves would permanently compensate for a temporary imbalance.
@@ -72,16 +79,18 @@ class Balancer:
             self._partitions = survey.partitions
         self._balancer.remember(self._recent(now_ms, survey))
         barred = self._barred(now_ms, survey)
-        make_plan = partial(self._balancer.plan, now_ms / 1000, survey.cluster, survey.resources, survey.under_way)
+        make_plan = partial(self._balancer.planning, now_ms / 1000, survey.cluster, survey.resources, survey.under_way)
         suspensions = self.suspensions(now_ms) if mode in AUTOMATIC_MODES else {}
         suspended = [index for index, broker in enumerate(survey.nodes) if broker in suspensions]
         if mode is BalancerMode.LEADERS:
-            plan = make_plan(learn=step, barred=barred | survey.pinned, suspended=suspended, leaders_only=True)
+            plan = yield from make_plan(
+                learn=step, barred=barred | survey.pinned, suspended=suspended, leaders_only=True
+            )
         else:
-            plan = make_plan(learn=step, barred=barred, suspended=suspended)
+            plan = yield from make_plan(learn=step, barred=barred, suspended=suspended)
         is_automatic = mode in AUTOMATIC_MODES and bool(plan.moves)
         if not plan.moves and (mode is BalancerMode.LEADERS or suspended):
-            plan = make_plan(learn=False, barred=barred)
+            plan = yield from make_plan(learn=False, barred=barred)
         if not survey.settled:
             plan = BalancePlan(held=HoldReason.NODES, worst=plan.worst)
         elif survey.awaits_preferred_leaders and plan.held is not HoldReason.UNDER_REPLICATED:

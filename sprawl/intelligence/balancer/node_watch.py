@@ -19,6 +19,8 @@ from sprawl.base.reporting.node_load import is_disk_bound
 SAMPLE_SECONDS: Final = 10.0
 """Brokers measure their figures so often."""
 _OVERLOADED: Final = 0.95
+_MIN_LOAD_GAP: Final = 0.1
+"""A plan must shift five points of load, so it needs a target that is at least ten points below its source."""
 _URGENT_SAMPLES: Final = (2, 4)
 """Samples of an overload after which the balancer plans. The first is left out, because it may be a burst."""
 _AGAIN_SAMPLES: Final = 6
@@ -126,6 +128,11 @@ class NodeWatch:
         return self._relievable in _URGENT_SAMPLES or (self._relievable > 0 and self._relievable % _AGAIN_SAMPLES == 0)
 
     @property
+    def is_surging(self) -> bool:
+        """True in the first sample of an overload, when reports still include the lower traffic before it."""
+        return self._relievable == 1
+
+    @property
     def is_settling(self) -> bool:
         """True while a new plan could not be checked, because the latency of a restored placement is not known yet."""
         return self._until_baseline > 0
@@ -187,7 +194,9 @@ class NodeWatch:
 def _is_relievable(loads: Collection[NodeLoad]) -> bool:
     """Returns True if a broker is overloaded by something other than its disk, and another may have spare capacity."""
     overloaded = [load for load in loads if load.full is not None and load.full >= _OVERLOADED]
-    return len(overloaded) < len(loads) and not all(map(is_disk_bound, overloaded))
+    target_limit = min(_OVERLOADED, _fullest(loads) - _MIN_LOAD_GAP)
+    has_target = any(load.full is None or load.full < target_limit for load in loads)
+    return has_target and not all(map(is_disk_bound, overloaded))
 
 
 def _fullest(loads: Collection[NodeLoad]) -> float:

@@ -13,12 +13,13 @@ for one must not worsen an earlier one.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 import numpy as np
 
+from sprawl.base.runtime.cooperative import finish
 from sprawl.intelligence.balancer.cluster import (
     Candidates,
     ClusterArrays,
@@ -99,13 +100,23 @@ class BalancingPolicy:
         cluster: ClusterArrays,
         resources: Mapping[Goal, NodeResource],
         under_way: Collection[int] = (),
+    ) -> BalancePlan:
+        """Runs a regular `planning` without pauses."""
+        return finish(self.planning(now, cluster, resources, under_way))
+
+    def planning(
+        self,
+        now: float,
+        cluster: ClusterArrays,
+        resources: Mapping[Goal, NodeResource],
+        under_way: Collection[int] = (),
         *,
         learn: bool = True,
         barred: Mask | None = None,
         leaders_only: bool = False,
         suspended: Collection[int] = (),
-    ) -> BalancePlan:
-        """Returns the moves to make now, and remembers them as made.
+    ) -> Generator[None, None, BalancePlan]:
+        """Returns the moves to make now, and remembers them as made. Yields between its searches for a move.
 
         `cluster` is the current cluster without replicas that are being copied. `under_way` are their partitions, which
         are left alone. `learn` is True if a step has passed. `barred` are the partitions whose leader must stay.
@@ -132,7 +143,7 @@ class BalancingPolicy:
                 excluded=excluded,
                 suspended=suspended,
             )
-            self._fill(draft, 0 if leaders_only else self._settings.replica_moves - len(under_way))
+            yield from self._fill(draft, 0 if leaders_only else self._settings.replica_moves - len(under_way))
             unrelieved = self._unrelieved(draft, measured)
             if not unrelieved:
                 break
@@ -145,16 +156,18 @@ class BalancingPolicy:
         held = HoldReason.NO_HELP if is_stuck else HoldReason.NOT
         return BalancePlan(tuple(self._with_predictions(draft, measured)), held, worst)
 
-    def _fill(self, draft: _PlanDraft, copies: int) -> None:
+    def _fill(self, draft: _PlanDraft, copies: int) -> Iterator[None]:
         """Adds the moves for racks, disks and load, with at most `copies` replica moves."""
         settings = self._settings
         while copies > len(draft.copies) and self._put_right(draft):
-            pass
+            yield
         for goal in draft.projections:
+            yield
             while len(draft.leads) < settings.leader_moves and self._ease(draft, goal, leader_moves, _LEADER_GAIN):
-                pass
+                yield
             while len(draft.copies) < copies and self._ease(draft, goal, self._replica_moves, settings.replica_gain):
-                pass
+                yield
+        yield
 
     def _unrelieved(self, draft: _PlanDraft, measured: Mapping[Goal, Projection]) -> set[int]:
         """Returns the sources whose load the plan would lower by only a few points."""

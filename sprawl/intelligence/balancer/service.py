@@ -55,6 +55,10 @@ CAPACITY: Final = "sprawl.capacity.network.bytes"
 PAUSED: Final = "sprawl.balancer.paused"
 PLANNED: Final = "balance-plan"
 _TICK: Final = 1.0
+_PAUSE_FACTOR: Final = 5.0
+"""Pause after each step of an evaluation, as a multiple of the step's duration. The thread competes with the event loop
+for the GIL, and without pauses it more than doubled the p99 latency of a busy controller's clients."""
+_MAX_PAUSE: Final = 0.4
 _PAST: Final = 2000
 """Number of events that are read to learn earlier moves."""
 
@@ -184,8 +188,14 @@ class BalancerService:
         last = self.last
         has_first_loads = last is not None and not last.survey.resources and self.outlook() is not last.outlook
         has_new_forecast = self._forecast() is not self._evaluated_forecast
-        if self._watch.is_urgent or verdict is not None or has_first_loads or has_new_forecast:
+        has_reason = self._watch.is_urgent or has_first_loads or has_new_forecast
+        # An evaluation takes CPU time from the controller's clients, so it waits until its plan could be executed.
+        if verdict is not None or (has_reason and not self._is_measuring() and not self._watch.is_surging):
             await self._step(is_regular=False)
+
+    def _is_measuring(self) -> bool:
+        """Returns True while the effect of the last plan is being measured."""
+        return self._watch.checked_plan is not None and not self._is_copying()
 
     def _is_copying(self) -> bool:
         """Returns True if a replica of the plan that is being checked is not complete yet."""
@@ -230,17 +240,19 @@ class BalancerService:
     async def _step(self, *, is_regular: bool) -> None:
         async with self._busy:
             self._evaluated_forecast = self._forecast()
+            mode = self.mode
             poll = await self._evaluate(step=is_regular)
             self.evaluated(poll.survey, is_regular)
             self._record_outcomes(poll)
             proposal = poll.proposal
-            if proposal.elects_preferred_leaders and not self.paused:
+            if self.paused or self.mode is not mode:  # an operator can change both during the evaluation
+                return
+            if proposal.elects_preferred_leaders:
                 await self._elect_preferred_leaders()
-            if not proposal.moves or self.paused:
+            if not proposal.moves:
                 return
             if proposal.is_automatic:
-                is_measuring = self._watch.checked_plan is not None and not self._is_copying()
-                if not is_measuring and not self._watch.is_settling:
+                if not self._is_measuring() and not self._watch.is_settling:
                     self._automatic_plan = proposal.id
                     await self._make(self._unpinned(proposal.moves))
             elif proposal.id != self._proposed:
@@ -259,7 +271,7 @@ class BalancerService:
     async def plan(self) -> Evaluation:
         """Plans now without moving anything. Raises `ApiError`, `ClientError`."""
         async with self._busy:
-            return await self._evaluate(step=False)
+            return await self._evaluate(step=False, pause_factor=0.0)
 
     async def approve(self, plan: str) -> PlanResult:
         """Executes the plan with this id. Raises `ApiError`."""
@@ -313,10 +325,12 @@ class BalancerService:
             self._balancer = Balancer(self._settings.static.sprawl_balancer_interval_ms / 1000, move_history)
         return self._balancer
 
-    async def _evaluate(self, *, step: bool) -> Evaluation:
+    async def _evaluate(self, *, step: bool, pause_factor: float = _PAUSE_FACTOR) -> Evaluation:
+        monotonic = self._runtime.clock.monotonic
         balancer, image = await self._of_this_term(), self._quorum.image
         mode = self.mode
         disks = await disks_of([broker.id for broker in image.brokers.values() if broker.active], self._dependencies)
+        began = monotonic()
         outlook = await self._recent_outlook() if self._watch.needs_recent_load else None
         if outlook is None:
             await self._refresh_outlook()
@@ -324,14 +338,21 @@ class BalancerService:
         image, now_ms = self._quorum.image, self._runtime.clock.wall_ms()
         facts = {broker.id: self._node_of(broker) for broker in image.brokers.values()}
 
-        def work() -> Evaluation:
+        def work() -> Iterator[Evaluation | None]:
             from sprawl.intelligence.balancer.survey import survey
 
             found = survey(image, outlook, disks, lambda broker: facts[broker.id])
-            return Evaluation(now_ms, outlook, found, balancer.poll(now_ms, found, mode, step=step))
+            yield None
+            proposal = yield from balancer.polling(now_ms, found, mode, step=step)
+            yield Evaluation(now_ms, outlook, found, proposal)
 
-        self.last = await self._runtime.in_thread(work)
-        return self.last
+        steps, evaluation = work(), None
+        while evaluation is None:
+            await sleep(min(pause_factor * (monotonic() - began), _MAX_PAUSE))
+            began = monotonic()
+            evaluation = await self._runtime.in_thread(lambda: next(steps))
+        self.last = evaluation
+        return evaluation
 
     def _node_of(self, broker: BrokerImage) -> NodeFacts:
         from sprawl.intelligence.balancer.survey import NodeFacts
