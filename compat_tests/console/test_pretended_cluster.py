@@ -229,7 +229,8 @@ def test_each_trouble_is_named_with_its_remedy(page: Browser) -> None:
         for alert in msgspec.convert(msgspec.to_builtins(firing), list[Alert]):
             page.shows(alert.headline, alert.evidence[:30])
         page.click(".finding a", "Explanation and steps")
-        page.shows("A node died", "Restart the broker with the same data directory")
+        page.shows("A broker is down", "Restart the broker with the same data directory")
+        page.click("#help-a-node-died", "A broker is down")
         page.shows("SprawlDiskFull", "The disk is full")
         page.click("a", "Alerts")
         page.click(".finding a", "stock.placed")

@@ -90,5 +90,6 @@ def pages_of_the_doctor() -> set[str]:
 @pytest.mark.parametrize("place", sorted(pages_of_the_doctor()))
 def test_the_doctor_names_sections_that_exist(place: str) -> None:
     page, _, anchor = place.partition("#")
-    headings = re.findall(r"^#+ (.+)$", (DOCS.parent / page).read_text("utf-8"), re.MULTILINE)
-    assert anchor in [re.sub(r"[^\w -]", "", each).strip().lower().replace(" ", "-") for each in headings]
+    text = (DOCS.parent / page).read_text("utf-8")
+    headings = re.findall(r'^(?:<a id="(.+)"></a>\n\n)?#+ (.+)$', text, re.MULTILINE)
+    assert anchor in [id_ or re.sub(r"[^\w -]", "", title).lower().replace(" ", "-") for id_, title in headings]

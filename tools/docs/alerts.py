@@ -15,8 +15,8 @@ from sprawl.server.features import INSTALLED_FEATURES
 RULES: Final = all_rules(INSTALLED_FEATURES)
 _HEAD: Final = """# Alerts
 
-Each alert with its cause and the next step. [Monitoring](monitoring.md#alerts) says how to receive and silence alerts,
-and [operations](operations.md) what to do in the first minute.
+This page lists each alert with its cause and the fix. To receive and silence alerts, see
+[Monitoring](monitoring.md#alerts). During an incident, start with the [runbooks](operations.md).
 
 This page is generated from the declarations in `sprawl/node/alerts`.
 """

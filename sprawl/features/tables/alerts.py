@@ -51,7 +51,8 @@ def table_late(feature: TablesFeature) -> Conditions:
 def former_table_kept(feature: TablesFeature) -> Conditions:
     """A table dates from before a recovery or a restore, and belongs to no current topic. It may have records that
     the cluster has lost, so it is never deleted automatically. Save what you need, then delete its folder and the
-    folder of the same name in `invalid`. The alert ends within five minutes. To keep the table, silence the alert."""
+    folder of the same name in `invalid`. The alert resolves within five minutes. To keep the table, silence the
+    alert."""
     for name, location in feature.former.items():
         cause = f"a table of the former cluster is kept in {location}"
         yield ActiveCondition(Subject.topic(name), 1, cause, "save what you need, then delete that folder")

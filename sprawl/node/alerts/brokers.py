@@ -26,7 +26,7 @@ _NO_CONTROLLER_SECONDS: Final = 10.0
 )
 def broker_lost(watch: WatchedNode) -> Conditions:
     """A broker has stopped, hangs, or has lost its network connection. Other replicas have taken over its
-    partitions. See [a node died](operations.md#a-node-died)."""
+    partitions. See [a broker is down](operations.md#a-node-died)."""
     for broker in watch.cluster.lost():
         cause = f"broker {broker} has stopped, hangs, or cannot reach the controller"
         step = "restart it. If it is lost permanently, unregister it"
@@ -159,9 +159,9 @@ def clock_wrong(watch: WatchedNode) -> Conditions:
     `chronyc makestep`, and enable NTP. Until then, the broker suspends time-based retention, and other replicas lead
     its partitions. `sprawl_clock_ahead_seconds` shows the difference.
 
-    On a single broker, the alert means that the clock has jumped ahead by more than four days. Correct it within a
-    week, because time-based retention then resumes. [The rules](inside/storage-design.md#wrong-clocks) also cover
-    clusters in which half of the clocks are wrong.
+    In a single-broker cluster, the alert means that the clock has jumped ahead by more than four days. Retention is
+    suspended for at most a week, so correct the clock before then, or records may be deleted early.
+    [The rules](inside/storage-design.md#wrong-clocks) also cover clusters in which half of the clocks are wrong.
     """
     clock = watch.services.runtime.clock
     if not clock.in_doubt or clock.jumped_likely:

@@ -25,7 +25,7 @@ _LATE_LOOP_SECONDS: Final = 0.25
 class NodeOverloaded:
     """The broker is [overloaded](monitoring.md#load) for one of three reasons. Its latency exceeds
     `sprawl.capacity.latency.ms`, its disk is saturated, or it is 90% busy and producers cannot send fewer, larger
-    batches. The alert ends when the load drops below 80%.
+    batches. The alert resolves when the load drops below 80%.
 
     The alert lists every cause, largest first, with a fix such as a quota or a value for `linger.ms`. [Causes and
     fixes](hotspots.md#causes-and-fixes) explains them. To see the partitions, keys and clients behind the load, run:

@@ -99,9 +99,9 @@ def backup_at_risk(watch: WatchedNode) -> Conditions:
     """An [audit](audits.md) has found missing, damaged or archived objects, or a lifecycle rule that will delete some.
     The alert also fires while the object store fails the broker's startup probe.
 
-    Leaders upload the segments that a replica still has again, and the alert gives the next step for the rest. The
-    alert ends within six minutes of such a repair, or an hour after you restore an object yourself. After the loss of
-    `cluster.json`, it lasts for a day, or until the broker restarts.
+    If a replica still has the records, the leader uploads them again, and the alert resolves within six minutes.
+    Otherwise follow the fix in the alert, which resolves within an hour after you restore the object. If `cluster.json`
+    was deleted, the alert stays active for a day, or until the broker restarts.
     """
     backup = None if (tier := watch.services.tiers.service) is None else tier.report
     if backup is not None and backup.problems and not backup.no_bucket:

@@ -8,8 +8,12 @@ import { manualAt } from "./manual.mjs";
 const PAGES = ["../operations.md", "../consumer-behind.md", "../alerts.md"].map((page) => new URL(page, import.meta.url));
 const INLINE = /`([^`]+)`|\*\*([^*]+)\*\*|\*([^*]+)\*|\[([^\]]+)\]\(([^)]+)\)/g;
 
-/** Returns the address of a section as the documentation has it: `#a-node-died`. */
-const anchorOf = (title) => title.toLowerCase().replace(/[^\p{L}\p{N} -]/gu, "").replaceAll(" ", "-");
+/** Parses a heading, or returns null. A renamed section keeps its released anchor in an `<a id>` above the heading. */
+function headingOf(text) {
+  const [, id, marks, title] = /^(?:<a id="(.+)"><\/a>\n\n)?(#+) (.*)/.exec(text) ?? [];
+  if (!marks) return null;
+  return { level: marks.length, title, anchor: id ?? title.toLowerCase().replace(/[^\p{L}\p{N} -]/gu, "").replaceAll(" ", "-") };
+}
 
 function inline(text) {
   const found = [];
@@ -32,8 +36,8 @@ const cells = (line) => line.split("|").slice(1, -1).map((each) => each.trim());
 
 function block(text) {
   const lines = text.split("\n");
-  const [, marks, title] = /^(#+) (.*)$/.exec(lines[0]) ?? [];
-  if (marks) return html`<${marks.length < 3 ? "h2" : "h3"} id=${`help-${anchorOf(title)}`} tabindex="-1">${inline(title)}<//>`;
+  const heading = headingOf(text);
+  if (heading) return html`<${heading.level < 3 ? "h2" : "h3"} id=${`help-${heading.anchor}`} tabindex="-1">${inline(heading.title)}<//>`;
   if (text.startsWith("```")) return html`<pre class="content" tabindex="0">${lines.slice(1, -1).join("\n")}</pre>`;
   if (text.startsWith("|")) {
     return html`<div class="scroll" tabindex="0"><table>
@@ -48,7 +52,7 @@ function block(text) {
 }
 
 /** Splits at empty lines, but not within code. */
-const blocks = (text) => text.match(/^```[\s\S]*?^```$|^#.*$|(?:^(?!#|```).+\n?)+/gm) ?? [];
+const blocks = (text) => text.match(/^```[\s\S]*?^```$|^(?:<a id=.*\n\n)?#.*$|(?:^(?!#|```).+\n?)+/gm) ?? [];
 
 /** Keeps the step that led to this section in sight. */
 function Now({ section }) {
@@ -74,7 +78,7 @@ export function Help({ at: [, section = ""] }) {
   }, [state.text, section]);
   if (state.error) return html`<${Problem} error=${{ title: "The manual cannot be loaded", message: state.error.message }} />`;
   const [title, ...rest] = blocks(state.text);
-  const place = rest.findIndex((each) => section && anchorOf(/^#+ (.*)/.exec(each)?.[1] ?? "") === section) + 1;
+  const place = rest.findIndex((each) => headingOf(each)?.anchor === section) + 1;
   return html`<${Heading} title=${title ? title.replace(/^# /, "") : "Operations"} />
     <article class="manual">
       ${rest.slice(0, place).map((each) => block(each.trimEnd()))}
