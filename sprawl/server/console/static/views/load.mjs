@@ -79,7 +79,7 @@ export function Load({ broker, clients = false }) {
       <${Loaded} live=${live} what="the load">
         ${() => html`<${Table} columns=${NODES} rows=${loads} label="Load" keyOf=${(row) => row.node} />
           ${loads.filter(isOverloaded).map((load) => html`<p class="below">
-            Broker ${load.node} is overloaded. Clients see higher latencies than these, because requests queue before the broker reads them.
+            Broker ${load.node} is overloaded${load.attribution?.limit === "disk" ? " by a saturated disk" : ""}. Clients see higher latencies than these, because requests queue before the broker reads them.
           </p>`)}
           ${loads.filter((load) => load.unknown).map((load) => html`<p class="below muted">Broker ${load.node} ${visible(load.unknown)}.</p>`)}
           <${NotCompiled} nodes=${loads.filter((load) => load.compiled === false).map((load) => load.node)} />`}
