@@ -33,7 +33,11 @@ def tolerate(code: int | None) -> None:
 def fail(message: str, code: int) -> NoReturn:
     """Ends a command."""
     if code == _harmless.get():
-        outcome = "it was left unchanged, even if it differs from this command" if code == CONFLICT else "nothing to do"
+        outcome = (
+            "the existing resource was not changed, and may have different settings"
+            if code == CONFLICT
+            else "nothing to do"
+        )
         click.echo(f"{message}; {outcome}", err=True)
         raise CommandExit
     click.echo(f"Error: {message}", err=True)

@@ -44,10 +44,12 @@ def measure_forecast(
             for quantile, ahead in (("0.5", row.median), ("0.9", row.upper))
         ]
 
-    registry.table("sprawl_forecast_by", "1 for the source of forecasts: model, baseline or now.", ("by",), foreseen_by)
+    registry.table(
+        "sprawl_forecast_by", "1 for the forecast source that is in use: model, baseline or now.", ("by",), foreseen_by
+    )
     error = "Recent error of 15-minute forecasts, as a fraction of the actual load."
     registry.gauges_by("of", "sprawl_forecast_error_ratio", error, load_monitor.errors)
-    load = "Expected load of the busiest partitions in 15 minutes, in and out."
+    load = "Predicted traffic of the busiest partitions in 15 minutes, in both directions."
     registry.table("sprawl_forecast_bytes_per_second", load, ("topic", "partition", "quantile"), expected)
     registry.gauge("sprawl_forecast_age_seconds", "Age of the latest load data in the forecasts.", age)
 

@@ -49,7 +49,7 @@ class TrafficDropWatch:
     def register_metrics(self, registry: Registry) -> None:
         registry.table(
             "sprawl_topic_traffic_dropped",
-            "1 for each topic that gets far fewer records than usual. (On the controller.)",
+            "1 for each topic that receives far fewer records than usual. Reported by the controller.",
             ("topic", "level"),
             lambda: [((drop.topic, str(drop.level)), 1) for drop in self.current],
         )

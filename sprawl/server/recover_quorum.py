@@ -115,7 +115,7 @@ async def _execute(runtime: Runtime, plan: RecoveryPlan, say: Callable[[str], No
         raise RecoveryRefusedError(f"the bucket cannot be written, and no broker has changed: {problem}") from problem
     say(f"Recovery {recovery_id} is done. Do not run this command on another host.")
     if plan.bucket is not None:
-        say(f"The previous backup remains in the bucket as cluster {former_backup(recovery_id)}.")
+        say(f"The previous backup remains in the bucket under the cluster ID {former_backup(recovery_id)}.")
     say("The surviving brokers now form the cluster. Start them as before, then add hosts with empty directories.")
 
 
@@ -146,7 +146,10 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
         for (group, topic, index), offset in sorted(plan.logs.moved_offsets.items()):
             yield f"  Group {group!r} is rewound to offset {offset} of {topic}-{index}, as in a restore."
     elif plan.obstacles:
-        yield "Bucket: not read. Tiered and diskless topics may lack any record that has moved there since that time."
+        yield (
+            "Bucket: not read. Tiered and diskless topics may lack any record that was uploaded after this host's "
+            "last contact with a controller."
+        )
     yield from plan.defaults.report
     for obstacle in plan.obstacles:
         yield f"Warning: {obstacle}"
@@ -170,7 +173,7 @@ def _losses(partitions: Sequence[SurvivingPartition]) -> Iterator[str]:
         elif part.end_offset:
             yield f"  {name}: has the records before offset {part.end_offset}, and resumes from that offset"
             if part.may_diverge:
-                yield "    A later leader may have acknowledged different records at the last of these offsets."
+                yield "    The newest of these records may differ from those that a later leader acknowledged."
         else:
             yield f"  {name}: begins empty, at offset 0"
     for name, indexes in internal.items():

@@ -410,7 +410,7 @@ class Cluster:
                 return "" if reads_topic else f"the group does not read topic {topic!r}"
             earlier = self._earlier_groups.get(group)
             if earlier is not None and not view.members and view.positions <= earlier.positions:
-                return "the group is left from an earlier test, and has committed nothing since"
+                return "the group is left over from an earlier test, and has committed nothing in this one"
             return ""
 
         _wait(lacking, f"for group {group!r} to read all records", _CLOCK.monotonic() + timeout)

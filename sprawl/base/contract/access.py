@@ -63,7 +63,7 @@ class ExplainedAccess(Struct):
 
 class GrantedTopics(Struct, kw_only=True):
     read: Annotated[tuple[_Name, ...], "Topics to read; `*`: all.", Spec(maximum=1000)] = ()
-    group: Annotated[_Name, "The consumer group as which the user reads."] = ""
+    group: Annotated[_Name, "The consumer group that the user may join."] = ""
     write: Annotated[tuple[_Name, ...], "Topics to write; `*`: all.", Spec(maximum=1000)] = ()
     transactional_id: Annotated[_Name, "Transactional IDs, for transactional producers."] = ""
     prefixed: Annotated[bool, "If true, all names are prefixes."] = False
@@ -82,14 +82,14 @@ class ListedUser(Struct):
 class PasswordChange(Struct):
     name: _Name
     password: _Name
-    new: Annotated[bool, "True: create the user. False: change the password."]
+    new: Annotated[bool, "True creates the user, and false changes the password."]
     mechanism: Omittable[
         Annotated[
             Literal["SCRAM-SHA-256", "SCRAM-SHA-512"],
             "Default: SCRAM-SHA-512, plus any other mechanisms that the user already has.",
         ]
     ] = UNSET
-    end_sessions: Annotated[bool, "True: close the user's connections, and delete its delegation tokens."] = False
+    end_sessions: Annotated[bool, "If true, close the user's connections, and delete its delegation tokens."] = False
     grant: Omittable[GrantedTopics] = UNSET
 
 
@@ -124,7 +124,7 @@ class CallerSession(Struct):
 
 class LoginMethods(Struct):
     password: Annotated[bool, "True if users can log in with the name and password of a Kafka user."]
-    provider: Annotated[str | None, "Host of the identity provider, for `/v1/session/openid`; null: none."]
+    provider: Annotated[str | None, "Host of the identity provider, for `/v1/session/openid`. Null if there is none."]
 
 
 class PasswordLogin(Struct):

@@ -19,16 +19,20 @@ _MAX_CAUSES: Final = 3
 class Alert(Diagnosis, frozen=True, kw_only=True):
     kind: str = field(name="name")
     level: Annotated[Level, Spec(choices=(Level.WARNING, Level.CRITICAL))] = field(name="severity")
-    cause: Annotated[str, "The evidence. A broker of version 0.3.0 or older sends its whole text."] = ""
+    cause: Annotated[
+        str, "The evidence for the alert. Brokers of version 0.3.0 or older put the whole message here."
+    ] = ""
     node: Annotated[int, "Broker on which the alert fires."]
     subject: Annotated[str, "The subject, as used in silences: `node`, `cluster`, or for example a group and a topic."]
     for_seconds: Annotated[float, "Time for which the condition has held."] = 0.0
     value: int | float
     text: Annotated[str, "Headline, evidence and action in one line."]
     docs: Annotated[str, "Page with an explanation, relative to the repository."] = ""
-    silenced_until: Annotated[int | None, "Milliseconds since 1970; null: not silenced."] = None
+    silenced_until: Annotated[int | None, "Milliseconds since 1970. Null if not silenced."] = None
     brokers: Annotated[tuple[int, ...], "Brokers on which the alert fires; several if alerts were merged."] = ()
-    local_problem: Annotated[str, "The headline without its brokers; empty if it concerns the whole cluster."] = ""
+    local_problem: Annotated[str, "The headline without broker IDs. Empty if the alert concerns the whole cluster."] = (
+        ""
+    )
 
     def __post_init__(self) -> None:
         """Fills the derived fields, and those that an older broker does not send."""
@@ -99,4 +103,4 @@ class SilenceOrder(Struct, frozen=True):
 
 
 class SilenceEnd(Struct, frozen=True):
-    silenced_until: Annotated[int | None, "Milliseconds since 1970; null: the silence has ended."]
+    silenced_until: Annotated[int | None, "Milliseconds since 1970. Null if the silence has ended."]

@@ -9,7 +9,7 @@ from msgspec import UNSET, Struct, field
 from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
 from sprawl.base.contract.fields import Omittable, Spec
 
-UsedPart = Annotated[float | None, "Utilization, where 1 is full capacity; null: unknown."]
+UsedPart = Annotated[float | None, "Utilization, where 1 is full capacity. Null if unknown."]
 
 
 class MoveRow(Struct):
@@ -22,11 +22,13 @@ class MoveRow(Struct):
     target: Annotated[int, "Broker ID."] = field(name="to")
     goal: Annotated[str, Spec(choices=("rack", "disk", "network", "cpu", "leaders", "replicas"))]
     reason: str
-    minutes: Annotated[int, "Horizon of the forecast that caused the move; 0: the current load caused it."]
+    minutes: Annotated[int, "Horizon of the forecast that caused the move, or 0 if the current load caused it."]
     foreseen: Annotated[list[float] | None, "Predicted load (p90) of `from` and `to` after the plan."]
-    came: Annotated[list[float] | None, "Measured load of `from` and `to`; null: not known yet."]
+    came: Annotated[list[float] | None, "Measured load of `from` and `to`. Null if not known yet."]
     undoes: Annotated[str | None, "ID of the move that this one reverts."]
-    predicted: Annotated[list[float] | None, "The same as `foreseen`, at p50. Null for moves before 0.7.0."] = None
+    predicted: Annotated[
+        list[float] | None, "The p50 of the prediction whose p90 is in `foreseen`. Null for moves before 0.7.0."
+    ] = None
 
     @property
     def place(self) -> str:
@@ -48,7 +50,7 @@ class NewPlan(Struct):
 
 class MadeMoves(Struct):
     moves: list[MoveRow]
-    refused: Annotated[str | None, "Reason why the other moves were canceled; null: all done."]
+    refused: Annotated[str | None, "Reason why the remaining moves were canceled. Null if all moves succeeded."]
 
 
 class NeededNodes(Struct):
@@ -73,10 +75,12 @@ class BalancerState(Struct):
     mode: Annotated[str, Spec(choices=("off", "advise", "leaders", "auto"))]
     paused: bool
     controller: Annotated[int, "Broker ID of the active controller, which runs the balancer."]
-    looked_at: Annotated[int | None, "Last evaluation, in milliseconds since 1970; null: none yet."] = None
-    foreseen_by: Annotated[str | None, "Source of the forecast: `model`, `baseline` or `now`; null: no loads."] = None
+    looked_at: Annotated[int | None, "Last evaluation, in milliseconds since 1970. Null if there is none yet."] = None
+    foreseen_by: Annotated[
+        str | None, "Source of the forecast: `model`, `baseline` or `now`. Null without load data."
+    ] = None
     held: Annotated[str, "Reason why a needed move is not planned; otherwise empty."] = ""
-    worst: Annotated[float | None, "Highest predicted load of any broker within 30 minutes; 1 is full."] = None
+    worst: Annotated[float | None, "Highest predicted load of any broker within 30 minutes, where 1 means 100%."] = None
     nodes: list[BalancedNode] = field(default_factory=list)
     plan: WaitingPlan | None = None
     size: SizeAdvice | None = None
@@ -102,12 +106,15 @@ class ForeseenPartition(Struct):
     topic: str
     partition: int
     now: Annotated[int, "Bytes per second, in and out, in the last minute."]
-    bytes_in: Annotated[float | None, "Bytes per second from producers; null: unknown."]
-    bytes_out: Annotated[float | None, "Bytes per second to consumers and in-sync followers; null: unknown."]
-    requests_in: Annotated[float | None, "Batches per second from producers; null: unknown."]
-    requests_out: Annotated[float | None, "Fetch requests per second that returned records; null: unknown."]
-    lag: Annotated[int | None, "Largest lag of any consumer group, in records; null: no group, or unknown."]
-    cpu: Annotated[float | None, "Fraction of its leader's capacity that it uses; null: unknown."]
+    bytes_in: Annotated[float | None, "Bytes per second from producers. Null if unknown."]
+    bytes_out: Annotated[float | None, "Bytes per second to consumers and in-sync followers. Null if unknown."]
+    requests_in: Annotated[float | None, "Batches per second from producers. Null if unknown."]
+    requests_out: Annotated[float | None, "Fetch requests per second that returned records. Null if unknown."]
+    lag: Annotated[
+        int | None,
+        "Largest lag of any consumer group, in records. Null if unknown, or if no group consumes the partition.",
+    ]
+    cpu: Annotated[float | None, "Fraction of the leader's capacity that the partition uses. Null if unknown."]
     median: Annotated[list[int], "Predicted bytes/s (p50), by horizon (`minutes`)."]
     upper: Annotated[list[int], "Predicted bytes/s (p90), by horizon."]
     batches: Annotated[Omittable[list[float]], "Median of `requests_in` plus `requests_out`, by horizon."] = UNSET
@@ -127,9 +134,12 @@ class BusyPartition(Struct):
 
 
 class ClusterForecast(Struct):
-    at: Annotated[int | None, "Time of the forecast, in milliseconds since 1970; null: there is none."]
-    why: Annotated[str | None, "Reason why there is no forecast; null: there is one."]
-    foreseen_by: Annotated[str | None, "Source: `model`, `baseline`, or `now` while too little history is known."]
+    at: Annotated[int | None, "Time of the forecast, in milliseconds since 1970. Null if there is no forecast."]
+    why: Annotated[str | None, "Reason why there is no forecast. Null if a forecast exists."]
+    foreseen_by: Annotated[
+        str | None,
+        "Source of the forecast: `model`, `baseline`, or `now` (the current load, while the history is too short).",
+    ]
     minutes: Annotated[list[int], "Horizons of the forecasts."]
     errors: Annotated[
         dict[str, float],

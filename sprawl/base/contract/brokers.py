@@ -139,6 +139,7 @@ class LevelChange(Struct):
 
 class WantedLevels(Struct, omit_defaults=True):
     levels: Annotated[
-        dict[str, Annotated[int, Spec(0, INT16)]], "New levels by name. Default: the highest of each feature."
+        dict[str, Annotated[int, Spec(0, INT16)]],
+        "New feature levels by name. By default, each feature is raised to its highest level.",
     ] = field(default_factory=dict)
     plan: OnlyPlan = False

@@ -33,7 +33,7 @@ BIND_BUCKET: Final = NodeCall[BindBucket, None]("bind-bucket", answered_by=CONTR
 class BucketStatus(Struct, frozen=True):
     broker: int
     region: Region
-    usable: Annotated[bool | None, "True if the broker's store is the cluster's bucket and works; null: unknown."]
+    usable: Annotated[bool | None, "True if the broker can use the cluster's bucket. Null if unknown."]
     url: str | None = None
     bucket_id: Annotated[str | None, "The cluster's bucket. Null until all brokers run version 0.7.0 or newer."] = None
     problem: str | None = None
@@ -61,7 +61,7 @@ class ResetPartition(Struct, frozen=True):
 class BucketChange(Struct, frozen=True):
     url: str
     done: Annotated[bool, "False for a plan."]
-    partitions: Annotated[list[ResetPartition], "Only for a reset of the first region."] = []
+    partitions: Annotated[list[ResetPartition], "Present only when the primary region's bucket is reset."] = []
     warnings: list[str] = []
 
 

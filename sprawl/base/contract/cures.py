@@ -63,7 +63,7 @@ class CureOptions(Cure, frozen=True):
 class CuredPartition(Struct, frozen=True):
     topic: str
     partition: int
-    committed: Annotated[int | None, "The committed offset before the fix; null: none."]
+    committed: Annotated[int | None, "The committed offset before the fix. Null if there is none."]
     target: Annotated[int | None, "The offset after the fix. The group has made progress once it commits a later one."]
     skipped: Annotated[int, "Offsets that the group will never read."] = 0
     repeated: Annotated[int, "Maximum number of offsets that the group may reprocess."] = 0
@@ -72,16 +72,16 @@ class CuredPartition(Struct, frozen=True):
 
 class CurePlan(Struct, frozen=True):
     action: Annotated[str, "The change, as a sentence."]
-    effects: Annotated[list[str], "Sentences about skipped, repeated and reordered records, and about limits."]
+    effects: Annotated[
+        list[str], "Descriptions of the fix's limits, and of the records that it skips, repeats or reorders."
+    ]
     partitions: Annotated[list[CuredPartition], "The partitions that the fix affects."]
-    obstacle: Annotated[str | None, "A step that is required first. Until it is done, the fix cannot be applied."] = (
-        None
-    )
+    obstacle: Annotated[str | None, "A prerequisite that must be completed before the fix can be applied."] = None
 
 
 class UnreadWarning(Struct, frozen=True):
     group: Annotated[
         str | None, "The group; null if the groups could not be queried, or the warning applies to all consumers."
     ]
-    records: Annotated[int | None, "Unread records that the change affects; null: unknown."]
+    records: Annotated[int | None, "Unread records that the change affects. Null if unknown."]
     message: str

@@ -25,15 +25,18 @@ class KeptTopic(FormerTopic, kw_only=True):
     left_ms: Annotated[int, "Time for which the records are kept, unless a disk gets full."]
     disk_bytes: Annotated[int, "Size of all replicas on the brokers that responded."]
     tier_bytes: Annotated[int, "Size of the segments in the cloud tier, without the journal of a diskless topic."]
-    copies: Annotated[Omittable[list[list[int]]], "Lists of brokers. An undeletion needs one broker of each list."] = (
-        UNSET
-    )
+    copies: Annotated[
+        Omittable[list[list[int]]],
+        "Replica sets that hold the topic's records. Undeleting requires one online broker from each set.",
+    ] = UNSET
     problem: Annotated[str, "Reason why the topic cannot be undeleted now; empty if it can."]
 
 
 class UndeleteOptions(Struct, omit_defaults=True):
     name: Annotated[str, "Default: the former name.", Spec(1, 249)] = ""
-    replace: Annotated[bool, "If a topic with this name exists, deletes it first. It can be undeleted later."] = False
+    replace: Annotated[
+        bool, "If true, first delete an existing topic with the same name. That topic can be undeleted later."
+    ] = False
     plan: OnlyPlan = False
     drop_protection: Annotated[bool, "Proceeds even if the new name has weaker masks or ACLs."] = False
 

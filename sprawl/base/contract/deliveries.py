@@ -22,7 +22,7 @@ class PartitionDeliveries(Struct):
     topic: str
     partition: int
     locked: Annotated[int, "Records currently acquired by members."]
-    oldest_lock_seconds: Annotated[float | None, "Time since the oldest of these deliveries; null: none is locked."]
+    oldest_lock_seconds: Annotated[float | None, "Age of the oldest locked delivery. Null if no record is locked."]
     deliveries: list[DeliveryCount]
 
 
@@ -35,7 +35,9 @@ class WaitingRecord(Struct):
     topic: str
     partition: int
     offset: int
-    key: Annotated[str | None, "Key of the record; null: none, or hidden. Bytes that are not valid UTF-8 are `\\xff`."]
+    key: Annotated[
+        str | None, "Key of the record, or null if it is absent or hidden. Invalid UTF-8 bytes are escaped as `\\xNN`."
+    ]
     written_ms: Annotated[int, "Timestamp of the record: milliseconds since 1970."] = field(name="written")
     reason: Annotated[
         WaitReason,
@@ -47,7 +49,9 @@ class WaitingRecord(Struct):
     deliveries: Annotated[int, "Deliveries so far."]
     pause_seconds: Annotated[float | None, "Remaining backoff of this record, or of the record that blocks it."]
     behind: Annotated[int | None, "Offset of the key's first unfinished record, which blocks this one."]
-    member_id: Annotated[str | None, "Member that has acquired the blocking record; null: none."] = field(name="member")
+    member_id: Annotated[str | None, "Member that has acquired the blocking record. Null if there is none."] = field(
+        name="member"
+    )
     held_seconds: Annotated[float | None, "Time since the member acquired it."]
 
 
@@ -115,7 +119,7 @@ class DueRecords(Struct):
     records: Annotated[int, "Pending records, excluding partitions that `problems` lists as not counted."]
     hours: Annotated[list[DueHour], "Pending records by the hour in which they are due, earliest first."]
     later: Annotated[int, "Records that are due after these hours."]
-    late_seconds: Annotated[float | None, "Longest delay of an overdue record; null: unknown."]
+    late_seconds: Annotated[float | None, "Longest delay of an overdue record. Null if unknown."]
     problems: Annotated[list[DueProblem], "Partitions that could not be counted, or cannot deliver their due records."]
 
 

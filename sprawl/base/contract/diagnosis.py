@@ -59,7 +59,7 @@ class Subject(Struct, frozen=True):
     type: SubjectType
     name: Annotated[str, "For a disk, its broker. For a partition, its topic."]
     part: Annotated[
-        str, "The path of a disk, the number of a partition, or the topic in which a group has the problem."
+        str, "The affected part of the resource: a disk's path, a partition number, or a consumer group's topic."
     ] = ""
 
     @classmethod
@@ -91,10 +91,11 @@ class ProblemId(Struct, frozen=True):
 
 
 class Diagnosis(Struct, frozen=True, kw_only=True):
-    kind: Annotated[str, "Name of the problem, for programs. Later releases may add kinds."]
+    kind: Annotated[str, "Machine-readable type of the problem. Later releases may add types."]
     level: Annotated[
         Level,
-        "`critical`: clients are affected, or will be by the next failure. `unknown`: the check was not possible.",
+        "Severity. `critical` means that clients are affected now or after one more failure, and `unknown` that the "
+        "check could not run.",
     ]
     subjects: Annotated[
         tuple[Subject, ...],
@@ -159,8 +160,8 @@ class Incident(Finding, frozen=True, kw_only=True):
     """A finding with the findings that it explains. It has the worst level among them."""
 
     explained: tuple[Finding, ...]
-    effects: Annotated[tuple[str, ...], "The related findings that this one explains, as display text."]
-    since: Annotated[int | None, "Milliseconds since 1970; null: not known."]
+    effects: Annotated[tuple[str, ...], "Descriptions of other problems that this problem causes."]
+    since: Annotated[int | None, "Milliseconds since 1970. Null if not known."]
 
 
 def some_names(names: Sequence[str], maximum: int = 3) -> str:

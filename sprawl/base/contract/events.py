@@ -19,7 +19,7 @@ class ClusterEvent(Struct, frozen=True, kw_only=True):
     subject: str = ""
     reason: str = ""
     broker: Annotated[Omittable[int], "The broker that the event concerns."] = UNSET
-    alert: Annotated[Omittable[str], "Name of the alert that has started or ended."] = UNSET
+    alert: Annotated[Omittable[str], "Name of the alert that has fired or resolved."] = UNSET
     severity: Omittable[str] = UNSET
     seconds: Annotated[Omittable[float], "Duration of an alert that has ended."] = UNSET
 

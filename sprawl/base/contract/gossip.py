@@ -14,7 +14,7 @@ class GossipFinding(Struct):
     node: Annotated[int, "The broker that the finding is about."]
     finding: Annotated[str, "`joined`, `suspected`, `cleared`, `died`, `left`, `changed` or `conflict`."]
     seen_by: Annotated[list[int], "The brokers that detected it, in order of detection."]
-    life: Annotated[str, "Distinguishes the broker's restarts and its refutations of suspicions."]
+    life: Annotated[str, "SWIM incarnation number, which changes when the broker restarts or refutes a suspicion."]
 
 
 class PeerStatus(Struct):
@@ -26,10 +26,10 @@ class PeerStatus(Struct):
     voter: Annotated[bool, "True if the broker votes in the metadata quorum."]
     gossip: Annotated[
         dict[str, list[int]],
-        "The other brokers, grouped by the state that they report for this one: `alive`, `suspect`, `dead` or `left`. "
-        "Omits brokers that do not respond, run version 0.6.0 or earlier, or have no state for this one.",
+        "How the other brokers see this one: their IDs, grouped by `alive`, `suspect`, `dead` and `left`. Omits "
+        "brokers that do not respond, run version 0.6.0 or earlier, or have not discovered this broker.",
     ]
-    weight: Annotated[float, "Current weight in the DHT. 0: the broker is drained."]
+    weight: Annotated[float, "Current weight in the DHT, which is 0 for a drained broker."]
     leaders: Annotated[int, "Number of partitions that the broker leads."]
     replicas: Annotated[int, "Number of replicas that the broker stores."]
     dht_leaders: Annotated[float, "The broker's fair share of leaders, given weights, hosts and racks."]

@@ -101,21 +101,21 @@ class LagRow(Struct):
     partition: int
     committed_offset: Annotated[
         int | None,
-        "For a share group, the offset of the oldest record that is not finished. null: the group has committed "
-        "nothing, and its lag counts from the oldest record.",
+        "The committed offset, or for a share group, the offset of the oldest unfinished record. Null if the group "
+        "has no commit, in which case lag is measured from the log start.",
     ]
-    next_offset: Annotated[int | None, "Log end of the partition; null: its leader did not respond."]
-    lag: Annotated[int | None, "Records that the group has not read; null: unknown."]
-    lag_seconds: Annotated[float | None, "Age of the next record to read; null: unknown."] = None
-    committed_at: Annotated[int | None, "Time of the last commit, in ms since 1970; null: none, or unknown."] = None
+    next_offset: Annotated[int | None, "Log end of the partition. Null if its leader did not respond."]
+    lag: Annotated[int | None, "Records that the group has not read. Null if unknown."]
+    lag_seconds: Annotated[float | None, "Age of the next record to read. Null if unknown."] = None
+    committed_at: Annotated[
+        int | None, "Time of the last commit, in milliseconds since 1970. Null if unknown, or if there is no commit."
+    ] = None
 
 
 class TotalLag(Struct):
     group: str
     records: Annotated[int, "Records that the group has not read, over all partitions whose lag is known."]
-    seconds: Annotated[
-        float | None, "Age of the oldest unread record; null: unknown, because the group has not started consuming."
-    ]
+    seconds: Annotated[float | None, "Age of the oldest unread record. Null if the group has not started consuming."]
     unknown_partitions: Annotated[
         int, "Number of partitions that the lag excludes, because their leaders did not respond."
     ] = 0
@@ -141,7 +141,7 @@ class Rebalance(Struct, frozen=True):
     generation: Annotated[int, "Generation that the rebalance produced, or would have produced."] = field(name="id")
     began_ms: Annotated[int, "Milliseconds since 1970."] = field(name="began")
     took_ms: Annotated[
-        int | None, "Time until the assignment or the next rebalance; null: still in progress, or unknown."
+        int | None, "Duration of the rebalance, until it completed or was interrupted. Null if in progress or unknown."
     ] = None
     outcome: Annotated[
         RebalanceOutcome, "`interrupted`: the next rebalance began before all members had their assignment."
@@ -164,7 +164,10 @@ class RebalanceQuery(OneGroup):
 
 
 class SeekOptions(Struct, omit_defaults=True):
-    to: Annotated[Literal["earliest", "latest", "time", "offset"], "`time`: the first record of that time or later."]
+    to: Annotated[
+        Literal["earliest", "latest", "time", "offset"],
+        "The target position. `time` selects the first record at or after the given time.",
+    ]
     offset: Annotated[
         Omittable[int], "With `offset`: the target offset, which is clamped to the log's range.", Spec(0, INT64)
     ] = UNSET
@@ -199,7 +202,7 @@ class UndoneOffset(NamedPartition):
 class SoughtOffset(Struct):
     topic: str
     partition: int
-    committed_offset: Annotated[int | None, "The previous committed offset; null: none."]
+    committed_offset: Annotated[int | None, "The previous committed offset. Null if there is none."]
     new_offset: int
     lag: Annotated[int, "Records from the new offset to the end of the partition."]
 
@@ -207,7 +210,7 @@ class SoughtOffset(Struct):
 class OffsetBeforeSeek(Struct):
     topic: str
     partition: int
-    offset: Annotated[int | None, "The offset before the seek; null: the group had committed none."]
+    offset: Annotated[int | None, "The committed offset before the seek. Null if the group had no commit."]
 
 
 class SkippedRecord(NamedPartition):

@@ -44,20 +44,20 @@ _Rates = list[float | None]
 
 
 class ForecastStep(Struct):
-    at: Annotated[int, "Start of these five minutes, in milliseconds since 1970."]
+    at: Annotated[int, "Start of this five-minute interval, in milliseconds since 1970."]
     median: float
     upper: Annotated[float, "Upper bound of the forecast (p90), exceeded with 10% probability."]
     source: HotspotSource
 
 
 class LoadCourse(Struct):
-    """A partition's traffic per second, in steps of five minutes. Lists of numbers have one length; null: no value."""
+    """A partition's traffic per second, in five-minute steps. All series have the same length, with null for gaps."""
 
     measure: LoadMeasure
     source: Annotated[HotspotSource, "Source of the forecast's highest step."]
     times: Annotated[list[int], "Start of each step, in milliseconds since 1970."]
     actual: Annotated[_Rates, "Measured traffic of the last three hours."]
-    said: Annotated[_Rates, "The forecast for this step that was made 15 minutes before its end."]
+    said: Annotated[_Rates, "The traffic that was predicted for this interval, 15 minutes before it ended."]
     median: Annotated[_Rates, "The current forecast for 5, 15 and 30 minutes."]
     upper: Annotated[_Rates, "Upper bound of the forecast (p90), exceeded with 10% probability."]
     ahead: Annotated[
@@ -71,13 +71,13 @@ class LoadCourse(Struct):
 
 class LoadRise(Struct, kw_only=True):
     at: Annotated[int, "Start of the hotspot, in milliseconds since 1970."]
-    chance: Annotated[float | None, "Probability of the hotspot, at most 0.9; null: it has begun."]
+    chance: Annotated[float | None, "Probability of the hotspot, at most 0.9. Null if the hotspot has already begun."]
     reason: Annotated[
         HotspotReason | None,
         "The pattern in the traffic history that supports the forecast; null if the hotspot has begun.",
     ]
     usual: Annotated[float, "Mean traffic per second in the hour before."]
-    peak: Annotated[float, "Expected traffic per second, or the present one if the hotspot has begun."]
+    peak: Annotated[float, "Predicted traffic per second, or the current traffic if the hotspot has begun."]
 
 
 class CourseOfPartition(Struct):
@@ -93,27 +93,33 @@ class CourseOfPartition(Struct):
 class NodePeak(Struct):
     """The predicted peak of a broker within 30 minutes."""
 
-    full: Annotated[float | None, "Utilization, where 1 is full capacity; null: unknown."] = None
-    network: Annotated[float | None, "Utilization of `sprawl.capacity.network.bytes`; null: unknown or not set."] = None
+    full: Annotated[float | None, "Utilization, where 1 is full capacity. Null if unknown."] = None
+    network: Annotated[float | None, "Utilization of `sprawl.capacity.network.bytes`. Null if unknown or not set."] = (
+        None
+    )
     full_at: Annotated[
         int | None,
-        "When steady growth fills the broker, in milliseconds since 1970; null: not within 12 hours.",
+        "Time at which steady growth will saturate the broker, in milliseconds since 1970. Null if that is more than "
+        "12 hours away.",
     ] = None
 
 
 class HotKey(Struct):
     key: Annotated[
-        str | None, "Text, or JSON if it has a schema; null: hidden. Bytes that are not valid UTF-8 are `\\xff`."
+        str | None,
+        "The key as text, or as JSON if it has a schema. Null if hidden. Invalid UTF-8 bytes are escaped as `\\xNN`.",
     ]
-    share: Annotated[float, "Share of the sample's bytes, or of its records if the partition is hot by batches."]
+    share: Annotated[
+        float, "The key's share of the sampled bytes, or of the sampled records if the hotspot is measured in batches."
+    ]
 
 
 class HotClient(Struct):
     client_id: str
     principal: str
     host: str
-    writes: Annotated[bool, "False: it reads."]
-    share: Annotated[float, "Share of the partition's writes, or of its reads."]
+    writes: Annotated[bool, "True for a producer, and false for a consumer."]
+    share: Annotated[float, "A producer's share of the partition's writes, or a consumer's share of its reads."]
 
 
 class HotspotCause(Struct):
@@ -138,17 +144,22 @@ class Hotspot(CourseOfPartition):
     leader_peak: NodePeak
     proposal: Annotated[str, "What the balancer has done or proposes."]
     text: Annotated[str, "A one-line summary, without keys and clients."]
-    traffic: Annotated[float | None, "Bytes or batches per second within the last minute; null: unknown."] = None
-    peak_at: Annotated[int | None, "Start of the forecast's highest step; null: no further rise is expected."] = None
-    topic_share: Annotated[float | None, "Share of its topic's traffic; null: not far above the other partitions."] = (
-        None
-    )
-    cause: Annotated[HotspotCause | None, "Null: not sampled, for the reason in `no_cause`."] = None
+    traffic: Annotated[float | None, "Bytes or batches per second within the last minute. Null if unknown."] = None
+    peak_at: Annotated[
+        int | None, "Start of the interval with the highest predicted traffic. Null if no further rise is expected."
+    ] = None
+    topic_share: Annotated[
+        float | None,
+        "The partition's share of its topic's traffic. Null unless it is far above that of the other partitions.",
+    ] = None
+    cause: Annotated[HotspotCause | None, "Null if the partition was not sampled; see `no_cause`."] = None
     no_cause: str = ""
     diagnosis: Annotated[Diagnosis | None, "Headline, evidence and action; null from brokers before 0.7.0."] = None
-    leader_load: Annotated[float | None, "The leader's load in the last ten seconds; null: unknown."] = None
+    leader_load: Annotated[float | None, "The leader's load in the last ten seconds. Null if unknown."] = None
     load_share: Annotated[
-        float | None, "The partition's share of its leader's load; null: unknown, or not in the leader's top ten."
+        float | None,
+        "The partition's share of its leader's load. Null if unknown, or not among the leader's ten busiest "
+        "partitions.",
     ] = None
     fills_leader: Annotated[bool, "True for the largest partitions of a leader with at least 80% load."] = False
 
@@ -178,16 +189,20 @@ class HotspotRecord(Struct):
     foreseen: Annotated[int, "Hotspots that began within 45 minutes of a warning."] = 0
     missed: Annotated[int, "Hotspots without a warning."] = 0
     false: Annotated[int, "Warnings without a hotspot within 45 minutes."] = 0
-    open: Annotated[int, "Warnings that are less than 45 minutes old, and still undecided."] = 0
+    open: Annotated[int, "Warnings from the last 45 minutes whose hotspot may still occur."] = 0
 
 
 class ClusterHotspots(Struct):
-    summary: Annotated[str, "The first hotspot in one line, or why none is listed."]
+    summary: Annotated[str, "A one-line summary of the most severe hotspot, or the reason why none is listed."]
     at: Annotated[
-        int | None, "End of the traffic history that the forecast is based on, in milliseconds since 1970; null: none."
+        int | None,
+        "End of the traffic history that the forecast is based on, in milliseconds since 1970. Null without a "
+        "forecast.",
     ] = None
     hotspots: Annotated[list[Hotspot], "At most ten, the most severe first."] = field(default_factory=list)
-    busiest: Annotated[CourseOfPartition | None, "The partition with the most bytes; null: no forecast."] = None
+    busiest: Annotated[CourseOfPartition | None, "The partition with the most bytes. Null if there is no forecast."] = (
+        None
+    )
     record: HotspotRecord | None = None
     note: Annotated[str, "The setting `sprawl.forecast.note`."] = ""
     heat: Annotated[list[CourseOfPartition], "Bytes of up to 12 partitions: hotspots, then the busiest."] = field(
@@ -196,7 +211,7 @@ class ClusterHotspots(Struct):
     ended: Annotated[list[EndedWarning], "Warnings that have ended without a hotspot in the last half hour."] = field(
         default_factory=list
     )
-    unlisted: Annotated[int, "Minimum number of less severe hotspots that are not listed."] = 0
+    unlisted: Annotated[int, "Number of less severe hotspots that were omitted, as a lower bound."] = 0
     brokers: Annotated[list[BusyBroker], "Brokers with at least 80% load, busiest first."] = field(default_factory=list)
     silent_brokers: Annotated[list[int], "Brokers that did not report their load in time."] = field(
         default_factory=list

@@ -156,7 +156,8 @@ class LinkDiagnosis(Diagnosis, frozen=True, kw_only=True):
     topics: Annotated[tuple[str, ...], "The affected topics; empty if any topic may be affected."] = ()
     aspect: Annotated[
         LinkAspect | None,
-        "The key of `outcomes` that the finding affects; null if it affects all, or if its kind determines that.",
+        "The entry of `outcomes` that this issue affects. Null if it affects all entries, or if `kind` implies the "
+        "entry.",
     ] = None
 
     def _derive_level(self, matters: bool) -> None:

@@ -10,7 +10,7 @@ from msgspec import UNSET, Struct
 from sprawl.base.contract.fields import Omittable, OnlyPlan, Spec
 from sprawl.base.contract.link_findings import AspectOutcomes, LinkFindingRow, RecordRange
 
-_SourceId = Annotated[str | None, "Cluster ID of the source; null: it has not responded yet."]
+_SourceId = Annotated[str | None, "Cluster ID of the source. Null if it has not responded yet."]
 _Settings = Annotated[
     dict[str, str], "`bootstrap.servers`, `topics.include` and others. Secrets are masked in responses."
 ]
@@ -34,19 +34,19 @@ class LinkSummary(LinkName, frozen=True):
 class MirrorProgress(Struct, frozen=True):
     topic: str
     partitions: Annotated[int, "Number of partitions that are currently being mirrored."]
-    lag: Annotated[int | None, "Replication lag in records; null: unknown."]
-    lag_seconds: Annotated[float | None, "Replication lag as a time; null: unknown."]
+    lag: Annotated[int | None, "Replication lag in records. Null if unknown."]
+    lag_seconds: Annotated[float | None, "Replication lag as a time. Null if unknown."]
     direct_per_second: Annotated[
-        float | None, "Records/s that producers still write directly to the source; null: unknown."
+        float | None, "Records/s that producers still write directly to the source. Null if unknown."
     ]
-    stale: Annotated[bool, "True: the copy may have missed deletions."]
+    stale: Annotated[bool, "True if the mirror may have missed deletions."]
     stopped: Annotated[str, "Reason why the topic has stopped mirroring; empty if it is mirroring."]
     problem: Annotated[str, "Reason why the mirror is lagging; empty if it is up to date or catching up."]
 
 
 class WrittenBackTopic(Struct):
     topic: str
-    lag: Annotated[int | None, "Records that the former source does not have yet; null: unknown."] = 0
+    lag: Annotated[int | None, "Records that the former source does not have yet. Null if unknown."] = 0
     problem: Annotated[str, "Reason why the former source is lagging; empty if it is up to date or catching up."] = ""
     next_steps: Annotated[list[str], "Commands that copy records which only the former source has."] = []
 
@@ -82,7 +82,8 @@ class LinkDetails(LinkName, frozen=True, kw_only=True):
     settings: _Settings
     source_id: _SourceId
     looked_at: Annotated[
-        int | None, "Time of the last check of the source's topics, in milliseconds since 1970; null: none yet."
+        int | None,
+        "Time of the last check of the source's topics, in milliseconds since 1970. Null if there is none yet.",
     ]
     problem: _Problem
     promoted: Annotated[list[str], "Topics that have been promoted on this cluster."]
@@ -94,7 +95,9 @@ class LinkDetails(LinkName, frozen=True, kw_only=True):
     left_out: list[LeftOutTopic]
     groups: list[LinkGroup]
     without_login: Annotated[list[str], "Principals of copied ACLs that have no SCRAM password here."]
-    findings: Annotated[list[LinkFindingRow] | None, "Findings of the latest `verify`; null: not verified yet."] = None
+    findings: Annotated[list[LinkFindingRow] | None, "Findings of the latest `verify`. Null if not verified yet."] = (
+        None
+    )
     all_compared_at: Annotated[
         int | None, "End of the last full record comparison; null if there was none, or it found differences."
     ] = None
@@ -104,7 +107,7 @@ class LinkDetails(LinkName, frozen=True, kw_only=True):
 class PlannedMirror(Struct, frozen=True):
     topic: str
     partitions: int
-    bytes: Annotated[int | None, "Size at the source; null: unknown."]
+    bytes: Annotated[int | None, "Size at the source. Null if unknown."]
     problem: Annotated[str, "Reason why the link cannot mirror the topic; empty if it can."]
 
 
@@ -112,14 +115,18 @@ class LinkPlan(LinkName, frozen=True):
     source_id: Annotated[str | None, "Cluster ID of the source."]
     topics: list[PlannedMirror]
     summary: Annotated[str, "Number and size of the topics, and the estimated time to copy them."]
-    problem: Annotated[str, "Reason why the link would copy nothing; empty: there is none."]
+    problem: Annotated[str, "Reason why the link would copy nothing. Empty if it can copy."]
 
 
 class TopicOutcome(Struct, frozen=True):
     topic: str
-    problem: Annotated[str, "Reason why the change is currently not possible, or the remaining step; empty on success."]
+    problem: Annotated[
+        str, "Reason why the change failed, or the step that is needed to complete it. Empty on success."
+    ]
     note: Annotated[str, "Effect of a planned change; empty if there is no significant effect."] = ""
-    elsewhere: Annotated[Omittable[str], "Warning about topics that have no row; the same in all rows."] = UNSET
+    elsewhere: Annotated[
+        Omittable[str], "Warning about topics that are not in this response. It is repeated in every entry."
+    ] = UNSET
 
 
 class VerificationReport(Struct, frozen=True, kw_only=True):
@@ -140,7 +147,7 @@ class NewLink(LinkName, frozen=True):
 
 
 class LinkChanges(Struct, frozen=True):
-    settings: Annotated[dict[str, str | None], "The new values; null: the default."]
+    settings: Annotated[dict[str, str | None], "The new values. Null for the default."]
 
 
 class LinkPause(Struct, frozen=True, omit_defaults=True):
@@ -148,34 +155,38 @@ class LinkPause(Struct, frozen=True, omit_defaults=True):
 
 
 class TopicsToFailOver(Struct, frozen=True, omit_defaults=True):
-    topics: Annotated[list[str], "Empty: all topics of the link."]
+    topics: Annotated[list[str], "An empty list selects all topics of the link."]
     plan: OnlyPlan
 
 
 class TopicsToReturn(TopicsToFailOver, frozen=True):
-    force: Annotated[bool, "If true, proceed even if findings of `verify` block this step."] = False
+    force: Annotated[bool, "If true, proceed even if `verify` reports blocking issues."] = False
 
 
 class TopicsToPromote(TopicsToFailOver, frozen=True):
-    quiet: Annotated[
-        int, "Seconds for which the source must have received no records except through the link.", Spec(0)
-    ] = 60
+    quiet: Annotated[int, "Required time, in seconds, since a producer last wrote directly to the source.", Spec(0)] = (
+        60
+    )
     force: Annotated[
-        bool, "If true, abort open transactions, and accept stale topics, producer ID conflicts and findings."
+        bool,
+        "If true, abort open transactions, and proceed despite stale topics, producer ID conflicts and issues "
+        "that `verify` reports.",
     ] = False
 
 
 class TopicsToRefresh(Struct, frozen=True):
     topics: Annotated[list[str], Spec(1)]
     plan: OnlyPlan = False
-    force: Annotated[bool, "If true, also refresh promoted topics and last copies of records."] = False
+    force: Annotated[
+        bool, "If true, also refresh promoted topics, and mirrors that hold the only remaining copy of some records."
+    ] = False
 
 
 class TopicsToVerify(Struct, frozen=True, omit_defaults=True):
     topics: Annotated[list[str], "Empty or absent: everything that the source has."] = []
     accept_gaps: Annotated[bool, "If true, stop reporting records that expired before they were copied."] = False
     accept: Annotated[
-        list[str], "Subjects of the findings to accept, if their fix allows that; `*` matches any text."
+        list[str], "Subjects of the issues to accept, where `*` matches any text. Not all issues can be accepted."
     ] = []
 
 

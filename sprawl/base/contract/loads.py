@@ -15,7 +15,7 @@ from sprawl.base.contract.stores import StoreDescription
 
 OVERDUE_FACTOR: Final = 2
 """A backup is overdue at this multiple of `sprawl.tier.backup.age.ms`."""
-WhyUnknown = Annotated[str | None, "Reason why all figures of this broker are null; otherwise null."]
+WhyUnknown = Annotated[str | None, "Reason why the broker's figures are unavailable. Null if they are available."]
 
 
 class ClientLoad(Struct, kw_only=True):
@@ -89,7 +89,11 @@ class ClientShare(Struct):
     principal: str
     host: Annotated[str, "Address of one of the client's connections."]
     writes: Annotated[bool, "False for a consumer. Only consumers that read faster than producers write are listed."]
-    share: Annotated[float, "Fraction of the broker's load. For a producer, it includes reads that keep up."]
+    share: Annotated[
+        float,
+        "The client's share of the broker's load. A producer's share includes the cost of serving its records to "
+        "caught-up consumers.",
+    ]
     bytes_per_second: float
     batches_per_second: Annotated[float, "0 for a consumer."] = 0.0
     catch_up_bytes_per_second: Annotated[
@@ -100,7 +104,7 @@ class ClientShare(Struct):
 class LoadAttribution(Struct, kw_only=True):
     """The sources of a broker's load in the last ten seconds. Lists have the ten largest shares, in order."""
 
-    limit: Annotated[LoadLimit, "The resource that limits the broker, and to which all shares refer."]
+    limit: Annotated[LoadLimit, "The resource that limits the broker. All shares are fractions of this resource."]
     topics: list[TopicShare]
     partitions: list[PartitionShare]
     clients: list[ClientShare]
@@ -130,19 +134,19 @@ class NodeLoad(Struct, kw_only=True):
         None
     )
     commit_p99_ms: Annotated[float | None, "p99 of the OffsetCommit latency."] = None
-    loop_lag_ms: Annotated[float | None, "Longest delay of a timer, and so of a request before it is read."] = None
+    loop_lag_ms: Annotated[float | None, "Longest event loop delay, which also delays the reading of requests."] = None
     clients: Annotated[list[ClientLoad], "The ten most expensive producers, in order."] = field(default_factory=list)
     compiled: Annotated[bool | None, "False if the data path runs as plain Python, which takes more CPU time."] = False
     wait_ms: Annotated[
         float | None,
-        "Mean time until the broker starts a Produce request, estimated for full sockets. Null without requests.",
+        "Mean queue time of Produce requests, including an estimate for full socket buffers. Null without requests.",
     ] = None
     full: Annotated[
         float | None,
         (
-            "Traffic as a fraction of the broker's maximum throughput within `within_ms`. The broker is overloaded "
-            "at 1 or more, and the value is capped at 2. Null for brokers of version 0.3.0 or older, as are "
-            "`wait_ms` and the next two fields."
+            "The broker's load: its traffic as a fraction of the highest throughput that meets the latency target "
+            "`within_ms`. 1 or more means overloaded, and the maximum is 2. Brokers of version 0.3.0 or older report "
+            "null here, in `wait_ms`, and in the next two fields."
         ),
     ] = None
     highest_records_per_second: Annotated[
@@ -182,9 +186,9 @@ class TrafficQuery(Struct):
 
 class TrafficPoint(Struct):
     time: Annotated[int, "End of the step, in milliseconds since 1970."]
-    bytes_in: Annotated[float | None, "Bytes from producers per second; null: unknown."] = None
-    bytes_out: Annotated[float | None, "Bytes to consumers per second; null: unknown."] = None
-    records_in: Annotated[float | None, "Records from producers per second; null: unknown."] = None
+    bytes_in: Annotated[float | None, "Bytes from producers per second. Null if unknown."] = None
+    bytes_out: Annotated[float | None, "Bytes to consumers per second. Null if unknown."] = None
+    records_in: Annotated[float | None, "Records from producers per second. Null if unknown."] = None
 
 
 class ClusterTraffic(Struct):
@@ -271,25 +275,33 @@ class NodeBackup:
 
 class ClusterBackup(Struct):
     enabled: Annotated[bool, "False if the cluster has no cloud tier, and so no backup."]
-    age_seconds: Annotated[float | None, "Age of the oldest record that the bucket lacks; null: unknown."] = None
+    age_seconds: Annotated[float | None, "Age of the oldest record that the bucket lacks. Null if unknown."] = None
     unknown: Annotated[str | None, "Reason why the age is null."] = None
-    oldest: Annotated[str | None, "The partition that has this record, or `metadata and offsets`."] = None
-    target_seconds: Annotated[float | None, "`sprawl.tier.backup.age.ms`; null: no limit."] = None
-    overdue: Annotated[bool, "True if the bucket lacks a record of more than twice that age."] = False
+    oldest: Annotated[
+        str | None, "The partition with the oldest record that is not backed up, or `metadata and offsets`."
+    ] = None
+    target_seconds: Annotated[float | None, "`sprawl.tier.backup.age.ms`. Null if there is no limit."] = None
+    overdue: Annotated[bool, "True if the backup lags by more than twice its target."] = False
     topics_without_backup: Annotated[
         tuple[str, ...],
         "Topics that are not backed up, because they have no cloud tier, or uploads are off or delayed.",
     ] = ()
-    rehearsed_seconds: Annotated[float | None, "Time since the last audit without problems; null: not yet."] = None
+    rehearsed_seconds: Annotated[
+        float | None, "Time since the last successful audit. Null if no audit has passed yet."
+    ] = None
     problems: Annotated[tuple[str, ...], "Objects that are missing, damaged or about to expire."] = ()
     trash_bytes: Annotated[
-        Mapping[str, int] | None, "Deleted segments that are still in the trash, by topic; null: unknown."
+        Mapping[str, int] | None, "Deleted segments that are still in the trash, by topic. Null if unknown."
     ] = None
-    cache_bytes: Annotated[Mapping[str, int] | None, "Read back from the bucket to disks; null: unknown."] = None
-    without_bucket: Annotated[tuple[MissingBucket, ...], "Brokers that lack the bucket, and have no backup."] = ()
+    cache_bytes: Annotated[Mapping[str, int] | None, "Read back from the bucket to disks. Null if unknown."] = None
+    without_bucket: Annotated[
+        tuple[MissingBucket, ...], "Brokers that cannot use the cluster's bucket, and therefore write no backup."
+    ] = ()
     risks: Annotated[tuple[BackupRisk, ...], "The `problems`, split into cause and next step."] = ()
-    store: Annotated[StoreDescription | None, "The bucket's properties; null: not yet known."] = None
-    old_version_bytes: Annotated[Mapping[str, int] | None, "Old versions of segments, by topic; null: unknown."] = None
+    store: Annotated[StoreDescription | None, "The bucket's properties. Null if not yet known."] = None
+    old_version_bytes: Annotated[Mapping[str, int] | None, "Old versions of segments, by topic. Null if unknown."] = (
+        None
+    )
     total_old_version_bytes: Annotated[int | None, "Includes journals, backups and deleted topics."] = None
 
 

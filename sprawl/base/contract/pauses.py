@@ -17,7 +17,7 @@ LONGEST_PAUSE_SECONDS: Final = 365 * 86_400
 
 MoveId = Annotated[
     str,
-    "Identifies the pause of one live offset reset. Such a pause neither replaces nor ends an operator's pause.",
+    "ID of a temporary pause for a live offset reset. It is independent of any pause that an operator has set.",
     Spec(0, 64),
 ]
 
@@ -28,7 +28,7 @@ class GroupPause(Struct, frozen=True):
     user: str
     reason: str
     since: Annotated[int, "Milliseconds since 1970."]
-    until: Annotated[int | None, "The group resumes automatically at this time; null: never."]
+    until: Annotated[int | None, "Time at which the group resumes automatically. Null for an indefinite pause."]
 
     def __str__(self) -> str:
         end = "a resume" if self.until is None else f"{datetime.fromtimestamp(self.until // 1000, UTC):%F %T} UTC"
@@ -37,7 +37,7 @@ class GroupPause(Struct, frozen=True):
 
 class PauseStatus(Struct):
     group: str
-    pause: Annotated[GroupPause | None, "null: the group is not paused."]
+    pause: Annotated[GroupPause | None, "Null if the group is not paused."]
     members: int
     holders: Annotated[
         list[RebalanceMember], "Members that still have partitions. During a rebalance, the members that delay it."
@@ -59,7 +59,7 @@ class PauseStatus(Struct):
 class PauseOptions(Struct, omit_defaults=True):
     seconds: Annotated[
         Annotated[int, Spec(1, LONGEST_PAUSE_SECONDS)] | None,
-        "Duration of the pause; null: until the group is resumed.",
+        "Duration of the pause. Null pauses the group until it is resumed.",
     ] = None
     reason: Annotated[str, Spec(0, 500)] = ""
     move_id: MoveId = ""

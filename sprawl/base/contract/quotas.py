@@ -9,7 +9,7 @@ from msgspec import UNSET, Struct
 from sprawl.base.contract.calls import NodeCall, NoQuery
 from sprawl.base.contract.fields import Omittable, Spec
 
-_Limit = Annotated[float | None, "Per second; null: no limit of this kind."]
+_Limit = Annotated[float | None, "Per second. Null if there is no limit of this kind."]
 _Entity = Annotated[Omittable[str], "`*` stands for all others."]
 
 
@@ -48,8 +48,8 @@ class QuotaAlteration(Struct):
 class NodeQuotaUse(Struct):
     node: Annotated[int, "Broker that the client is connected to. Each broker enforces quotas independently."]
     quota: Annotated[str, Spec(choices=QUOTA_LIMITS)]
-    user: Annotated[str | None, "Null: clients of all users."]
-    client_id: Annotated[str | None, "Null: all clients of the user."]
+    user: Annotated[str | None, "Null if the quota applies to all users."]
+    client_id: Annotated[str | None, "Null if the quota applies to all clients of the user."]
     limit: Annotated[float, "Per second."]
     used: Annotated[float, "Rate per second, over the recent quota windows."]
     throttle_seconds: Annotated[float, "Total throttle time of the client since the broker started."]

@@ -32,7 +32,8 @@ class JsonBySchema(Struct):
 ShownBytes = Annotated[RecordText | Base64Bytes | None, "UTF-8 as a string, other bytes in base64."]
 NewContent = Annotated[
     RecordText | Base64Bytes | PlainJson | JsonBySchema | None,
-    "UTF-8 as a string, bytes in base64, JSON, or JSON as text that a schema of the registry encodes.",
+    "Encoding of the content: a UTF-8 string, base64, a JSON value, or JSON text to be serialized with a registered "
+    "schema.",
 ]
 
 
@@ -139,7 +140,8 @@ class SearchRequest(Struct):
     partitions: Annotated[tuple[Annotated[int, Spec(0, INT32)], ...], Spec(1, MAX_SEARCHED_PARTITIONS)] = ()
     positions: Annotated[
         tuple[SearchPosition, ...],
-        "Positions to continue from: `newest` continues before them, and `oldest` at them.",
+        "Cursor from the previous search. The order `newest` continues before these positions, and `oldest` starts "
+        "at them.",
         Spec(1, MAX_SEARCHED_PARTITIONS),
     ] = ()
     since: Annotated[
@@ -158,11 +160,15 @@ class FoundRecords(Struct, kw_only=True):
 
 
 class SearchResult(FoundRecords, kw_only=True):
-    positions: Annotated[list[SearchPosition], "`positions` of the next search, also for unavailable partitions."]
-    ends: Annotated[list[SearchPosition], "`positions` of a search that follows new records (`oldest`)."]
+    positions: Annotated[
+        list[SearchPosition], "Pass this as `positions` to get the next page. It includes unavailable partitions."
+    ]
+    ends: Annotated[list[SearchPosition], "Pass this as `positions`, with the order `oldest`, to follow new records."]
     scanned: Annotated[int, "Number of records that were searched."]
     left: Annotated[int, "Number of offsets that are left to search, without those of unavailable partitions."]
-    finished: Annotated[bool, "True if no records are left in this order, and no partition is unavailable."]
+    finished: Annotated[
+        bool, "True if the search has reached the end of every partition, and no partition is unavailable."
+    ]
 
 
 class RecordsOfKey(FoundRecords, kw_only=True):
@@ -177,22 +183,27 @@ class RecordsOfKey(FoundRecords, kw_only=True):
 class KeyCopy(Struct):
     place: Literal["partition", StoragePlace]
     partition: int | None = None
-    records: Annotated[int | None, "Records of the key with a value; null: not searched."] = None
+    records: Annotated[
+        int | None, "Number of the key's records that are not tombstones. Null if they were not searched."
+    ] = None
     latest: Annotated[int | None, "Timestamp of the key's last record there."] = None
     tombstone: Annotated[Literal["missing", "written", "present"] | None, "The key's tombstone in this partition."] = (
         None
     )
     gone_by: Annotated[
-        int | None, "Time by which the values will be removed, once the tombstones exist; null: no limit."
+        int | None, "Deadline for removing the values after the tombstones are written. Null if there is no deadline."
     ] = None
     node: Annotated[int | None, "For a disk, its broker."] = None
-    file: Annotated[str | None, "One of the files or objects with a value."] = None
+    file: Annotated[str | None, "An example of a file or object that still contains a value of the key."] = None
 
 
 class KeyErasure(Struct):
     """Times are milliseconds since 1970."""
 
     copies: list[KeyCopy]
-    readable: Annotated[bool | None, "True if a reader, a file or an object has a value; null: unknown, see `gaps`."]
+    readable: Annotated[
+        bool | None,
+        "True if a value of the key is still readable or stored. Null if unknown; `gaps` lists the reasons.",
+    ]
     gaps: Annotated[list[str], "Reasons why the search may have missed records."]
     notes: list[str]

@@ -12,7 +12,7 @@ from sprawl.base.contract.calls import NodeCall, NoQuery
 class NodeSecrets(Struct):
     node: int
     file: Annotated[str, "Path of the broker's file."]
-    in_file: Annotated[list[str], "Fingerprints of the secrets in that file, the newest last."]
+    in_file: Annotated[list[str], "Fingerprints of the secrets in the broker's secret file, oldest first."]
     accepted: Annotated[
         list[str], "Fingerprints of the file's secrets, plus removed secrets that the cluster still needs."
     ]

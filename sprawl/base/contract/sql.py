@@ -17,8 +17,8 @@ class SqlRequest(Struct):
     records: Annotated[
         Omittable[int],
         (
-            "Maximum number of records to read from each topic itself, the newest first. Default: 1000000, and no "
-            "limit for `latest()`."
+            "Maximum number of records to read from each topic's log, newest first. The default is 1000000, or "
+            "unlimited for `latest()`."
         ),
         Spec(1, 100_000_000),
     ] = UNSET
@@ -31,15 +31,19 @@ class SqlColumn(Struct):
 
 class SqlTopic(Struct, kw_only=True):
     name: str
-    table_rows: Annotated[int | None, "Number of rows in the files of the topic's table; null: read without it."]
+    table_rows: Annotated[
+        int | None, "Number of rows in the topic's Iceberg table. Null if the query did not use the table."
+    ]
     records: Annotated[int, "Number of records that were read from the topic itself."]
     left_out: Annotated[int, "Number of older records that were not read."]
-    since: Annotated[int | None, "Time since which all records were read, in milliseconds since 1970."]
+    since: Annotated[int | None, "Start of the period that the query covers completely, in milliseconds since 1970."]
     missing_partitions: Annotated[Sequence[int], "Partitions whose leaders do not respond."]
     held_back: Annotated[int, "Number of offsets after the start of open transactions, which were not read."] = 0
-    may_lack_fields: Annotated[bool, "True: fields are hidden from the caller."]
+    may_lack_fields: Annotated[bool, "True if fields are hidden from the caller."]
     invalid: Annotated[int, "Number of records that cannot be read, and are not in the response."]
-    may_be_outdated: Annotated[bool, "True: `latest()` may have an older record in place of an unreadable one."] = False
+    may_be_outdated: Annotated[
+        bool, "True if `latest()` may return an outdated value, because a newer record is unreadable."
+    ] = False
     without_fields: Annotated[
         int, "Number of records that are null in all columns, because their values have no fields."
     ] = 0

@@ -30,7 +30,7 @@ class StoredValues(Struct):
 
 class KeyInFiles(Struct):
     values: list[StoredValues]
-    unsearched: Annotated[list[str], "Places that may have further values, each with the reason."]
+    unsearched: Annotated[list[str], "Locations that could not be searched completely, each with the reason."]
     removed_versions: Annotated[int, "Old versions of segments that the search has permanently deleted."] = 0
 
 

@@ -10,10 +10,14 @@ from typing import Annotated
 class StoreDescription:
     """The observed properties of a bucket. A null property is unknown."""
 
-    versioning: Annotated[bool | None, "Deleted objects remain as old versions. Also true if it is suspended."] = None
+    versioning: Annotated[
+        bool | None, "True if versioning is enabled or suspended, so that deleted objects can remain as old versions."
+    ] = None
     soft_delete: Annotated[bool | None, "The store retains deleted objects for a fixed period."] = None
     object_lock: Annotated[bool | None, "A retention policy or a legal hold can prevent deletions."] = None
-    unknown_reason: Annotated[str, "Why one of the three settings above could not be read."] = ""
+    unknown_reason: Annotated[
+        str, "Reason why the bucket's versioning, soft delete or object lock setting could not be read."
+    ] = ""
     bare_etags: Annotated[bool | None, "Conditional writes need the ETag without quotes, as in Ceph."] = None
     conditional_writes: Annotated[bool | None, "Exactly one of several concurrent conditional writes succeeds."] = None
     listing_order: Annotated[str | None, "`bytes` as in S3, `directories` as in SeaweedFS, or `none`."] = None

@@ -71,7 +71,9 @@ class SchemaRefusal(Struct, frozen=True):
     host: str
     subject: Annotated[str, "Subject that the topic expects."]
     reason: Annotated[
-        str, "The violation in the batch's first invalid record. Only callers without a mask see its location."
+        str,
+        "The violation in the batch's first invalid record. Its location is hidden from callers to whom a field "
+        "mask applies.",
     ]
     records: Annotated[int, "Number of invalid records in all such batches."]
     latest: Annotated[int, "Milliseconds since 1970."]

@@ -22,13 +22,13 @@ _Leaderless = Annotated[int, "Partitions without a leader."]
 _UnderReplicated = Annotated[int, "Partitions with replicas out of sync."]
 _Marks = Annotated[list[TopicMark], "Kinds of the topic. Missing if the caller may not see its settings."]
 _RetentionMs = Annotated[
-    int, "Age at which records are deleted; -1: never. Omitted if the caller may not see the topic's settings."
+    int, "Age at which records are deleted, or -1 for no limit. Omitted if the caller may not see the topic's settings."
 ]
 _RetentionBytes = Annotated[
     int,
     (
-        "Size of a partition at which records are deleted; -1: never. Omitted if the caller may not see the topic's "
-        "settings."
+        "Partition size at which records are deleted, or -1 for no limit. Omitted if the caller may not see the "
+        "topic's settings."
     ),
 ]
 
@@ -119,15 +119,18 @@ class ActiveTopic(TopicSummary, kw_only=True):
     retention_bytes: Omittable[_RetentionBytes] = UNSET
     bytes: Annotated[
         int | None,
-        "Size on the leaders' disks. Null unless all leaders respond, as are `records`, `newest` and the rates.",
+        "Size on the leaders' disks. This field, `records`, `newest` and the rates are null unless all leaders "
+        "respond.",
     ] = None
     records: Annotated[int | None, "Offsets between the oldest record and the end, over all partitions."] = None
-    newest: Annotated[int | None, "Time of the newest record, in milliseconds since 1970; null: no records."] = None
+    newest: Annotated[
+        int | None, "Time of the newest record, in milliseconds since 1970. Null if there are no records."
+    ] = None
     bytes_in: Annotated[float | None, "Bytes from producers per second, in the last minute."] = None
     records_in: Annotated[float | None, "Records from producers per second, in the last minute."] = None
-    memory_bytes: Annotated[int | None, "Newest records in the leaders' memory; null: not reported."] = None
-    bucket_bytes: Annotated[int | None, "Segments in the object store; null: a leader did not report them."] = None
-    memory_records: Annotated[int | None, "Number of `records` that are in memory; null: unknown."] = None
+    memory_bytes: Annotated[int | None, "Newest records in the leaders' memory. Null if not reported."] = None
+    bucket_bytes: Annotated[int | None, "Segments in the object store. Null if a leader did not report them."] = None
+    memory_records: Annotated[int | None, "Number of `records` that are in memory. Null if unknown."] = None
     disk_records: Annotated[
         int | None, "Number of `records` that are on disk or in memory. Older ones are only in the object store."
     ] = None
@@ -226,7 +229,8 @@ class TableOfTopic(Struct):
     files: int | None = None
     query: Annotated[str | None, "DuckDB query for the newest rows."] = None
     rest: Annotated[
-        list[RestField] | None, "The 100 fields with the most values that match no column and are stored in `rest`."
+        list[RestField] | None,
+        "The top 100 fields by number of values that were stored in `rest` because they match no column.",
     ] = None
 
 
@@ -247,7 +251,9 @@ class LocatedSegment(Struct):
     id: Annotated[int, "Base offset."]
     end_offset: Annotated[int, "Offset after the last record."]
     bytes: int
-    newest: Annotated[int | None, "Time of the newest record, in milliseconds since 1970; null: no records."]
+    newest: Annotated[
+        int | None, "Time of the newest record, in milliseconds since 1970. Null if there are no records."
+    ]
     tier: Annotated[Tier, "Location of the segment."]
     active: Annotated[bool, "True for the segment that receives new records."]
 

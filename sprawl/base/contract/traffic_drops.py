@@ -12,7 +12,9 @@ class TrafficDrop(Diagnosis, frozen=True, kw_only=True):
     topic: str
     records_per_second: float
     usual_per_second: Annotated[
-        float, "Usual traffic at this time of day. For a topic without a learned limit, its traffic before it stopped."
+        float,
+        "Usual traffic at this time of day. Until a threshold has been learned for the topic, this is its "
+        "traffic just before the drop.",
     ]
 
 

@@ -101,12 +101,14 @@ class VerdictCause(Struct, frozen=True):
     """One reason for which a group is behind."""
 
     kind: VerdictKind
-    cause: Annotated[str, "The evidence, as a sentence without its subject, the group."] = field(name="message")
+    cause: Annotated[str, "The evidence, phrased to follow the group's name in a sentence."] = field(name="message")
     step: str | None = field(name="remedy", default=None)
     command: Annotated[
-        str | None, "Command of the next step. It never drops records if the cause is only inferred."
+        str | None, "The recommended command. A command that skips records is never recommended for an inferred cause."
     ] = None
-    is_guess: Annotated[bool, "True if the broker infers the cause from a pattern that has other causes, too."] = False
+    is_guess: Annotated[bool, "True if the cause is inferred from symptoms that could have another explanation."] = (
+        False
+    )
     offsets: tuple[SuspectOffsets, ...] = ()
 
 
@@ -130,7 +132,7 @@ class GroupMemberChange(Struct, frozen=True):
 
     kind: MemberChangeKind
     at: Annotated[int, "Milliseconds since 1970."]
-    client: Annotated[str, "Empty if it is not known, as is `host`."] = ""
+    client: Annotated[str, "The client ID. This field and `host` are empty if unknown."] = ""
     host: str = ""
 
 
@@ -143,14 +145,20 @@ class Verdict(Diagnosis, frozen=True, kw_only=True):
     step: Annotated[str | None, "The next step; null if there is nothing to do."] = field(name="remedy", default=None)
     group: str
     topic: str
-    key: Annotated[str | None, "The hot key; null: none, or hidden. Bytes that are not valid UTF-8 are `\\xff`."] = None
-    transactional_id: Annotated[str | None, "The transaction that the group waits for; null: none, or hidden."] = None
+    key: Annotated[
+        str | None, "The hot key, or null if there is none or it is hidden. Invalid UTF-8 bytes are escaped as `\\xNN`."
+    ] = None
+    transactional_id: Annotated[
+        str | None, "The open transaction that blocks the group. Null if there is none, or if it is hidden."
+    ] = None
     behind_seconds: Annotated[float, "Age of the oldest unread record; 0 if the group has no lag."] = 0.0
     loses_in_seconds: Annotated[
-        float | None, "Minimum time until the group loses a record; null: no loss is predicted."
+        float | None, "Minimum time until the group loses a record. Null if no loss is predicted."
     ] = None
     cures: Annotated[tuple[Cure, ...], "Bodies for `POST /v1/groups/{group}/cures`."] = ()
-    done_in_seconds: Annotated[float | None, "Time until the group has caught up; null: it does not catch up."] = None
+    done_in_seconds: Annotated[
+        float | None, "Estimated time until the group catches up. Null if it is not catching up."
+    ] = None
     markers: Annotated[
         tuple[MarkerRange, ...], "Transaction markers after the committed offset, which do not count as lag."
     ] = ()
@@ -161,13 +169,17 @@ class Verdict(Diagnosis, frozen=True, kw_only=True):
     delay_seconds: Annotated[float, "`behind_seconds`, excluding the time before the group started or was rewound."] = (
         0.0
     )
-    limit_seconds: Annotated[float | None, "Lag above this age is a warning; null: no limit."] = None
+    limit_seconds: Annotated[
+        float | None, "Lag age above which the group raises a warning. Null if there is no limit."
+    ] = None
     by_fetches: Annotated[
         bool, "True if the diagnosis is based on the group's fetch positions instead of its commits."
     ] = False
     last_departure: Annotated[GroupMemberChange | None, "Set while no consumer reads the topic."] = None
-    members: Annotated[int | None, "Members of the group; null: the coordinator is of an earlier release."] = None
-    consumers_wanted: Annotated[int | None, "Members that the group needs for all its topics; null: unknown."] = None
+    members: Annotated[int | None, "Number of members in the group. Null if the coordinator runs an older release."] = (
+        None
+    )
+    consumers_wanted: Annotated[int | None, "Members that the group needs for all its topics. Null if unknown."] = None
 
     def __post_init__(self) -> None:
         """Derives the headline, so that it follows `kind` in copies, and exists for older coordinators."""

@@ -111,7 +111,7 @@ class Condition:
 
     def __post_init__(self) -> None:
         if self.if_absent and self.if_match is not None:
-            raise ValueError("an object cannot be absent and match an etag")
+            raise ValueError("a write cannot require both that the object is absent and that its ETag matches")
 
     @property
     def is_set(self) -> bool:

@@ -252,8 +252,8 @@ class Directory:
         if trailer is None:
             raise Corrupt(
                 f"{key} in {self.url} has no valid trailer",
-                "It is truncated or damaged: repair it from a replica or the second region. Files that another "
-                "program copied here must be written through Sprawl instead",
+                "The file is truncated or damaged: repair it from a replica or the second region. Files that were "
+                "not written by Sprawl cause this error too",
             )
         return ObjectInfo(
             key, trailer.size, trailer.mark, self._files.modified_ms(file.path), trailer.crc32c, trailer.mark

@@ -90,7 +90,7 @@ class Corrupt(StoreError):
 
 def wrong_checksum(key: str, url: str, actual: int, wanted: int) -> Corrupt:
     sums = f"CRC-32C {actual:08x}, {wanted:08x} expected"
-    return Corrupt(f"the bytes of {key} in {url} differ from the stored ones ({sums})", MEND)
+    return Corrupt(f"the bytes of {key} in {url} differ from those that were uploaded ({sums})", MEND)
 
 
 class StoreUnavailable(StoreError):

@@ -392,7 +392,7 @@ class S3:
                 if not await self._client.renewed(client):
                     raise
             raise StoreUnavailable(
-                f"{self.url} rejected the credentials, which have changed in the meantime", outcome_unknown=False
+                f"{self.url} rejected the credentials, which were rotated during the request", outcome_unknown=False
             ) from refused
 
     def _info(self, key: str, size: int, answer: dict[str, Any]) -> ObjectInfo:

@@ -157,7 +157,7 @@ _FAILURES: Final[tuple[tuple[tuple[type[Exception], ...], Callable[[Asked, Excep
     (
         (FlexibleChecksumError,),
         lambda asked, error: Corrupt(
-            f"the bytes of {asked.key} in {asked.url} differ from the stored ones ({error})", MEND
+            f"the bytes of {asked.key} in {asked.url} differ from those that were uploaded ({error})", MEND
         ),
     ),
     (

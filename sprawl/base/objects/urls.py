@@ -89,9 +89,9 @@ def parse_url(text: str) -> Location:
     query = _QUERIES[parts.scheme].fullmatch(parts.query) if parts.scheme in _QUERIES else None
     if (parts.query and query is None) or parts.fragment or "@" in parts.netloc:
         raise BadUrl(
-            f"{parts.scheme}://...: {_ALLOWED}; only ?profile=NAME may follow s3://, a profile of the AWS "
-            "configuration, and ?account=NAME may follow az://. Set endpoint and credentials as for the cloud's own "
-            "tools, such as AWS_ENDPOINT_URL and AWS_ACCESS_KEY_ID"
+            f"{parts.scheme}://...: {_ALLOWED}. The only parameters are ?profile=NAME (an AWS profile) for s3://, and "
+            "?account=NAME for az://. Set endpoint and credentials as for the cloud's own tools, such as "
+            "AWS_ENDPOINT_URL and AWS_ACCESS_KEY_ID"
         )
     if parts.scheme == "file":
         path = unquote(parts.path).rstrip("/")

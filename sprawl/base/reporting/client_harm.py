@@ -54,8 +54,8 @@ _REFUSALS: Final[Mapping[ErrorCode, str]] = {
 """The next step for each refusal of a topic that a retry does not cure."""
 _PRODUCER_REFUSALS: Final[Mapping[ErrorCode, str]] = {
     ErrorCode.PRODUCER_FENCED: (
-        "give each running producer its own transactional.id. If only one has this ID, its transactions time out: "
-        "raise its transaction.timeout.ms"
+        "give each running producer its own transactional.id. If the ID is already unique, transactions are timing "
+        "out: raise the producer's transaction.timeout.ms"
     ),
     ErrorCode.INVALID_TRANSACTION_TIMEOUT: "lower the producer's transaction.timeout.ms, or raise "
     "transaction.max.timeout.ms of the brokers",

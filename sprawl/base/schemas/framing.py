@@ -71,10 +71,7 @@ def frame(part: RecordPart, schema: SchemaId, indexes: bytes, data: bytes) -> tu
 def _split(data: bytes) -> tuple[SchemaId, bytes]:
     length = _LENGTHS.get(data[0]) if data else None
     if length is None or len(data) <= length:
-        raise NotFramed(
-            "it has no schema reference: it starts neither with magic byte 0 and a schema ID, nor with magic byte 1 "
-            "and a GUID"
-        )
+        raise NotFramed("it has no schema reference: expected magic byte 0 and a schema ID, or magic byte 1 and a GUID")
     named, rest = data[1 : length + 1], data[length + 1 :]
     return (UUID(bytes=named) if data[0] == _BY_GUID else int.from_bytes(named)), rest
 

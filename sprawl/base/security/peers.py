@@ -191,7 +191,8 @@ class PeerServerHandshake:
         parsed = _parsed(_Hello, hello)
         if self._can_encrypt and not self._certificate_hash and bytes(parsed.nonce).endswith(COULD_ENCRYPT):
             raise PeerRefused(
-                "both brokers can encrypt, but an attacker or proxy between them changed their messages to prevent it"
+                "encryption downgrade detected: both brokers can encrypt, but an attacker or proxy changed their "
+                "handshake"
             )
         me = self._me
         self._client = PeerIdentity(parsed.node_id, parsed.directory_id, parsed.cluster_id)

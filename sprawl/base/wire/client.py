@@ -267,7 +267,7 @@ class KafkaClient:
             response = type(message).RESPONSE.parse(body, chosen)
         except ProtocolError as problem:
             self.abort()
-            raise ConnectionLostError(f"{self._peer} sent a response that cannot be read: {problem}") from problem
+            raise ConnectionLostError(f"{self._peer} sent a malformed response: {problem}") from problem
         assert expect is None or isinstance(response, expect)
         return cast("R", response)
 

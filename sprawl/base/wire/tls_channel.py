@@ -213,7 +213,7 @@ class TlsChannel(asyncio.BufferedProtocol):
             try:
                 piece = self._next_piece()
             except OSError as problem:
-                log.warning("%s: its records cannot be read: %s; closing the connection", self._connection, problem)
+                log.warning("%s: invalid TLS record: %s; closing the connection", self._connection, problem)
                 self.abort()
                 return
             if not piece:

@@ -262,7 +262,8 @@ class DisklessPartitions:
             for part in oldest.parts.values()
         ):
             log_.info(
-                "journal %s: sealing it, because its oldest records belong to a deleted topic that is still retained",
+                "journal %s: sealing it, because its oldest records belong to a deleted topic that can still be "
+                "undeleted",
                 writer.journal,
             )
             await self._sealed(writer.journal)
@@ -550,7 +551,8 @@ class DisklessPartitions:
             await self._catalog.record_start(key, leader_epoch, offset)
         except (ClientError, TimeoutError, LeaderReplaced) as problem:
             raise ApiError(
-                ErrorCode.REQUEST_TIMED_OUT, f"the deletion may not survive a leader change, retry: {problem}"
+                ErrorCode.REQUEST_TIMED_OUT,
+                f"the deletion is not durable yet, and may be lost in a leader change (retry it): {problem}",
             ) from problem
 
 

@@ -340,8 +340,7 @@ def _diverged(fetch: PendingFetch, wanted: Wanted, partition: Partition) -> bool
     if epoch < 0:
         raise ApiError(
             ErrorCode.OFFSET_OUT_OF_RANGE if partition.leading else ErrorCode.OFFSET_NOT_AVAILABLE,
-            f"{partition}: the leader has no epoch {place.last_fetched_epoch}, which the request gives as its last "
-            "fetched epoch",
+            f"{partition}: the request's last fetched epoch {place.last_fetched_epoch} is unknown to the leader",
         )
     if epoch == place.last_fetched_epoch and end_offset >= place.fetch_offset:
         return False

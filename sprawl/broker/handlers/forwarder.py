@@ -167,7 +167,7 @@ def sealed(context: RequestContext, request: Request) -> EnvelopeRequest:
 def opened(request: Request, version: int, answer: EnvelopeResponse) -> Response:
     """Returns the response inside an envelope. Raises `ApiError` if the other broker rejected the envelope."""
     if answer.error_code:
-        raise ApiError(ErrorCode(answer.error_code), "The broker that received the forwarded request rejected it.")
+        raise ApiError(ErrorCode(answer.error_code), "The request was forwarded to another broker, which rejected it.")
     kind = type(request).RESPONSE
     body = 5 if kind.header_version(version) else _LENGTH_BYTES  # no tagged fields: our own nodes send none
     try:

@@ -112,7 +112,7 @@ def _check_filter(components: Sequence[ComponentData]) -> None:
             raise _invalid(f"Match type {component.match_type} is unknown.")
         if (component.match is None) is (component.match_type == MatchType.EXACT):
             raise _invalid(
-                f"The filter for {component.entity_type} must have a name if, and only if, it is an exact match."
+                f"The filter for {component.entity_type} must have a name for an exact match, and no name otherwise."
             )
     if IP in kinds and len(kinds) > 1:
         raise _invalid("An ip cannot be combined with a user or a client-id.")

@@ -94,7 +94,7 @@ def _require_delay_header(content: bytes, headers_at: int, end: int) -> None:
         others = f" (it has {', '.join(names)[:200]!r})" if names else ""
         raise WrongDelayError(
             f"it has no header with its due time{others}: add {AT} with milliseconds since 1970, or {AFTER} with "
-            f"milliseconds from now. Only a topic with a {DELIVER_AFTER} above 0 needs no header"
+            f"milliseconds from now. The header is optional only if the topic's {DELIVER_AFTER} is above 0"
         )
 
 

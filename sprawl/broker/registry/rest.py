@@ -431,7 +431,7 @@ class RegistryApi:
     @_route("DELETE", "/associations/resources/{id}")
     def change_associations(self, call: RestCall) -> Any:
         raise refusals.not_permitted(
-            "Sprawl cannot change which subjects a topic has: set subject.name.strategy of the clients instead"
+            "Sprawl does not support associating subjects with topics: set subject.name.strategy in the clients instead"
         )
 
     # -- the server ---------------------------------------------------------------------------------------------------

@@ -276,7 +276,9 @@ class TierService:
         backup, problem = self._ages.of_node(self.backup_age), self.fence.problem
         if isinstance(problem, ForeignBucket | NoSuchBucket):
             missing = MissingBucket(self._identity.node_id, problem.what, problem.do, isinstance(problem, BucketTaken))
-            return replace(backup, unknown="it has no backup, because it lacks the bucket", no_bucket=missing)
+            return replace(
+                backup, unknown="it has no backup, because it cannot use the cluster's bucket", no_bucket=missing
+            )
         return backup
 
     @property

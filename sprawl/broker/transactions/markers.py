@@ -131,7 +131,7 @@ class MarkerFence:
     def check(self, node_id: int, sender_epoch: int) -> None:
         """Raises `ApiError` for such a request. Nodes of earlier releases send the epoch -1, and always pass."""
         if 0 <= sender_epoch < self._newest.get(node_id, -1):
-            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"broker {node_id} has sent newer markers: send these again")
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"broker {node_id} has sent newer transaction markers: retry")
         self._newest[node_id] = max(sender_epoch, self._newest.get(node_id, -1))
 
 

@@ -450,7 +450,11 @@ class PeriodicTasks:
         try:
             if count := await self._handovers.commit(lambda image: elections.relieve(image, wrong)):
                 names = ", ".join(map(str, sorted(wrong)))
-                log.warning("brokers with wrong clocks (%s): other replicas lead %d partitions", names, count)
+                log.warning(
+                    "brokers with wrong clocks (%s): moved the leadership of %d partitions to other replicas",
+                    names,
+                    count,
+                )
         except ApiError as problem:
             log.warning("cannot move leaderships away from brokers with wrong clocks, retrying: %s", problem)
 

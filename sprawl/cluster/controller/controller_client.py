@@ -172,7 +172,8 @@ class AnyController:
 def _unseen(topic: str) -> ApiError:
     return ApiError(
         ErrorCode.REQUEST_TIMED_OUT,
-        f"Topic {topic} was created, but was deleted again, or this broker's metadata is lagging: retry.",
+        f"Topic {topic} was created, but is not in the broker's metadata. Either the metadata is lagging or the topic "
+        "was deleted again: retry.",
     )
 
 

@@ -57,7 +57,7 @@ class Reason(Enum):
     OTHER_CLUSTER = "the sender belongs to another cluster: check sprawl.seeds on both brokers"
     WRONG_SECRET = "damaged, forged, or encrypted with another secret: compare the cluster.secret files"  # noqa: S105
     OTHER_NODE = "addressed to another broker: two brokers may share an address"
-    OTHER_LIFE = "addressed to this broker before its restart, which the sender has not detected yet"
+    OTHER_LIFE = "addressed to the broker's previous process, because the sender has not detected the restart yet"
     EARLIER_LIFE = "sent before the sender restarted"
     REPLAYED = "received before"
     TOO_OLD = "too old to check for a replay"

@@ -32,8 +32,8 @@ def apply_logged(image: MetadataImage, records: Sequence[MetadataRecord], *, off
         after, skipped = apply_consistent(image, records, offset=offset, epoch=epoch)
         kinds = Counter(type(record).__name__ for record in skipped)
         log.warning(
-            "metadata log: skipped %s in the batch that ends at offset %d (%s). An older controller lost the change "
-            "that they refer to. See docs/operations.md#the-metadata-log-cannot-be-replayed",
+            "metadata log: skipped %s in the batch that ends at offset %d (%s), because they depend on a change that "
+            "an older controller failed to write. See docs/operations.md#the-metadata-log-cannot-be-replayed",
             ", ".join(f"{count} {kind}" for kind, count in kinds.items()),
             offset,
             error,

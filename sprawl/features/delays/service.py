@@ -110,7 +110,10 @@ class DelayService:
             elif copier.refused:
                 causes.setdefault(led.topic, f"partition {led.partition}: {copier.refused}")
             elif (seconds := copier.late_seconds or 0.0) >= _LATE_SECONDS:
-                cause = "more records are due than it can copy: add partitions to the target, or spread the due times"
+                cause = (
+                    "records become due faster than they can be delivered: add partitions to the target, or spread "
+                    "the due times"
+                )
                 late = duration_text(seconds)
                 causes.setdefault(led.topic, f"partition {led.partition} is {late} late, because {cause}")
         return causes

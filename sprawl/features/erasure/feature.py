@@ -54,7 +54,7 @@ class ErasureFeature(OptionalFeature):
         node, topic = self._node, self._readable(user, order.query.topic)
         if topic.id != order.topic_id:
             raise ApiError(
-                ErrorCode.UNKNOWN_TOPIC_ID, f"the broker's metadata has a different topic named {topic.name}"
+                ErrorCode.UNKNOWN_TOPIC_ID, f"topic ID mismatch for {topic.name}: the topic may have been re-created"
             )
         await import_in_thread(node.runtime.in_thread, "sprawl.features.erasure.places")
         await import_in_thread(node.runtime.in_thread, "sprawl.features.erasure.old_versions")

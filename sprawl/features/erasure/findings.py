@@ -24,8 +24,8 @@ from sprawl_protocol.records import Record, check_crc, headers
 _MAX_LISTINGS: Final = 6
 _MAX_GAPS: Final = 20
 _MASKED_KEYS: Final = (
-    "records with masked keys were not searched: run the check as a user who may alter the topics that the dead "
-    "letters came from"
+    "records with masked keys were not searched: run the check as a user with ALTER permission on the dead letters' "
+    "original topics"
 )
 _STEP_BYTES: Final = 256 * 1024
 

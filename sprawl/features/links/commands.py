@@ -63,7 +63,7 @@ Settings = Annotated[
     list[str] | None, Option("--set", "-s", help="A setting of the link; may be repeated.", metavar="KEY=VALUE")
 ]
 Topics = Annotated[str, Option("--topics", help="Names of topics.", metavar="TOPIC[,...]")]
-Force = Annotated[bool, Option("--force", help="Proceed even if findings of `link verify` block this step.")]
+Force = Annotated[bool, Option("--force", help="Proceed even if `link verify` reports blocking issues.")]
 Everything = Annotated[bool, Option("--all", help="All topics of the link.")]
 
 
@@ -205,7 +205,11 @@ def link_verify(
     ] = False,
     accept: Annotated[
         list[str] | None,
-        Option("--accept", help="Accept a finding, if its fix allows that; may be repeated.", metavar="SUBJECT"),
+        Option(
+            "--accept",
+            help="Accept the issue with this subject; may be repeated. Not all issues can be accepted.",
+            metavar="SUBJECT",
+        ),
     ] = None,
     output: OutputOption = None,
 ) -> None:
@@ -397,7 +401,11 @@ def link_promote(
     ] = 60,
     force: Annotated[
         bool,
-        Option("--force", help="Abort open transactions, and accept stale topics, producer ID conflicts and findings."),
+        Option(
+            "--force",
+            help="Abort open transactions, and proceed despite stale topics, producer ID conflicts and issues that "
+            "`link verify` reports.",
+        ),
     ] = False,
     yes: Yes = False,
     output: OutputOption = None,

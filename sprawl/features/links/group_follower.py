@@ -634,7 +634,7 @@ def _not_sent(group: str, error: ErrorCode, places: Iterable[TopicNamePartition]
         FindingKind.WAY_BACK_BROKEN,
         f"group {group}",
         f"its offsets are not written back, because the source returned {error.name}",
-        "grant the link's user READ on the group there, or add the group to groups.exclude",
+        "grant the link's user READ on the group at the source, or add the group to groups.exclude",
         tuple(sorted({at.topic for at in places})),
     )
 
@@ -646,6 +646,6 @@ def _not_copied(group: str, refusal: ApiError, positions: SourceOffsets) -> Link
         FindingKind.GROUP_NOT_COPIED,
         f"group {group}",
         f"its offsets are not copied: {refusal.message}",
-        "remove the cause here, or add the group to groups.exclude",
+        "fix the error in this cluster, or add the group to groups.exclude",
         tuple(sorted({at.topic for at in positions})),
     )

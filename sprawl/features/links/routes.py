@@ -45,7 +45,7 @@ from sprawl.features.links.operations import (
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 Order = TypeVar("Order", bound=LinkQuery)
-_Force = Annotated[bool, "If true, proceed even if findings of `verify` block this step."]
+_Force = Annotated[bool, "If true, proceed even if `verify` reports blocking issues."]
 
 
 class LinkRoutes(HttpRoutes):

@@ -180,7 +180,7 @@ class SourceCluster:
         try:
             return cast("T", await self.in_thread(parse))
         except ProtocolError as problem:
-            raise ClientError(f"the source sent a response that cannot be read: {problem}") from problem
+            raise ClientError(f"the source sent a malformed response: {problem}") from problem
 
     def forget_answers(self) -> None:
         """Lets `news` return all answers again."""

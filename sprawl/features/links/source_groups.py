@@ -201,7 +201,7 @@ async def read_record_states(
 
     Brokers ask this of each other. With the leader epoch that the source has told, it changes nothing there."""
     if await source.version_of(ReadShareGroupStateRequest) < 0:
-        raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "the source did not report the states of records")
+        raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "the source did not report the delivery states of records")
     finding = FindCoordinatorRequest(key_type=CoordinatorKind.SHARE, coordinator_keys=[str(key)])
     (coordinator,) = (await source.ask(finding, FindCoordinatorResponse, channel=OPTIONAL)).coordinators
     check(coordinator.error_code, "the source did not report its share coordinator")
@@ -210,7 +210,10 @@ async def read_record_states(
     request = ReadShareGroupStateRequest(group_id=key.group_id, topics=[topic])
     answer = await source.ask(request, ReadShareGroupStateResponse, coordinator.node_id, channel=OPTIONAL)
     states = [state for result in answer.results for state in result.partitions]
-    check(states[0].error_code if states else ErrorCode.UNKNOWN_SERVER_ERROR, "the source did not report the states")
+    check(
+        states[0].error_code if states else ErrorCode.UNKNOWN_SERVER_ERROR,
+        "the source did not report the states of its share partitions",
+    )
     return batches_of(states[0].state_batches)
 
 

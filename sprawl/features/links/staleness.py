@@ -12,7 +12,8 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl_protocol.batches import headers
 
 LOST_SUCCESSORS: Final = (
-    "it may lack keys, because the source lost records that had already replaced older values in the mirror"
+    "it may lack keys, because the source lost their latest records after the mirror had compacted away the older "
+    "values"
 )
 """Reason after a truncation. Each replica compacts by itself, so the leader cannot tell that none has."""
 

@@ -98,7 +98,7 @@ class QueryProcess:
             case RunQuery():
                 return self._run(request)
             case _:
-                raise ValueError("no message for the process of a query")
+                raise ValueError("the query process received an unexpected message")
         return Done()
 
     def _finish_topic(self) -> RowFacts:

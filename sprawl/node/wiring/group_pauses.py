@@ -149,7 +149,10 @@ class GroupPauseCalls:
             if refusal is not None:
                 raise refusal
         if answers.silent:
-            message = f"broker {answers.silent[0]} does not respond, and may still deliver from the old offsets: retry"
+            message = (
+                f"broker {answers.silent[0]} does not respond, and may still serve the group from its old offsets: "
+                "retry"
+            )
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, message)
 
     async def _reload(self, requester: Requester, query: OneGroup) -> None:

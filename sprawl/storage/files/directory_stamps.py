@@ -85,7 +85,9 @@ class DirectoryStamps:
         if stamp is None or self.past.has(stamp):
             return True
         own = f"is from {moment_text(self.past.stamps[-1].time_ms)}" if self.past.stamps else "is older"
-        self.on_stale(f"{witness} has seen its state from {moment_text(stamp.time_ms)}, but this copy {own}")
+        self.on_stale(
+            f"{witness} has seen this directory's state from {moment_text(stamp.time_ms)}, but this copy {own}"
+        )
         return False
 
     def witness(self, shown: ShownPast) -> DirectoryStamp | None:

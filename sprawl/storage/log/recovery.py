@@ -179,7 +179,7 @@ async def _complete_swaps(files: FileSystem, directory: str, index: LogIndex, se
         index.write(index.closed(base, facts))
         for left in [segment for segment in segments if base < segment.base_offset < facts.next_offset]:
             log.info(
-                "%s: removed offsets from %d onward, because the previous segment has them too",
+                "%s: removed duplicate offsets from %d onward, which the previous segment already contains",
                 directory,
                 left.base_offset,
             )

@@ -201,5 +201,5 @@ def test_peer_handshake_detects_encryption_downgrade() -> None:
     client = PeerClientHandshake(ONE, ClusterSecrets(SECRET), marked)
     old = PeerServerHandshake(TWO, ClusterSecrets(SECRET), SERVER_NONCE)
     assert old.accept(client.answer(old.challenge(client.hello()))) == ONE
-    with pytest.raises(PeerRefused, match="to prevent it"):
+    with pytest.raises(PeerRefused, match="encryption downgrade detected"):
         PeerServerHandshake(TWO, ClusterSecrets(SECRET), SERVER_NONCE, can_encrypt=True).challenge(client.hello())

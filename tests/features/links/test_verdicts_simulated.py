@@ -358,7 +358,7 @@ def test_a_comparison_under_a_quota_finds_equal_sides_and_goes_on_after_a_restar
         result = await compare_all(pair)
         assert (result.resumed, result.compared) == (unread[0].start, 60 - unread[0].start)
         assert not any(finding.weight.matters for finding in result.findings)
-        assert any("a quota of the source slows the comparison" in finding.cause for finding in result.findings)
+        assert any("a quota at the source slows the comparison" in finding.cause for finding in result.findings)
         again = await verify(pair)
         assert (again.resumed, again.all_compared_ms is None) == (0, False)
 

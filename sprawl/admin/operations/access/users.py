@@ -101,8 +101,8 @@ async def set_password(
         answer = await _alter(cluster, AlterUserScramCredentialsRequest(upsertions=[wanted], end_sessions=ends_now))
         if ends_now and not answer.sessions_ended:
             raise ClusterRefusedError(
-                f"user {name} has the new password, but keeps its connections to brokers other than Sprawl 0.6.0 or "
-                "newer: restart these brokers"
+                f"the password of user {name} was changed, but existing connections stay open on Apache Kafka and on "
+                "Sprawl before 0.6.0: restart these brokers"
             )
     return [sasl_name for sasl_name in present if sasl_name not in changed]
 

@@ -36,8 +36,8 @@ from sprawl.base.contract.topics import DeclaredChange, NewTopic
 from sprawl.cluster.metadata.own_settings import PROTECTION, OwnTopicSettings
 
 _KEYS_MOVE: Final = (
-    "most keys will map to a different partition: their new records may be consumed before their old ones, and "
-    "compaction keeps both"
+    "most keys will map to a different partition, so their records may be consumed out of order, and compaction will "
+    "keep a value in both partitions"
 )
 _MOVES_SHOWN: Final = "`sprawl-admin partition moves` shows the progress"
 _NEEDS_PRUNE: Final = "not in the files; --prune removes it"
@@ -86,7 +86,7 @@ class FilePlan:
         if not only_removes(step):
             return ""
         if place := unread_place(self._files, step):
-            return f"not in the files that were read, but {place} was skipped and might list it"
+            return f"not declared in the files, unless it is in {place}, which was skipped"
         return "" if self._prune else _NEEDS_PRUNE
 
     async def _put_in_order(self, taken: Sequence[PlanStep]) -> None:
@@ -223,7 +223,7 @@ class FilePlan:
         """Returns what an operator may not expect of a topic's changed setting."""
         if key in DELETING_SETTINGS:
             unread = await self._readers.before_settings(step.name, {key: step.changed.get(key)})
-            return _remarks(unread, "this setting decides which records are deleted")
+            return _remarks(unread, "changing this setting may delete records")
         if key == PROTECTION and OwnTopicSettings.described(step.present).protection:
             return "this ends the topic's delete protection"
         if key.endswith(".throttled.replicas") and key in step.present and self._present.topics[step.name].is_moving:

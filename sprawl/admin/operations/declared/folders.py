@@ -110,7 +110,7 @@ class _DocumentReader:
                 self._skip_resource(resource, kind)
 
     def _skip_resource(self, resource: YamlValue, kind: str) -> None:
-        reason = f"a {kind} is neither a KafkaTopic nor a KafkaUser"
+        reason = f"the resource kind {kind} is not supported, only KafkaTopic and KafkaUser"
         self.files.skip(resource.place, reason, self._might_name(resource, kind))
 
     def _might_name(self, resource: YamlValue, kind: str) -> Iterator[DeclaredKind]:

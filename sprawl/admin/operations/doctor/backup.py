@@ -73,7 +73,7 @@ def check_backup(facts: Facts) -> Iterator[Finding]:
     if backup.store is not None:
         yield from _store_settings(backup.store)
     if topics := backup.topics_without_backup:
-        cause = "not in the backup, because the cloud tier is off, or its uploads are off or delayed"
+        cause = "not in the backup, because tiered storage is disabled, or uploads are disabled or delayed"
         command = f"sprawl-admin config alter topic {topics[0]} --set remote.storage.enable=true"
         yield NOT_BACKED_UP.about(topics_of(topics), cause, "run this for each of these topics", command)
 

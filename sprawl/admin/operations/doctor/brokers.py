@@ -42,7 +42,7 @@ _INVESTIGATE: Final = "investigate"
 
 def check_brokers(facts: Facts) -> Iterator[Finding]:
     for broker, reason in facts.refused_certificates.items():
-        cause = f"clients with the settings of this command reject the certificate ({reason})"
+        cause = f"clients with this command's TLS settings reject the certificate ({reason})"
         step = "give the broker a valid certificate for its advertised address, from a CA that clients trust"
         yield BROKER_UNTRUSTED.about([Subject.broker(broker)], cause, step)
     for broker in (*facts.silent, *facts.fenced):
@@ -58,7 +58,9 @@ def check_brokers(facts: Facts) -> Iterator[Finding]:
                 subjects, f"the broker does not respond{session}. {_waiting(facts, broker)}", step
             )
         elif broker in facts.hung:
-            cause = "the broker is fenced, but its port is not closed, so it hangs, is starting, or is cut off"
+            cause = (
+                "the broker is fenced, but does not refuse connections, so it is hung, still starting, or unreachable"
+            )
             step = f"{_INVESTIGATE} broker {broker}: read its log, and check its host and network"
             yield BROKER_SILENT.about(subjects, cause, f"{step}. Restart it if it hangs")
         else:
@@ -67,7 +69,7 @@ def check_brokers(facts: Facts) -> Iterator[Finding]:
             step = f"{start}, read its log"
             command = facts.starts.get(broker) or None
             if command is not None and HIDDEN in command:  # nodes up to 0.4.0 leave no variable for a secret
-                step += f". Its command was `{command}`, with a secret in place of each {HIDDEN}"
+                step += f". It was started with `{command}` (replace each {HIDDEN} with its secret)"
                 command = None
             elif command is not None:
                 step += ". On its host, run"
@@ -77,7 +79,7 @@ def check_brokers(facts: Facts) -> Iterator[Finding]:
 def _if_gone(facts: Facts, broker: int) -> str:
     if any(broker in place.replicas for place in facts.placed):
         return "If it stays offline, spare brokers rebuild its replicas after sprawl.rebuild.grace.ms"
-    return f"It has no replicas, so if it is lost permanently, `sprawl-admin broker unregister {broker}` removes it"
+    return f"It has no replicas. If it is lost permanently, remove it with `sprawl-admin broker unregister {broker}`"
 
 
 def _waiting(facts: Facts, broker: int) -> str:

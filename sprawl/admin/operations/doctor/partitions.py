@@ -55,7 +55,7 @@ def check_leaders(facts: Facts) -> Iterator[Finding]:
     homes = {broker for place in offline for broker in place.replicas}
     step = f"find out why the replicas cannot be opened, in the log of {brokers_named(homes)}"
     if facts.controller == NO_CONTROLLER:
-        step = f"restore the controller first; if no leader follows, read the log of {brokers_named(homes)}"
+        step = f"restore the controller first; if no leader is elected then, read the log of {brokers_named(homes)}"
     recovery = bring_back(facts, homes & facts.away) if homes & facts.away else Recovery(step)
     cause = f"clients cannot produce to or consume from {partitions_counted(offline)} without a leader"
     yield LEADERLESS.about(partitions_of(offline), cause, recovery.step, caused_by=recovery.caused_by)

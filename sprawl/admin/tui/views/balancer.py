@@ -97,7 +97,7 @@ async def _undo(access: ClusterAccess, row: Row, _: str) -> Plan:
         "Revert the moves of the last plan?",
         [
             f"Latest move: {last.place} from broker {last.source} to {last.target}.",
-            "The balancer will not repeat these moves for an hour.",
+            "The balancer will not repeat these moves for 90 minutes.",
         ],
         "balancer undo --yes",
         lambda access: _done(access, "/v1/balancer/undo"),

@@ -152,7 +152,10 @@ class HeartbeatGroups(Generic[H]):
         if not self._unwritten[group_id]:
             del self._unwritten[group_id]
         if isinstance(error, UnencodableError) and len(waiting.requests) > 1:
-            message = f"a concurrent request of group {group_id!r} cannot be stored: retry"
+            message = (
+                f"a batched update of group {group_id!r} failed, because another request in the batch cannot be "
+                "stored: retry"
+            )
             error = ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, message)  # only a request alone is to blame
         if waiting.draft is not None:
             if error is None:

@@ -189,7 +189,7 @@ class LossCase:
         cause = latest.reason.sentence(alike)
         if latest.reason is LossReason.COMPACTED:
             step = (
-                "if a consumer keeps state by key, clear that state, which still has the deleted keys, and reread "
+                "consumers that keep state by key still have the deleted keys: clear their state, and reread "
                 f"{case.topic}"
             )
             return self._says(VerdictKind.LOST, cause, step)

@@ -108,7 +108,12 @@ def listed_defects(
     for name in objects_of(key, segment):
         listed = objects.get(name)
         if listed is None and segment.paged:
-            yield Trouble.MISSING, name, f"is missing or damaged, and so is a manifest of its {segment.paged} segments"
+            yield (
+                Trouble.MISSING,
+                name,
+                f"is missing or damaged, and cannot be rebuilt, because a manifest of its {segment.paged} segments is "
+                "unreadable too",
+            )
         elif listed is None:
             yield Trouble.MISSING, name, "is missing"
         elif listed.is_archived:

@@ -106,8 +106,8 @@ async def read_page(store: ObjectStore, key: TopicIdPartition, page: TierSegment
         segments = await _rebuild(store, key, page)
         if segments is None:
             raise LostPage(
-                f"{name} is missing or damaged, and so is a manifest between offsets {page.base_offset} and "
-                f"{page.end_offset}",
+                f"{name} is missing or damaged, and cannot be rebuilt, because a manifest between offsets "
+                f"{page.base_offset} and {page.end_offset} is unreadable too",
                 "Restore the page from a copy of the bucket",
             ) from problem
         log.warning("%s cannot be read, so its manifests were read instead: %s", name, problem)

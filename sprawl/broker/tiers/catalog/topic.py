@@ -110,7 +110,8 @@ class TierTopic:
             alive = sum(broker.active for broker in image.brokers.values())
             if alive < min(len(image.brokers), 2):
                 raise ApiError(
-                    ErrorCode.INVALID_REPLICATION_FACTOR, "one active broker is not enough for the tier's metadata"
+                    ErrorCode.INVALID_REPLICATION_FACTOR,
+                    "the tier's catalog topic cannot be created until at least two brokers are active",
                 )
             try:
                 replicas = min(_REPLICAS, max(alive, 1))
@@ -277,7 +278,11 @@ class TierTopic:
         if self.position(index) >= data.high_watermark:
             self._loaded.add(index)
             if index in self._catching_up:
-                log.warning("%s-%d: waiting for the snapshot that replaces its deleted records", TIER_TOPIC, index)
+                log.warning(
+                    "%s-%d: waiting for a snapshot of the tier's catalog, because older catalog entries were trimmed",
+                    TIER_TOPIC,
+                    index,
+                )
             elif self._established.get(index) == leader_epoch and self._holds_lease():
                 self._read_to_end[index] = self._clock.monotonic()
 

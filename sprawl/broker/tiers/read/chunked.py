@@ -61,7 +61,7 @@ def _across(manifest: Manifest, number: int, beginning: memoryview, chunks: Chun
         pieces.append(_chunk(chunks, number)[:ends])
     batch = memoryview(b"".join(pieces))
     if end_of_whole(batch, 0) != len(batch):
-        raise BadSegment(f"segment {manifest.segment.id}: no batch ends where the next one begins, in chunk {number}")
+        raise BadSegment(f"segment {manifest.segment.id}: the batch boundaries in chunk {number} are inconsistent")
     return batch
 
 

@@ -98,9 +98,9 @@ class Disputed(Exception):
             )
             return
         super().__init__(
-            f"the tier has diverged from this leader from offset {split} to {end}, so uploads and deletions are "
+            f"the tier has diverged from the leader's log at offsets {split} to {end}, so uploads and deletions are "
             f"suspended. Start a replica of {partition} that has the tier's records, or set "
-            "unclean.leader.election.enable=true on the topic to discard them"
+            "unclean.leader.election.enable=true on the topic to discard the tier's conflicting records"
         )
 
 

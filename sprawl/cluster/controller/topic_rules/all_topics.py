@@ -47,7 +47,7 @@ def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iter
         if by is not Actor.LINK:  # a mirror has the shape of its source
             yield from _beyond_limits(before, after)
     elif by is Actor.UNDELETE and after.own.protection is False:
-        message = f"The delete protection of {after.name} was disabled for its deletion, and is enabled again."
+        message = f"Delete protection is enabled again on the undeleted topic {after.name}."
         yield RuleViolation(PROTECTION, message, adjustment={PROTECTION: None})
 
 

@@ -24,9 +24,9 @@ from sprawl_protocol.messages import ListTransactionsRequest, ListTransactionsRe
 
 _NOT_FORWARDED: Final = "no rollback: the source gets no new records unless the link has writes=forward"
 _TRANSACTIONS: Final = (
-    "no rollback after the next transaction, and the topic has had transactions recently: neither transactional "
-    "records nor their offsets reach the source, so an application that moves back reprocesses its input since the "
-    "promotion"
+    "no rollback after the next transaction, which is likely because the topic has had transactions recently. "
+    "Transactional records and offsets are not written back, so an application that returns to the source "
+    "reprocesses its input since the promotion"
 )
 
 

@@ -28,7 +28,7 @@ class ReturningLeader:
         """Waits until the former source has the committed records. With `hold`, holds producers and waits for all."""
         written = self._writer.partitions.get(key)
         if written is None or not written.partition.leading:
-            return NotReady("its leader is not writing it back")
+            return NotReady("the partition's leader is not writing back to the former source")
         partition = written.partition
         try:
             async with asyncio.timeout(HOLD_SECONDS):

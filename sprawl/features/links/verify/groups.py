@@ -133,7 +133,13 @@ def _positions(compared: ComparedGroup) -> Iterator[LinkFinding]:
         yield _finding(FindingKind.GROUP_DIFFERS, compared, list(compared.setbacks), text, remedy)
     if ahead:
         text = f"has read further here than at the source: {_offsets(compared, ahead)}"
-        yield _finding(FindingKind.NOTE, compared, ahead, text, "if it moves back now, it reads these records again")
+        yield _finding(
+            FindingKind.NOTE,
+            compared,
+            ahead,
+            text,
+            "if the group moves back to the source now, it reads these records again",
+        )
 
 
 def _unread(compared: ComparedGroup) -> Iterator[LinkFinding]:
@@ -150,8 +156,8 @@ def _unread(compared: ComparedGroup) -> Iterator[LinkFinding]:
             f"has not read {sum(missing.values()):,} records of {_partitions(list(missing))} that only the source has"
         )
         remedy = (
-            "let it consume them at the source, or copy them with `link refresh` after removing `start` and the "
-            "topic's own retention"
+            "let the group consume them at the source. Alternatively, remove the link's `start` setting and the "
+            "mirror's retention override, and run `link refresh`"
         )
         finding = _finding(FindingKind.RECORDS_MISSING, compared, list(missing), text, remedy)
         yield finding.acceptable(",".join(finding.topics), MoveStep.MOVE_CLIENTS, MoveStep.PROMOTE, MoveStep.DELETE)

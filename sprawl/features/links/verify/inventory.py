@@ -362,7 +362,7 @@ class SourceInventory:
             if missing := wanted - set(self._image.security.acls.values()):
                 text = f"{len(missing)} of {some_names(sorted({entry.principal for entry in missing}))} are not here"
                 return [
-                    LinkFinding.of(FindingKind.ACLS_DIFFER, "ACLs", text, "the link copies them within ten seconds")
+                    LinkFinding.of(FindingKind.ACLS_DIFFER, "ACLs", text, "wait ten seconds for the link to copy them")
                 ]
             if wanted and not self._context.broker.has_authorizer:
                 return [_not_enforced().acceptable("copied", MoveStep.MOVE_CLIENTS, MoveStep.PROMOTE, MoveStep.DELETE)]
@@ -418,7 +418,7 @@ class SourceInventory:
             f"{some_names(sorted(ids))} cannot write to mirrors, and their writes to this cluster cannot be rolled "
             "back to the source"
         )
-        remedy = "stop them, promote their topics, and start them here"
+        remedy = "stop these producers, promote their topics, and restart the producers on this cluster"
         return [LinkFinding.of(FindingKind.NOTE, "transactional producers", text, remedy)] if ids else []
 
     async def _transactional_ids(self) -> dict[int, list[str]]:
@@ -494,7 +494,10 @@ def _not_copied(subject: str, what: str, way: str) -> LinkFinding:
 
 def _group_setting(subject: str, name: str, there: str, here: str | None) -> LinkFinding:
     if here is None:
-        remedy = "the link copies it within ten seconds; if this cluster rejects that value, set another for the group"
+        remedy = (
+            "wait ten seconds for the link to copy the setting; if this cluster rejects the value, set a valid one "
+            "for the group"
+        )
         return LinkFinding.of(
             FindingKind.GROUP_DIFFERS, subject, f"{name} is {there} at the source, and not set here", remedy
         )

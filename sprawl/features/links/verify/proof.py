@@ -188,7 +188,8 @@ class RecordProof:
         findings = list(dict.fromkeys(reading.failures.values()))
         if reading.is_throttled:
             text = (
-                f"a quota of the source slows the comparison: that of the link's user, or of sprawl-link-{self._link}"
+                "a quota at the source slows the comparison: raise the quota of the link's user, or of client ID "
+                f"sprawl-link-{self._link}"
             )
             findings.append(
                 LinkFinding.of(FindingKind.NOTE, "records", text, "raise its consumer_byte_rate to save time")

@@ -129,7 +129,7 @@ class SettingComparison:
         for (name, there, here, weight), topics in sorted(self._topics.items(), key=lambda pair: pair[0][:3]):
             text = f"is {there or 'empty'} at the source and {here or 'empty'} here, for {some_names(topics)}"
             if weight is _SettingWeight.FOLLOWS:
-                remedy = "the link copies it within ten seconds while it runs"
+                remedy = "wait ten seconds for the running link to copy the setting"
             elif name == _REPLICAS:
                 remedy = "add brokers if there are too few, then add replicas with `topic alter --replicas`"
             elif is_allowed(name, there):

@@ -30,7 +30,9 @@ _SCHEMAS: Final = "_schemas"
 _KEEP: Final = "this may be the last copy of its records: `link failover` makes it an ordinary topic"
 _REFRESH: Final = "`link refresh` replaces the copy"
 _REMEDIES: Final = {
-    MirrorState.SOURCE_GONE: f"grant READ on it there if it exists. Otherwise {_KEEP}",
+    MirrorState.SOURCE_GONE: (
+        f"if the topic still exists at the source, grant READ on it to the link's user. Otherwise {_KEEP}"
+    ),
     MirrorState.RECREATED: f"{_KEEP}, and `link refresh` deletes it and copies the new topic",
     MirrorState.DIVERGED: f"{_KEEP}, and `link refresh` deletes it and copies the source's records",
 }
@@ -86,7 +88,7 @@ class TopicComparison:
         elif linked.link != self._link:
             yield self._not_copied(topic, described)
         elif linked.is_promoted:
-            text = "the source has another topic of this name now, whose records are not copied"
+            text = "the topic was re-created at the source, and the new topic's records are not copied"
             yield _finding(FindingKind.RECORDS_ONLY_AT_SOURCE, name, text, "copy them with `topic consume`")
         elif linked.state is MirrorState.FOLLOWING:
             remedy = _REMEDIES[MirrorState.RECREATED]
@@ -108,7 +110,7 @@ class TopicComparison:
             finding = LinkFinding.of(FindingKind.UNCHECKED, f"topic {name}", text, _EXCLUDE, (name,), LinkAspect.TOPICS)
             return finding.acceptable(str(here.id), MoveStep.MOVE_CLIENTS, MoveStep.DELETE)
         if here is None and isinstance(described, Mapping) and DELIVER_TO in described and described[DELIVER_TO].value:
-            remedy = f"keep the source until all are delivered, and then {_EXCLUDE}"
+            remedy = f"keep the source running until it has delivered all delayed records, and then {_EXCLUDE}"
             finding = _finding(FindingKind.TOPIC_NOT_COPIED, name, f"is not copied: {reason}", remedy)
             return finding.acceptable(str(topic.topic_id), MoveStep.DELETE)
         remedy = f"remove that cause, or {_EXCLUDE}"
@@ -155,7 +157,12 @@ class TopicComparison:
         for name, topic in sorted(linked.items()):
             if name not in at_source and topic.state in (MirrorState.FOLLOWING, MirrorState.PROMOTED):
                 text = "the source no longer has it, or the link's user may not see it"
-                yield _finding(FindingKind.TOPIC_STOPPED, name, text, "grant READ on it there if it exists")
+                yield _finding(
+                    FindingKind.TOPIC_STOPPED,
+                    name,
+                    text,
+                    "if the topic still exists at the source, grant READ on it to the link's user",
+                )
             elif (topic.stop_reason or topic.stale) and topic.state is not MirrorState.EXCLUDED:
                 yield _stopped(name, topic)
         yield from self._gaps()
