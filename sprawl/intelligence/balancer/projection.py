@@ -43,6 +43,8 @@ _MIN_DEVIATION: Final = 0.015
 _OVERLOADED: Final = 0.98
 _RELIEVED: Final = 0.8
 """Target load for leader moves at a horizon with an overloaded broker, whose true demand is uncertain."""
+_RELIEVED_AHEAD: Final = 0.7
+"""The same while the overload is only predicted. A second plan during the peak would delay clients far more."""
 _SATURATING: Final = (0.9, 1.0)
 """Work of a broker at which it starts to run short of time for fetch rounds, and at which it is saturated."""
 _MARGIN_PACE: Final = 0.05
@@ -142,7 +144,9 @@ class Projection:
         self._shares = cluster.shares(resource.follower)
         self._sums = Sums.of(self._expected, self._shares)
         likely = self._fixed + self._sums.median / self._capacity
-        self._leader_limits = np.where(likely.max(axis=1, keepdims=True) > _OVERLOADED, min(limit, _RELIEVED), limit)
+        is_overloaded = likely.max(axis=1, keepdims=True) > _OVERLOADED
+        relieved = _RELIEVED if is_overloaded[0, 0] else _RELIEVED_AHEAD
+        self._leader_limits = np.where(is_overloaded, min(limit, relieved), limit)
 
     def fullness(self) -> Array:
         """Returns `[horizon, node]`: the load that is exceeded one time in ten, as a fraction of the broker's
