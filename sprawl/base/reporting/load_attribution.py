@@ -111,7 +111,7 @@ def attributing(
     batch_price = prices.batch + prices.request * sum(p.requests for p in period.producers) / max(batches, 1)
     led: dict[tuple[str, int], float] = {}
     topics: defaultdict[str, float] = defaultdict(float)
-    replication = writing = 0.0
+    replication = writing = follower_reads = 0.0
     for name, counts in period.partitions.items():
         writes = counts.bytes_in + batch_price * counts.batches
         reads = prices.read_byte * counts.bytes_out + prices.read * counts.reads
@@ -120,6 +120,9 @@ def attributing(
         topics[name[0]] += led[name] + following
         replication += following
         writing += writes
+        if counts.replicated_bytes and counts.bytes_out:  # the producers of these records write to another broker
+            keeping_up = max(1 - caught_up.get(name, 0.0) / counts.bytes_out, 0.0)
+            follower_reads += reads * keeping_up * counts.replicated_bytes / (counts.bytes_in + counts.replicated_bytes)
         if (steps := steps + 1) % ITEMS_PER_ITERATION == 0:
             yield
 
@@ -136,7 +139,7 @@ def attributing(
             clients.append(_client(client_id, principal, reader.host, cost / total, writes=False, **rates))
     costs = [p.size + prices.batch * p.batches + prices.request * p.requests for p in period.producers]
     # Producers' counts also include rejected and duplicate batches, which no partition has counted.
-    with_reads = max(traffic - replication - catching_up, 0.0) / max(sum(costs), writing, 1.0)
+    with_reads = max(traffic - replication - follower_reads - catching_up, 0.0) / max(sum(costs), writing, 1.0)
     for producer, cost in zip(period.producers, costs, strict=True):
         if producer.client_id is not None:
             share = cost * with_reads / total

@@ -13,6 +13,7 @@ from sprawl.base.reporting.consumer_traffic import ConsumerCounts
 from sprawl.base.reporting.load_attribution import PartitionCounts, TrafficPeriod, attributing
 from sprawl.base.reporting.load_causes import load_diagnosis, remedy
 from sprawl.base.reporting.node_load import RELIEVED, LoopUse, disk_load, limiting_resource
+from sprawl.base.reporting.producer_traffic import ProducerCounts
 from sprawl.base.runtime.cooperative import finish
 from tests.base.reporting.modeled_broker import MB, ModeledBroker, Writer, scaled_to, skewed
 
@@ -95,6 +96,18 @@ def test_light_client_is_not_blamed_for_other_work() -> None:
     load = ModeledBroker([Writer("mailer", "mail", 1200, 200, [1])], other_work=1.1).load()
     assert kinds(load) == [Kind.CAPACITY]
     assert load.attribution.unattributed > 0.95
+
+
+def test_consumers_of_a_follower_replica_are_not_blamed_on_local_producers() -> None:
+    """Consumers read from followers in their own rack, and can stay with the former leader after a move."""
+    mailer = ProducerCounts("mailer", "User:ANONYMOUS", "127.0.0.1")
+    mailer.size, mailer.batches, mailer.requests = 4000, 20, 20
+    partitions = {
+        ("mail", 0): PartitionCounts(bytes_in=4000, batches=20),
+        ("pay", 0): PartitionCounts(bytes_out=208 * MB, reads=4000, replicated_bytes=26 * MB, replicated_batches=500),
+    }
+    attribution, (client,) = finish(attributing(TrafficPeriod(10, partitions, [mailer]), LoadLimit.CPU, 0.1))
+    assert client.share == next(topic.share for topic in attribution.topics if topic.topic == "mail")
 
 
 def test_follower_load_is_not_blamed_on_local_producers() -> None:
