@@ -37,6 +37,14 @@ def test_overload_is_urgent_after_two_samples_and_then_once_a_minute() -> None:
     assert urgent == [4, 6, 8, 14]
 
 
+def test_the_end_of_an_overload_calls_for_one_evaluation_with_recent_load() -> None:
+    watch, recovered = NodeWatch(), []
+    for sample, full in enumerate([*[0.4] * 4, 1.7, 1.7, *[0.4] * 6]):
+        watch.sample([node(0.2), node(full)])
+        recovered += [(sample, watch.needs_recent_load)] if watch.has_recovered else []
+    assert recovered == [(8, True)]
+
+
 def test_only_the_first_sample_of_an_overload_counts_as_a_surge() -> None:
     watch, surging = NodeWatch(), []
     for full in (0.3, 1.1, 1.6, 1.6):

@@ -24,6 +24,7 @@ _MIN_LOAD_GAP: Final = 0.1
 _URGENT_SAMPLES: Final = (2, 4)
 """Samples of an overload after which the balancer plans. The first is left out, because it may be a burst."""
 _AGAIN_SAMPLES: Final = 6
+_RECOVERY_SAMPLES: Final = 3
 _SETTLING_SAMPLES: Final = 2
 """Samples after a move that do not count, because clients look for the new leaders."""
 _BASELINE_SAMPLES: Final = 2
@@ -110,6 +111,8 @@ class NodeWatch:
         """Consecutive samples with an overloaded broker."""
         self._relievable = 0
         """Consecutive samples with an overload that a move could relieve."""
+        self._since_overload: int | None = None
+        """Samples since the last overload. None if there was none, or if a plan has addressed it."""
         self._until_baseline = 0
         """Samples until the latency of a restored placement is known."""
         self._outdated = 0
@@ -120,12 +123,17 @@ class NodeWatch:
     @property
     def needs_recent_load(self) -> bool:
         """True if the reports of the last minute may be outdated, by an overload or by moves."""
-        return self._overloaded > 0 or self._outdated > 0
+        return self._overloaded > 0 or self._outdated > 0 or self.has_recovered
 
     @property
     def is_urgent(self) -> bool:
         """True if the last sample calls for a plan: soon after an overload has begun, and then once a minute."""
         return self._relievable in _URGENT_SAMPLES or (self._relievable > 0 and self._relievable % _AGAIN_SAMPLES == 0)
+
+    @property
+    def has_recovered(self) -> bool:
+        """True once, when an overload has ended without a plan, so that its evaluation and advice are outdated."""
+        return self._since_overload == _RECOVERY_SAMPLES
 
     @property
     def is_surging(self) -> bool:
@@ -170,6 +178,12 @@ class NodeWatch:
         """
         self._overloaded = self._overloaded + 1 if _fullest(loads) >= _OVERLOADED else 0
         self._relievable = self._relievable + 1 if _is_relievable(loads) else 0
+        if self._check is not None:
+            self._since_overload = None
+        elif self._overloaded:
+            self._since_overload = 0
+        elif self._since_overload is not None:
+            self._since_overload += 1
         self._outdated = max(0, self._outdated - 1)
         service = ClientService.of(loads) if self._until_baseline <= _BASELINE_SAMPLES else None
         self._until_baseline = max(0, self._until_baseline - 1)

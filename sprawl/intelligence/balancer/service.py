@@ -188,7 +188,7 @@ class BalancerService:
         last = self.last
         has_first_loads = last is not None and not last.survey.resources and self.outlook() is not last.outlook
         has_new_forecast = self._forecast() is not self._evaluated_forecast
-        has_reason = self._watch.is_urgent or has_first_loads or has_new_forecast
+        has_reason = self._watch.is_urgent or self._watch.has_recovered or has_first_loads or has_new_forecast
         # An evaluation takes CPU time from the controller's clients, so it waits until its plan could be executed.
         if verdict is not None or (has_reason and not self._is_measuring() and not self._watch.is_surging):
             await self._step(is_regular=False)
@@ -326,10 +326,10 @@ class BalancerService:
         return self._balancer
 
     async def _evaluate(self, *, step: bool, pause_factor: float = _PAUSE_FACTOR) -> Evaluation:
-        monotonic = self._runtime.clock.monotonic
         balancer, image = await self._of_this_term(), self._quorum.image
         mode = self.mode
         disks = await disks_of([broker.id for broker in image.brokers.values() if broker.active], self._dependencies)
+        monotonic = self._runtime.clock.monotonic
         began = monotonic()
         outlook = await self._recent_outlook() if self._watch.needs_recent_load else None
         if outlook is None:
