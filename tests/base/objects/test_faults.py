@@ -182,7 +182,7 @@ def test_bytes_damaged_where_they_lie_are_never_given() -> None:
         store = ObjectStore(InMemory(bucket, runtime), runtime)
         await store.put("damaged", pattern(1000))
         bucket.flip("damaged", 500)
-        with pytest.raises(Corrupt, match="damaged in memory://bucket differ from the stored ones"):
+        with pytest.raises(Corrupt, match="damaged in memory://bucket differ from those that were uploaded"):
             await store.get("damaged")
 
     run(1, scenario)
