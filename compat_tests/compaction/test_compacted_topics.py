@@ -208,7 +208,7 @@ def test_compacted_topic_names_records_without_key_in_refused_batch(broker: brok
     """KIP-467: all of the batch is refused, and the producer hears which records are to blame."""
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
     admin.create_topics([NewTopic("keyed", 1, 1, config={"cleanup.policy": "compact"})])["keyed"].result(30)
-    producer = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 500})
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "linger.ms": 120_000, "batch.num.messages": 10})
     told: dict[int, int | None] = {}
 
     def note(number: int) -> Callable[[KafkaError | None, object], None]:
@@ -216,7 +216,8 @@ def test_compacted_topic_names_records_without_key_in_refused_batch(broker: brok
 
     for number in range(10):
         producer.produce("keyed", "value", None if number in (3, 7) else "key", on_delivery=note(number))
-    assert producer.flush(DEADLINE) == 0
+    # `flush` ignores linger.ms, so it could split the records into several batches.
+    until("all delivery reports", lambda: producer.poll(0.1) and len(told) == 10, DEADLINE)
     refused = {number for number, code in told.items() if code == KafkaError.INVALID_RECORD}
     assert refused == {3, 7}
     assert {told[number] for number in range(10) if number not in refused} == {KafkaError._INVALID_DIFFERENT_RECORD}

@@ -27,16 +27,22 @@ def high_watermark(member: SimulatedMember) -> int:
     return partition.high_watermark
 
 
+def eligible_replicas(cluster: SimulatedCluster) -> tuple[int, ...]:
+    """Reads the controller's metadata, because other brokers apply a change slightly later."""
+    (quorum,) = [member.node.quorum for member in cluster.up if member.node.quorum.leading]
+    return quorum.image.topics[TOPIC].partitions[0].eligible_leader_replicas
+
+
 async def make_do_with_one(operator: Operator, cluster: SimulatedCluster) -> None:
     await operator.set(_TOPIC_RESOURCE, TOPIC, "min.insync.replicas", "2")
     cluster.members[4].kill()
     await operator.until(lambda now: now.isr_nodes == [1])
-    assert (await operator.partition()).eligible_leader_replicas == [4]
+    assert eligible_replicas(cluster) == (4,)
     stuck = high_watermark(cluster.members[1])
     await asyncio.sleep(1)
     assert high_watermark(cluster.members[1]) == stuck
     await operator.set(_TOPIC_RESOURCE, TOPIC, "min.insync.replicas", "1")
-    assert not (await operator.partition()).eligible_leader_replicas, "records are committed without it from now on"
+    assert not eligible_replicas(cluster), "records are committed without it from now on"
     await asyncio.sleep(1)
     assert high_watermark(cluster.members[1]) > stuck, "what came before, too, is committed now"
     cluster.members[1].kill()
@@ -57,7 +63,7 @@ def test_one_replica_goes_on_alone_and_the_other_does_not_lead_without_its_recor
 async def leader_alone(operator: Operator, cluster: SimulatedCluster) -> None:
     cluster.members[1].kill()
     await operator.until(lambda now: now.isr_nodes == [4])
-    assert (await operator.partition()).eligible_leader_replicas == [1]
+    assert eligible_replicas(cluster) == (1,)
     await asyncio.sleep(1)
     cluster.members[4].kill()
     cluster.members[1].start()
