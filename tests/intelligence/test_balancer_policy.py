@@ -77,14 +77,6 @@ def test_nothing_moves_while_no_node_takes_partitions() -> None:
     assert made == BalancePlan()
 
 
-@pytest.mark.parametrize(("current", "target"), [(1.0, 70), (5.25, 80)], ids=["predicted", "current"])
-def test_a_predicted_overload_is_relieved_with_more_headroom(current, target) -> None:
-    on, peak = cluster([[0, 1, 2]] * 20), expected([5.25] * 20)
-    resource = NodeResource(peak, np.full(20, current), on.capacity, follower=0.0)
-    moves = BalancingPolicy(MINUTES, 300, CALM).plan(0.0, on, {Goal.NETWORK: resource}).moves
-    assert target - 10 < 5.25 * (20 - len(moves)) <= target
-
-
 def test_a_leader_moves_before_the_peak_that_is_expected_in_half_an_hour() -> None:
     now, peak = [20.0, 20, 5, 5], [75.0, 60, 5, 5]
     on = cluster(BUSY_NODE_0)

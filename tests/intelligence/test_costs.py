@@ -60,13 +60,13 @@ def reported(*minutes: tuple[Sequence[float], PartitionTraffic], image: Metadata
     return outlook
 
 
-def forecast(now: Outlook, growth: float) -> Outlook:
+def forecast(now: Outlook, growth: float, batch_size_growth: float = 1.0) -> Outlook:
     assert now.traffic is not None
 
     def expected(rates: np.ndarray) -> Expectation:
         return Expectation(0, now.partitions, np.stack([rates * growth] * 3), np.stack([rates * growth] * 3), "model")
 
-    batches = expected(now.traffic[2] + now.traffic[3])
+    batches = expected((now.traffic[2] + now.traffic[3]) / batch_size_growth)
     return with_forecast(now, replace(expected(now.load[Goal.NETWORK]), batches=batches))
 
 
@@ -171,6 +171,14 @@ def test_saturated_leader_keeps_partitions_that_would_fill_other_brokers_with_fe
 def test_recommended_brokers_include_the_cost_of_additional_rounds() -> None:
     single, combined = (demand_of(with_batching(MANY_READERS, records)).uses["cpu"].now for records in (1.0, 1.5))
     assert combined == pytest.approx(1.5 * single, rel=0.05)
+
+
+@pytest.mark.parametrize("batch_size_growth", [1.0, 1.5])
+def test_larger_batches_at_a_predicted_peak_count_as_shared_rounds(batch_size_growth: float) -> None:
+    outlook = forecast(reported(([0.1, 0.1, 0.5], traffic(2, 270, readers=36))), 4, batch_size_growth)
+    single_records = NodeLoad(batches_per_second=12.0, records_per_second=12.0)
+    cpu = of(HOT, outlook, loads={3: single_records}).resources[Goal.CPU]
+    assert cpu.round_growth == pytest.approx([batch_size_growth] * 6, rel=0.05)
 
 
 def test_partition_that_is_too_large_for_any_broker_stays() -> None:

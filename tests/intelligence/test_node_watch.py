@@ -83,6 +83,14 @@ def test_slow_half_minute_does_not_condemn_a_plan() -> None:
     assert not verdict.has_harmed
 
 
+@pytest.mark.parametrize(("load", "samples"), [(node(2.0, 140), 5), (node(2.0, 70), 8), (node(0.8, 140), 8)])
+def test_doubled_latency_on_an_overloaded_broker_needs_no_confirmation(load: NodeLoad, samples: int) -> None:
+    watch = after_a_plan()
+    *waiting, verdict = [watch.sample([load]) for _ in range(samples)]
+    assert not any(waiting)
+    assert verdict.has_harmed
+
+
 def test_other_plans_and_plans_without_a_known_latency_are_not_checked() -> None:
     assert after_a_plan(is_for_load=False).checked_plan is None
     watch = NodeWatch()

@@ -34,6 +34,8 @@ _HARMED_ROUNDS: Final = 2
 """Rounds of samples in a row that must show harm, because other work on a host slows brokers for a while too."""
 _REPORTED_SAMPLES: Final = 13
 _TOLERANCE: Final = 1.1
+_SEVERE: Final = 2.0
+"""Growth of latency from which one round is enough, if a broker is also overloaded."""
 _PRESSED: Final = 0.7
 """While all brokers are emptier, a change of the latency is small, and has other causes than their load."""
 
@@ -86,6 +88,11 @@ class PlanVerdict:
     def has_harmed(self) -> bool:
         is_slower = self.after.latency_ms > _TOLERANCE * self.before.latency_ms
         return is_slower and self.after.fullest >= _PRESSED and not self.has_more_traffic
+
+    @property
+    def needs_confirmation(self) -> bool:
+        is_severe = self.after.latency_ms > _SEVERE * self.before.latency_ms and self.after.fullest >= _OVERLOADED
+        return self.has_harmed and not is_severe
 
     @property
     def text(self) -> str:
@@ -199,7 +206,7 @@ class NodeWatch:
         if rounds < 1 or rest:
             return None
         verdict = PlanVerdict(check.plan, check.before, ClientService.usual(self._services)) if self._services else None
-        if verdict is not None and verdict.has_harmed and rounds < _HARMED_ROUNDS:
+        if verdict is not None and verdict.needs_confirmation and rounds < _HARMED_ROUNDS:
             return None
         self._check = None
         return verdict

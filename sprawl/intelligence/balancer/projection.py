@@ -43,8 +43,6 @@ _MIN_DEVIATION: Final = 0.015
 _OVERLOADED: Final = 0.98
 _RELIEVED: Final = 0.8
 """Target load for leader moves at a horizon with an overloaded broker, whose true demand is uncertain."""
-_RELIEVED_AHEAD: Final = 0.7
-"""The same while the overload is only predicted. A second plan during the peak would delay clients far more."""
 _SATURATING: Final = (0.9, 1.0)
 """Work of a broker at which it starts to run short of time for fetch rounds, and at which it is saturated."""
 _MARGIN_PACE: Final = 0.05
@@ -144,9 +142,7 @@ class Projection:
         self._shares = cluster.shares(resource.follower)
         self._sums = Sums.of(self._expected, self._shares)
         likely = self._fixed + self._sums.median / self._capacity
-        is_overloaded = likely.max(axis=1, keepdims=True) > _OVERLOADED
-        relieved = _RELIEVED if is_overloaded[0, 0] else _RELIEVED_AHEAD
-        self._leader_limits = np.where(is_overloaded, min(limit, relieved), limit)
+        self._leader_limits = np.where(likely.max(axis=1, keepdims=True) > _OVERLOADED, min(limit, _RELIEVED), limit)
 
     def fullness(self) -> Array:
         """Returns `[horizon, node]`: the load that is exceeded one time in ten, as a fraction of the broker's
@@ -301,3 +297,10 @@ class Outlook:
             np.maximum(self.load[Goal.NETWORK], self.expected[Goal.NETWORK].median.max(axis=0)),
             np.maximum(self.traffic[2] + self.traffic[3], self.expected_batches.median.max(axis=0)),
         )
+
+    def peak_batch_growth(self) -> Array:
+        """Returns the size of each partition's batches and reads at its peak, relative to now. It is 1 if idle now."""
+        assert self.traffic is not None, "traffic is measured"
+        peak_size, peak_batches = self.peak_traffic()
+        now, peak = self.load[Goal.NETWORK] * peak_batches, peak_size * (self.traffic[2] + self.traffic[3])
+        return np.maximum(np.divide(peak, now, out=np.ones(len(now)), where=now > 0), 1.0)

@@ -221,7 +221,9 @@ def _measured(
     if goal is Goal.NETWORK:
         return replace(resource, follower=costs.mix[BYTES_IN])
     expected = Expected(resource.expected.median / costs.factor, resource.expected.upper / costs.factor)
-    return costs.resource(nodes, resource.load / costs.factor, expected, outlook.peak_traffic(), records_per_batch)
+    # A peak that was learned from a saturated leader has larger batches than the current traffic.
+    peak_records = records_per_batch * outlook.peak_batch_growth()
+    return costs.resource(nodes, resource.load / costs.factor, expected, outlook.peak_traffic(), peak_records)
 
 
 def _as_attributed(

@@ -73,7 +73,6 @@ SCENARIOS: Final = {
         groups=12,
         surge=2.0,
         window=(80, 120),
-        min_load=1.0,  # on a fast host, larger batches keep the load below 110% even at several times the rate
     ),
     "peak": BalancerScenario("hourly peak, first minute", topics=12, groups=16, surge=2.3, window=(0, 60), recurs=True),
     "saturated": BalancerScenario(
