@@ -14,6 +14,7 @@ from sprawl.admin.output import Cells
 from sprawl.admin.session import ask
 from sprawl.admin.times import utc
 from sprawl.base.contract.balancer import BalancerState, MadeMoves, MoveRow, NewPlan, PinOrder, PlanApproval
+from sprawl.base.contract.hotspot_labels import forecast_source_text
 
 app = CommandSet()
 
@@ -37,8 +38,8 @@ def balancer_status(where: NodeTarget, output: OutputOption = None) -> None:
         "paused": state.paused,
         "controller": state.controller,
         "evaluated": utc(state.looked_at),
-        "forecast": state.foreseen_by,
-        "no moves": state.held,
+        "forecast": forecast_source_text(state.foreseen_by),
+        **({"no moves": state.held} if state.held else {}),
         "peak load": None if state.worst is None else f"{state.worst:.0%}",
         "plan": f"{plan.id}, {len(plan.moves)} moves. Approve with: sprawl-admin balancer apply" if plan else None,
         "size": f"{size.nodes} brokers, {size.advised} recommended: {size.reason}" if size else None,

@@ -20,7 +20,7 @@ from sprawl.admin.operations.errors import NOT_FOUND, REFUSED
 from sprawl.admin.operations.layout import Placed, layout
 from sprawl.admin.options import target
 from sprawl.admin.session import Session, run
-from sprawl.base.contract.loads import LoadRow, NodeLoad
+from sprawl.base.contract.loads import LoadAttribution, LoadLimit, LoadRow, NodeLoad
 from sprawl.base.contract.partitions import RunningMove
 from sprawl.testing import Cluster
 
@@ -136,3 +136,11 @@ def test_a_drain_counts_the_replicas_after_a_move_under_way(cluster: Cluster) ->
             return_value=[RunningMove("wide", 0, [1, 2, 4, 3], [4], [3])],
         ):
             assert run(where, lambda session: check_drain(session, [3])) == [wide]
+
+
+@pytest.mark.parametrize(("replication", "text"), [(0.2, "capacity about 3 records/s"), (0.9, "replication causes 90%")])
+def test_capacity_is_not_estimated_for_a_broker_that_mostly_follows(replication: float, text: str) -> None:
+    attribution = LoadAttribution(
+        limit=LoadLimit.CPU, topics=[], partitions=[], clients=[], replication=replication, unattributed=0
+    )
+    assert text in load_sentence(NodeLoad(highest_records_per_second=3, within_ms=100, attribution=attribution))

@@ -94,7 +94,7 @@ def test_a_death_and_a_return_are_told_with_their_leaders() -> None:
         await operator.until(lambda now: now.leader_id == 1)
         found = await until_told(operator, lambda found: len(of(found, "leader", f"{TOPIC}-0")) == 2)
         assert of(found, "unfenced", "node 1")
-        assert of(found, "leader", f"{TOPIC}-0")[1]["reason"] == "preferred leader is in sync again"
+        assert of(found, "leader", f"{TOPIC}-0")[1]["reason"] == "preferred leader election"
 
     tell(story)
 

@@ -46,3 +46,9 @@ def rate_text(per_second: float, measure: LoadMeasure) -> str:
 
 def bytes_text(per_second: float) -> str:
     return f"{per_second / 1e6:,.1f} MB/s" if per_second >= 1e6 else f"{per_second / 1e3:.0f} KB/s"
+
+
+def forecast_source_text(source: str | None) -> str:
+    """Describes the field `foreseen_by`."""
+    sources = {"model": "LightGBM model", "baseline": "simple baseline", "now": "current load (too little history)"}
+    return "none yet" if source is None else sources.get(source, source)

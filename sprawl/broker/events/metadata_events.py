@@ -173,7 +173,7 @@ def _why_elected(step: Step, before: PartitionImage, after: PartitionImage) -> s
     if old in stepped_aside(step.after):
         return f"leader broker {old}: slow disk"
     if new == after.replicas[0]:
-        return "preferred leader is in sync again"
+        return "preferred leader election"
     return "another replica was elected"
 
 

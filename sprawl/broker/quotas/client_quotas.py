@@ -54,7 +54,7 @@ class QuotaUse:
     def __str__(self) -> str:
         names = (("client", self.client_id), ("user", self.user))
         who = " of ".join(f"{kind} {name!r}" for kind, name in names if name is not None)
-        return f"{who}: quota {self.key}={self.limit:g}"
+        return f"{who}: quota {self.key}={self.limit:.15g}"
 
 
 class ClientQuotas:

@@ -106,7 +106,7 @@ def test_a_node_is_unregistered() -> None:
 def test_the_preferred_leader_returns() -> None:
     image = placed(at([1, 2, 3], 2, [1, 2, 3]))
     (found,), _ = told(image, elections.return_leaders(image, rules_of))
-    assert (found.kind, found.reason) == ("leader", "preferred leader is in sync again")
+    assert (found.kind, found.reason) == ("leader", "preferred leader election")
 
 
 def test_an_unclean_election_says_what_it_may_cost() -> None:

@@ -24,6 +24,7 @@ from sprawl.base.contract.balancer import (
     PlanApproval,
 )
 from sprawl.base.contract.diagnosis import counted
+from sprawl.base.contract.hotspot_labels import forecast_source_text
 
 BALANCER: Final = "/v1/balancer"
 _HISTORY: Final = 200
@@ -59,7 +60,7 @@ class BalancerView(View):
 def _notes(state: BalancerState) -> tuple[Note, ...]:
     mode = state.mode + (", paused" if state.paused else "")
     seen = "no check yet" if state.looked_at is None else f"last check {local(state.looked_at)}"
-    status = f"{mode}; controller {state.controller}, {seen}, forecast: {_source_text(state.foreseen_by)}"
+    status = f"{mode}; controller {state.controller}, {seen}, forecast: {forecast_source_text(state.foreseen_by)}"
     nodes = "  ".join(f"{node.id}: {_part(node.cpu)} / {_part(node.network)}" for node in state.nodes)
     notes = [Note("Mode", status, Tone.WARNING if state.paused else Tone.PLAIN)]
     notes += [Note("CPU / network", f"{nodes or '-'}  peak within 30 min: {_part(state.worst)}")]
@@ -124,11 +125,6 @@ async def _done(access: ClusterAccess, path: str, body: PlanApproval | None = No
         raise ClusterRefusedError(f"The remaining moves were canceled: {refused}", CONFLICT)
 
 
-def _source_text(source: str | None) -> str:
-    sources = {"model": "LightGBM model", "baseline": "simple baseline", "now": "current load (too little history)"}
-    return "none yet" if source is None else sources.get(source, source)
-
-
 def _pair(used: list[float] | None) -> str | None:
     return None if used is None else " ".join(map(_part, used))
 
@@ -158,7 +154,7 @@ class ForecastView(View):
         errors = ", ".join(f"{name} {part:.0%}" for name, part in forecast.errors.items())
         peak = max((rate for row in forecast.partitions for rate in (row.now, *row.median)), default=0)
         notes = (
-            Note("Forecast", _source_text(forecast.foreseen_by)),
+            Note("Forecast", forecast_source_text(forecast.foreseen_by)),
             Note("Recent error", errors or "not measured yet"),
         )
         return ViewContent(tuple(_forecast_row(row, forecast.minutes, peak) for row in forecast.partitions), notes)

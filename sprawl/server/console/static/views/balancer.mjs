@@ -108,7 +108,7 @@ export function Balancer() {
       ${() => html`<${Facts}>
           <${Fact} label="Mode">${state.paused ? "paused" : state.mode}<//>
           <${Fact} label="Forecast peak load" tone=${state.worst > TOO_FULL ? "bad" : ""}>${percent(state.worst)}<//>
-          <${Fact} label="Forecast by">${state.foreseen_by ?? "–"}<//>
+          <${Fact} label="Forecast source">${state.foreseen_by === "now" ? "current load" : (state.foreseen_by ?? "–")}<//>
           <${Fact} label="Last checked">${state.looked_at === null ? "–" : time(state.looked_at)}<//>
         <//>
         <${Panel} title="Plan" note=${plan ? plural(plan.moves.length, "move") : ""}>
