@@ -14,7 +14,7 @@ from msgspec import to_builtins
 from sprawl.base.contract.loads import NodeLoad
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.cluster.calls.node_calls import CallUser
-from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.feature import IntelligenceFeature
@@ -370,6 +370,24 @@ def test_new_forecast_starts_a_plan_before_the_next_interval() -> None:
     tell(story, sprawl_balancer_mode="leaders", sprawl_balancer_interval_ms="300000")
 
 
+@pytest.mark.parametrize(("setting", "value"), [("paused", "true"), ("mode", "advise")])
+def test_operator_stops_a_plan_that_is_still_being_computed(setting: str, value: str) -> None:
+    async def story(one: Story) -> None:
+        await one.unpin()
+        balancer = one.controller.node.services.feature(IntelligenceFeature).balancer
+
+        async def change_during_evaluation() -> None:
+            one.load = (0.1, 0.3)
+            await balancer._controller.set_config(ConfigKind.BROKER, CLUSTER_WIDE, f"sprawl.balancer.{setting}", value)
+
+        balancer._refresh_outlook = change_during_evaluation
+        await asyncio.sleep(10)
+        assert set(await one.leaders()) == {1}, "the outdated mode was applied"
+        assert len((await one.order("state"))["plan"]["moves"]) == 4
+
+    tell(story, sprawl_balancer_mode="leaders")
+
+
 SERVICE = "sprawl.intelligence.balancer.service:BalancerService"
 BALANCER = "sprawl.intelligence.balancer.balancer:Balancer"
 
@@ -417,6 +435,11 @@ BALANCER = "sprawl.intelligence.balancer.balancer:Balancer"
             Mutant("evaluates-during-check", f"{SERVICE}._sample", " and not self._is_measuring()", ""),
             test_present_overload_starts_a_plan_within_a_minute_and_moves_that_help_stay,
             "evaluated while the plan was being checked",
+        ),
+        (
+            Mutant("mode-change-ignored", f"{SERVICE}._step", " or self.mode is not mode", ""),
+            lambda: test_operator_stops_a_plan_that_is_still_being_computed("mode", "advise"),
+            "outdated mode",
         ),
     ],
     ids=lambda value: getattr(value, "name", ""),

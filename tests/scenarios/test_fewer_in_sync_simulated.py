@@ -29,7 +29,8 @@ def high_watermark(member: SimulatedMember) -> int:
 
 def eligible_replicas(cluster: SimulatedCluster) -> tuple[int, ...]:
     """Reads the controller's metadata, because other brokers apply a change slightly later."""
-    (quorum,) = [member.node.quorum for member in cluster.up if member.node.quorum.leading]
+    quorums = (member.node.services.quorum for member in cluster.up)
+    (quorum,) = [quorum for quorum in quorums if quorum.leading]
     return quorum.image.topics[TOPIC].partitions[0].eligible_leader_replicas
 
 
