@@ -56,12 +56,12 @@ FEATURES = (
     "auto-create",
     "errors",
     "TLS with client certificates",
-    "logins",
+    "SASL authentication",
     "every version",
     "bad input",
     "restart",
     "kill -9",
-    "a cluster, talking to its nodes",
+    "a cluster with direct routing",
     "a cluster behind one address",
 )
 #: Folders that are no client's: their tests are about several, about a server Sprawl talks to, about clusters. Only
@@ -77,7 +77,7 @@ OTHERS = (
     "compiled",
     "formats",
     "installs",
-    "logins",
+    "SASL authentication",
     "programs",
     "registry",
     "security",

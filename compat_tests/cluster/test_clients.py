@@ -20,7 +20,7 @@ def each_client(feature: str) -> pytest.MarkDecorator:
     )
 
 
-@each_client("a cluster, talking to its nodes")
+@each_client("a cluster with direct routing")
 def test_a_client_writes_and_reads_replicated_topics(
     cluster: Cluster, client: str, new_name: Callable[[], str]
 ) -> None:

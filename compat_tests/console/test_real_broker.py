@@ -171,9 +171,9 @@ def test_a_dead_letter_shows_its_original_and_goes_back(page: Browser, node: str
     page.shows("bills-0@0: <img")
     page.click("button.record")
     page.shows("payer could not process", "5 deliveries", "unpaid", "t-17")
-    page.click("button", "Send 1 dead letter back")
-    page.click("dialog button", "Send back")
-    page.shows("1 of 1 dead letter sent back")
+    page.click("button", "Redrive 1 dead letter")
+    page.click("dialog button", "Redrive")
+    page.shows("1 of 1 dead letter redriven")
     assert [record["value"] for record in ask("GET", "/v1/topics/bills/partitions/0/records")["records"]] == [
         "unpaid"
     ] * 2

@@ -26,7 +26,7 @@ WAYS = [("PLAIN", "alice"), ("SCRAM-SHA-256", "admin"), ("SCRAM-SHA-512", "admin
 by_each_mechanism = pytest.mark.parametrize(("mechanism", "user"), WAYS, ids=[way for way, _ in WAYS])
 
 
-@pytest.mark.feature("logins", client="confluent")
+@pytest.mark.feature("SASL authentication", client="confluent")
 @by_each_mechanism
 def test_confluent_logs_in(logins: str, mechanism: str, user: str) -> None:
     def client(password: str) -> tuple[AdminClient, list[confluent_kafka.KafkaError]]:
@@ -52,7 +52,7 @@ def test_confluent_logs_in(logins: str, mechanism: str, user: str) -> None:
     until("the refusal", told)
 
 
-@pytest.mark.feature("logins", client="kafka_python")
+@pytest.mark.feature("SASL authentication", client="kafka_python")
 @by_each_mechanism
 def test_kafka_python_logs_in(logins: str, mechanism: str, user: str, caplog: pytest.LogCaptureFixture) -> None:
     def send(password: str) -> int:
@@ -75,7 +75,7 @@ def test_kafka_python_logs_in(logins: str, mechanism: str, user: str, caplog: py
     assert "SaslAuthenticationFailedError" in caplog.text
 
 
-@pytest.mark.feature("logins", client="aiokafka")
+@pytest.mark.feature("SASL authentication", client="aiokafka")
 @by_each_mechanism
 def test_aiokafka_logs_in(logins: str, mechanism: str, user: str) -> None:
     async def send(password: str) -> int:
@@ -97,7 +97,7 @@ def test_aiokafka_logs_in(logins: str, mechanism: str, user: str) -> None:
         asyncio.run(send("wrong"))
 
 
-@pytest.mark.feature("logins", client="confluent")
+@pytest.mark.feature("SASL authentication", client="confluent")
 def test_confluent_logs_in_by_a_bearer_token(logins: str) -> None:
     asked: list[str] = []
 
@@ -141,7 +141,7 @@ def java_client(file: Path, address: str, name: str, password: str, more: str = 
 
 
 @pytest.mark.needs("java")
-@pytest.mark.feature("logins", client="java_tools")
+@pytest.mark.feature("SASL authentication", client="java_tools")
 def test_kafka_tools_log_in_with_scram_and_create_scram_users(logins: str, tmp_path: Path) -> None:
     admin = java_client(tmp_path / "admin", logins, "admin", PASSWORDS["admin"])
     password = "SCRAM-SHA-256=[iterations=8192,password=carol-secret]"
@@ -159,7 +159,7 @@ def test_kafka_tools_log_in_with_scram_and_create_scram_users(logins: str, tmp_p
 
 
 @pytest.mark.needs("java")
-@pytest.mark.feature("logins", client="java_tools")
+@pytest.mark.feature("SASL authentication", client="java_tools")
 def test_kafkas_tools_log_in_by_a_delegation_token(logins: str, tmp_path: Path) -> None:
     admin = java_client(tmp_path / "admin", logins, "admin", PASSWORDS["admin"])
     made = call("delegation-tokens", *admin, "--create", "--max-life-time-period", "-1")

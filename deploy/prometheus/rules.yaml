@@ -394,4 +394,4 @@ groups:
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "Link {{ $labels.link }} is not copying part of its source. See sprawl-admin link verify."
+          summary: "Link {{ $labels.link }} is not copying all of its source's data. See sprawl-admin link verify."

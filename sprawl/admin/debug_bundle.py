@@ -212,7 +212,7 @@ class BundleContents:
         found = (await self._page(address, "node.json", _PAGES["node.json"]))["id"]
         if found != broker:
             raise ClusterRefusedError(
-                f"{address} reaches broker {found} from this host: run this command on the host of broker {broker}"
+                f"{address} connects to broker {found} instead: run this command on the host of broker {broker}"
             )
         return address
 

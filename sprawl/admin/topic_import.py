@@ -206,9 +206,9 @@ class _Import:
             if refusal.code is not ErrorCode.POLICY_VIOLATION:
                 raise
             raise ClusterRefusedError(
-                f"{topic}-{index} must start at offset {start}, but {refusal.reason}. Give the topic "
-                "cleanup.policy=compact,delete with retention.ms=-1, or disable its delete protection. Then repeat "
-                "the import, and change the settings back"
+                f"{topic}-{index} must start at offset {start}, but {refusal.reason}. Temporarily set "
+                "cleanup.policy=compact,delete and retention.ms=-1 on the topic, or disable its delete protection, "
+                "and repeat the import"
             ) from None
 
     async def _send(self, chunk: bytes) -> None:

@@ -66,7 +66,7 @@ class TrafficDropWatch:
             try:
                 await self.measure(round(clock.agreed_ms() / _MINUTE_MS))
             except Exception:
-                log.exception("traffic of topics: measurement failed, retrying in a minute")
+                log.exception("cannot measure topic traffic, retrying in a minute")
 
     async def measure(self, minute: int) -> None:
         services, image = self._services, self._services.image()

@@ -284,7 +284,7 @@ class Membership:
             if not before and clock.past is not None and clock.past.doubted_ms:
                 log.warning(
                     "the clock has advanced by %s since the broker last checked it. If it is wrong, correct it "
-                    "within %s: after that, time-based retention uses it to delete records",
+                    "within %s, or time-based retention may delete records early",
                     duration_text(clock.past.doubted_ms / 1000),
                     duration_text(clock.past.doubt_seconds),
                 )

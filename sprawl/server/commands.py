@@ -113,7 +113,7 @@ def start(
     follow: Annotated[
         str | None,
         Option(
-            help="Bootstrap servers of another Kafka cluster. All of its topics are mirrored from the first start.",
+            help="Bootstrap servers of a Kafka cluster whose topics are all mirrored. Applies only at the first start.",
             metavar="HOST:PORT[,...]",
         ),
     ] = None,
@@ -142,7 +142,10 @@ def start(
         bool, Option("--insecure", help="Allow listeners that other hosts can reach without TLS and authentication.")
     ] = False,
     summary: Annotated[
-        bool, Option("--summary", help="Print the addresses and the data directory first. The default on a terminal.")
+        bool,
+        Option(
+            "--summary", help="Print the addresses and the data directory at startup. Enabled by default on a terminal."
+        ),
     ] = False,
 ) -> None:
     """Start one or more brokers, and serve until SIGTERM or Ctrl-C.
@@ -252,7 +255,9 @@ def demo(
 def format_(
     data_dir: DataDir = None,
     node_id: NodeId = None,
-    cluster_id: Annotated[str, Option(help="Join this cluster instead of creating a new ID.", metavar="ID")] = "",
+    cluster_id: Annotated[
+        str, Option(help="ID of an existing cluster to join. Default: create a new cluster.", metavar="ID")
+    ] = "",
     secret_file: Annotated[
         Path | None,
         Option(help="File with the cluster secret: a copy of another broker's `cluster.secret`.", metavar="FILE"),
@@ -328,7 +333,7 @@ def accept_loss(
             )
         click.echo(f"{loss.directory.topic}-{loss.directory.partition}: {'; '.join(parts) or 'no record is lost'}")
     if not losses:
-        click.echo("The broker has not detected damage in any partition that has only one replica.")
+        click.echo("No damage was detected in partitions with a single replica, so there is no loss to accept.")
     else:
         click.echo(
             "The loss was accepted. You can now start the broker."

@@ -112,5 +112,5 @@ def _check_movable(top: str, staying: Collection[str]) -> None:
 
 def _refusal(top: str, reason: str) -> ConfigError:
     return ConfigError(
-        "log.dirs", top, f"holds the data of one broker, which cannot become the first of several: {reason}."
+        "log.dirs", top, f"holds the data of a single broker, which cannot be converted for --nodes: {reason}."
     )

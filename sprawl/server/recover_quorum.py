@@ -112,7 +112,7 @@ async def _execute(runtime: Runtime, plan: RecoveryPlan, say: Callable[[str], No
                 )
         recovery_id = await recover(runtime, plan)
     except StoreError as problem:
-        raise RecoveryRefusedError(f"the bucket cannot be written, and no broker has changed: {problem}") from problem
+        raise RecoveryRefusedError(f"the bucket cannot be written, so no broker was changed: {problem}") from problem
     say(f"Recovery {recovery_id} is done. Do not run this command on another host.")
     if plan.bucket is not None:
         say(f"The previous backup remains in the bucket under the cluster ID {former_backup(recovery_id)}.")

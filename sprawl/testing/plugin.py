@@ -60,7 +60,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--sprawl-console",
         action="store_true",
-        help="keep the Sprawl cluster of a failed test until you press Enter, and show the address of its console",
+        help="keep a failed test's Sprawl cluster running until you press Enter, and print its console URL",
     )
 
 

@@ -138,7 +138,9 @@ def test_a_drain_counts_the_replicas_after_a_move_under_way(cluster: Cluster) ->
             assert run(where, lambda session: check_drain(session, [3])) == [wide]
 
 
-@pytest.mark.parametrize(("replication", "text"), [(0.2, "capacity about 3 records/s"), (0.9, "replication causes 90%")])
+@pytest.mark.parametrize(
+    ("replication", "text"), [(0.2, "capacity about 3 records/s"), (0.9, "replication causes 90%")]
+)
 def test_capacity_is_not_estimated_for_a_broker_that_mostly_follows(replication: float, text: str) -> None:
     attribution = LoadAttribution(
         limit=LoadLimit.CPU, topics=[], partitions=[], clients=[], replication=replication, unattributed=0

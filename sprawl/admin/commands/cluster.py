@@ -175,7 +175,10 @@ def cluster_restore(
     accept_loss: Annotated[bool, Option("--accept-loss", help="Skip missing and damaged objects.")] = False,
     newest_offsets: Annotated[
         bool,
-        Option("--newest-offsets", help="Do not rewind consumer groups, even if records that they produced are lost."),
+        Option(
+            "--newest-offsets",
+            help="Keep the newest committed offsets. Groups then do not reprocess records whose output was lost.",
+        ),
     ] = False,
     force: Annotated[
         bool, Option("--force", help="Take over the bucket without checking that its cluster has stopped.")
@@ -257,8 +260,9 @@ def _moment_lines(report: RestoreReport) -> Iterator[str]:
         repeated[commit.group] += commit.committed - commit.restored
     if repeated:
         yield (
-            f"groups are rewound to {report.moment or 'their oldest known offsets'}, because {report.moment_set_by} "
-            "may lack later records. --newest-offsets keeps their last offsets"
+            f"groups are rewound to {report.moment or 'their oldest known offsets'}, because the backup of "
+            f"{report.moment_set_by} is only complete up to that time. To keep their last offsets instead, add "
+            "--newest-offsets"
         )
     for group, count in sorted(repeated.items()):
         yield f"group {group} will reprocess {count} offsets"

@@ -368,7 +368,9 @@ def group_cure(
     """
     body = CureOptions(kind, topic, partition, tuple(map(_skipped_offsets, skipped or ())), plan=not yes, live=live)
     if not body.has_its_fields:
-        fail("rejoin requires --partition, and rewind requires --skipped. Other fixes accept neither.", USAGE)
+        fail(
+            "The fix `rejoin` requires --partition, and `rewind` requires --skipped. Other fixes accept neither.", USAGE
+        )
     plan = ask(where, "POST", f"/v1/groups/{quote(group, safe='')}/cures", body, LIVE_SECONDS, answer=CurePlan)
     if for_people(output):
         say("\n  ".join(map(visible, [plan.action, *plan.effects])))
@@ -437,7 +439,10 @@ def group_skip(
     rows = run(where, work, once=yes)  # a second run would skip further records
     show_rows(rows, output)
     if offset is None:
-        doubt = f"offset {rows[0].offset} is the first uncommitted record, but the failing record may be a later one"
+        doubt = (
+            f"offset {rows[0].offset} is the first uncommitted record, but the consumer may be failing on a later "
+            "one: check its log"
+        )
         click.echo(f"warning: {doubt}; specify the failing record with --offset", err=True)
     done = f"{group} continues after these records; `group seek --undo` reverts this"
     step = f"--yes applies the plan, and {LIVE_EFFECT}" if live else f"{STOP_FIRST}. Then add --yes to proceed"

@@ -23,7 +23,7 @@ app = CommandSet()
 
 User = Annotated[
     str | None,
-    Option("--user", help="A user. `*` stands for all users without their own quota.", complete=completion.users),
+    Option("--user", help="User name, or `*` for the default quota of all users.", complete=completion.users),
 ]
 Client = Annotated[str | None, Option("--client", help="A client ID. `*` stands for all others.")]
 Address = Annotated[str | None, Option("--ip", help="An address. `*` stands for all others.")]

@@ -320,7 +320,7 @@ def topic_consume(
     tail: Annotated[int | None, Option("--tail", help="Number of latest records per partition.", min=0)] = None,
     count: Annotated[int | None, Option("--count", "-c", help="Maximum number of events to print.", min=1)] = None,
     follow: Annotated[
-        bool, Option("--follow", "-F", help="Wait for new records at the end. `--from latest` does this too.")
+        bool, Option("--follow", "-F", help="Keep running and wait for new records. Implied by `--from latest`.")
     ] = False,
     uncommitted: Annotated[
         bool, Option("--uncommitted", help="Include records of open and aborted transactions.")

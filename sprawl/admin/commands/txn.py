@@ -93,7 +93,8 @@ def txn_hanging(
         int,
         Option(
             "--idle",
-            help="Minimum minutes since the producer's last record. Use at least the maximum transaction timeout.",
+            help="List only transactions that have been idle for this many minutes. Use at least the maximum "
+            "transaction timeout.",
             min=0,
         ),
     ] = 15,

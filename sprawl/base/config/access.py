@@ -183,8 +183,8 @@ class SaslConfig(BearerConfig):
     connection_failed_authentication_delay_ms: int = setting(
         INT,
         100,
-        "Delay, in ms, before the broker responds to a failed authentication. From the eleventh failure from one "
-        "address, it doubles each time, up to 5 seconds.",
+        "Delay, in ms, before the broker responds to a failed authentication. After ten failures from one address, "
+        "the delay doubles with each failure, up to 5 seconds.",
         at_least(0),
     )
     delegation_token_secret_key: str | None = setting(

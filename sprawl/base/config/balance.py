@@ -68,7 +68,8 @@ class BalanceConfig:
     sprawl_autoscale_calm_ms: int = setting(
         LONG,
         3_600_000,
-        "Time, in ms, for which the load must fit on one fewer broker before the cluster scales in.",
+        "Delay, in ms, before the cluster scales in. During this time, the load must stay low enough for one broker "
+        "fewer.",
         at_least(0),
         dynamic=True,
     )

@@ -168,8 +168,8 @@ class BrokerConfig(
         STRING,
         "",
         "Hostname or IP address at which other brokers reach this one. Defaults to the host of the first listener. "
-        "If that host is `0.0.0.0`, the default is the listener's advertised host, or `sprawl.host` when "
-        "`sprawl.routing=any`.",
+        "For a listener on `0.0.0.0`, it defaults to the advertised host (or to `sprawl.host` with "
+        "`sprawl.routing=any`).",
     )
     sprawl_node_id_step: int = setting(
         INT,
@@ -267,9 +267,8 @@ class BrokerConfig(
     sprawl_request_read_timeout_ms: int = setting(
         INT,
         30_000,
-        "How long a client may stall while sending a request or reading a response, in ms, before it is "
-        "disconnected. Applies only while the broker is short of memory for requests or responses and the client "
-        "holds some of it.",
+        "Time, in ms, after which the broker disconnects a client that stalls while sending a request or reading a "
+        "response. Applies only if the client holds buffer memory that other clients are waiting for.",
         at_least(1),
     )
     fetch_max_bytes: int = setting(

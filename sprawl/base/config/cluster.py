@@ -79,8 +79,8 @@ class ClusterConfig:
     sprawl_slow_disk_ms: int = setting(
         INT,
         100,
-        "Fsync latency, in ms, above which a broker hands over its leadership, provided that most other hosts fsync "
-        "eight times as fast. 0 disables the check.",
+        "Fsync latency, in ms, above which a disk counts as slow and its broker hands over leadership. The disk must "
+        "also be eight times slower than those of most other hosts. 0 disables the check.",
         at_least(0),
         dynamic=True,
     )

@@ -32,9 +32,8 @@ class HttpConfig:
     sprawl_http_names: tuple[str, ...] = setting(
         LIST,
         (),
-        "Hostnames under which a local proxy forwards HTTP requests, such as `kafka.example.com`. An HTTP listener "
-        "that is local and unauthenticated rejects other names, because a web page could use them to reach it "
-        "through the browser.",
+        "Additional hostnames that an unauthenticated, local HTTP listener accepts, such as a proxy's "
+        "`kafka.example.com`. Other names are rejected to prevent DNS rebinding attacks.",
     )
     sprawl_http_trusted_proxies: tuple[str, ...] = setting(
         LIST,

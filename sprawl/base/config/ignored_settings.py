@@ -40,7 +40,7 @@ security.providers STRING null
     "two-phase commit (KIP-939) is not finished in Kafka either": """
 transaction.two.phase.commit.enable BOOLEAN false
 """,
-    "the limits of replication and of the cloud tier use no time windows": """
+    "throttling of replication and of the cloud tier does not use quota windows": """
 alter.log.dirs.replication.quota.window.num INT 11
 alter.log.dirs.replication.quota.window.size.seconds INT 1
 remote.log.manager.copy.quota.window.num INT 11
@@ -230,7 +230,7 @@ log.initial.task.delay.ms LONG 30000 internal
     "every process is a broker, and the cluster selects its voters": """
 process.roles LIST
 """,
-    "partitions remove expired producers during other work": """
+    "partitions expire producer state as needed, without a periodic check": """
 producer.id.expiration.check.interval.ms INT 600000 internal
 """,
     "the operating system sizes socket buffers": """

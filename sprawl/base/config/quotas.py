@@ -52,7 +52,8 @@ class QuotaConfig:
     controller_quota_window_num: int = setting(
         INT,
         11,
-        "Number of time windows whose quota a client may spend in one burst of partition creations and deletions.",
+        "Number of quota windows for partition creations and deletions. A client may use the quota of all windows in "
+        "a single burst.",
         at_least(1),
     )
     controller_quota_window_size_seconds: int = setting(

@@ -36,8 +36,8 @@ class TierConfig:
     sprawl_defaults_unconfirmed: bool = setting(
         BOOLEAN,
         False,
-        "Suspends compaction, and all retention that depends on a broker default. A restore or recovery sets it if "
-        "the backup lacks the former cluster's defaults. Unset it to confirm the current ones.",
+        "Suspends compaction and default retention after a restore or recovery whose backup lacked the broker "
+        "defaults. Check the brokers' retention settings, then unset it to resume.",
         dynamic=True,
     )
     sprawl_tier_replica_url: str = setting(
@@ -72,8 +72,8 @@ class TierConfig:
     sprawl_tier_trash_ms: int = setting(
         LONG,
         86_400_000,
-        "Maximum time, in ms, that a deleted segment stays in the bucket, where `tier undelete` can restore it. "
-        "Within this limit, it stays for as long as it or its newest record had existed. 0 disables the trash.",
+        "Maximum time, in ms, that a deleted segment stays in the bucket's trash, where `tier undelete` can restore "
+        "it. A younger segment is kept only for a period equal to its age. 0 disables the trash.",
         at_least(0),
         dynamic=True,
     )

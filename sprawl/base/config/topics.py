@@ -309,8 +309,8 @@ class TopicConfig(_Derives):
     sprawl_link_stale: str = setting(
         STRING,
         "",
-        "Reason why a compacted mirror may differ from its source, by keeping deleted keys or by missing keys. "
-        "Managed by the link.",
+        "Reason why a compacted mirror may have missing keys, or keys that its source has deleted. Managed by the "
+        "link.",
     )
     sprawl_link_begun: int = setting(
         LONG, 0, "Creation time of a compacted mirror, in ms since the epoch. Managed by the link."

@@ -101,7 +101,7 @@ class ChangedUser(Struct):
 
 class CallerRights(Struct):
     cluster: _Allowed
-    create_topics: Annotated[bool, "True if the caller may create topics with at least some names."]
+    create_topics: Annotated[bool, "True if the caller may create topics, even if only under certain names."]
     write_topics: Annotated[bool, "True if the caller may write to at least one topic."]
     sees_all_topics: Annotated[
         bool, "False if topic and schema listings may omit entries that the caller is not authorized to see."

@@ -27,7 +27,8 @@ class MoveRow(Struct):
     came: Annotated[list[float] | None, "Measured load of `from` and `to`. Null if not known yet."]
     undoes: Annotated[str | None, "ID of the move that this one reverts."]
     predicted: Annotated[
-        list[float] | None, "The p50 of the prediction whose p90 is in `foreseen`. Null for moves before 0.7.0."
+        list[float] | None,
+        "Predicted median load of `from` and `to`; `foreseen` has the p90. Null for moves before 0.7.0.",
     ] = None
 
     @property
@@ -143,8 +144,8 @@ class ClusterForecast(Struct):
     minutes: Annotated[list[int], "Horizons of the forecasts."]
     errors: Annotated[
         dict[str, float],
-        "Recent error of 15-minute forecasts, as a fraction of the actual load: for the forecasts in use (`followed`), "
-        "the `model`, and the best `baseline`.",
+        "Recent error of 15-minute forecasts, as a fraction of the actual load. The keys are `followed` (the "
+        "forecasts in use), `model` and `baseline`.",
     ]
     partitions: list[ForeseenPartition]
 

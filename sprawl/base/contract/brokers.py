@@ -49,9 +49,7 @@ class ListedBroker(BrokerRow):
 
 
 class BrokerDetails(BrokerRow):
-    machine: Annotated[
-        str, "The broker's `sprawl.host`, prefixed with its rack and a slash if other racks have a host of that name."
-    ]
+    machine: Annotated[str, "The broker's `sprawl.host`, or `RACK/HOST` if the same hostname occurs in several racks."]
     version: str | None
     fenced: Annotated[bool, "True if `state` is `fenced`.", Spec(deprecated=True)]
     leads: Annotated[int, "The same as `leaders`.", Spec(deprecated=True)]

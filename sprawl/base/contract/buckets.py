@@ -50,7 +50,9 @@ class ResetPartition(Struct, frozen=True):
 
     topic: str
     partition: int
-    lost_offsets: Annotated[int | None, "Number of offsets that only the abandoned bucket has."] = None
+    lost_offsets: Annotated[
+        int | None, "Number of offsets that are lost, because they exist only in the former bucket."
+    ] = None
     lost_from: int | None = None
     lost_to: int | None = None
     upload_from: Annotated[int | None, "First offset that is uploaded again from the leader's disk."] = None

@@ -22,7 +22,7 @@ class FormerTopic(Struct):
 
 
 class KeptTopic(FormerTopic, kw_only=True):
-    left_ms: Annotated[int, "Time for which the records are kept, unless a disk gets full."]
+    left_ms: Annotated[int, "Time left to undelete the topic, unless a disk fills up first."]
     disk_bytes: Annotated[int, "Size of all replicas on the brokers that responded."]
     tier_bytes: Annotated[int, "Size of the segments in the cloud tier, without the journal of a diskless topic."]
     copies: Annotated[

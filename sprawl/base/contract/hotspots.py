@@ -150,7 +150,7 @@ class Hotspot(CourseOfPartition):
     ] = None
     topic_share: Annotated[
         float | None,
-        "The partition's share of its topic's traffic. Null unless it is far above that of the other partitions.",
+        "The partition's share of its topic's traffic. Present only if the topic is skewed toward this partition.",
     ] = None
     cause: Annotated[HotspotCause | None, "Null if the partition was not sampled; see `no_cause`."] = None
     no_cause: str = ""

@@ -156,8 +156,8 @@ class LinkDiagnosis(Diagnosis, frozen=True, kw_only=True):
     topics: Annotated[tuple[str, ...], "The affected topics; empty if any topic may be affected."] = ()
     aspect: Annotated[
         LinkAspect | None,
-        "The entry of `outcomes` that this issue affects. Null if it affects all entries, or if `kind` implies the "
-        "entry.",
+        "The entry of `outcomes` that this issue applies to. Null if it applies to all entries, or if `kind` already "
+        "identifies the entry.",
     ] = None
 
     def _derive_level(self, matters: bool) -> None:

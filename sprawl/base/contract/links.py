@@ -132,7 +132,7 @@ class TopicOutcome(Struct, frozen=True):
 class VerificationReport(Struct, frozen=True, kw_only=True):
     outcomes: Annotated[Omittable[AspectOutcomes], "Brokers before version 0.3.0 do not report this."] = UNSET
     resumed_offsets: Annotated[
-        int, "Offsets that `unread` excludes, because an interrupted run has already compared them."
+        int, "Number of offsets that an earlier, interrupted run has compared. They are not in `unread`."
     ] = 0
     findings: list[LinkFindingRow]
     topics: Annotated[int, "Number of topics that were compared."]

@@ -88,7 +88,11 @@ class ClientShare(Struct):
     client_id: str
     principal: str
     host: Annotated[str, "Address of one of the client's connections."]
-    writes: Annotated[bool, "False for a consumer. Only consumers that read faster than producers write are listed."]
+    writes: Annotated[
+        bool,
+        "True for a producer, and false for a consumer. Only consumers that read faster than producers write are "
+        "listed.",
+    ]
     share: Annotated[
         float,
         "The client's share of the broker's load. A producer's share includes the cost of serving its records to "
@@ -126,8 +130,8 @@ class NodeLoad(Struct, kw_only=True):
     produce_p50_ms: Annotated[
         float | None,
         (
-            "Median time from reading a Produce request to its response. It excludes the time for which an "
-            "overloaded broker has not read the request yet."
+            "Median time from reading a Produce request to its response, excluding the time that it was queued "
+            "before being read."
         ),
     ] = None
     produce_p99_ms: Annotated[float | None, "p99 of the Produce latency. Latencies are null without such requests."] = (
@@ -293,7 +297,9 @@ class ClusterBackup(Struct):
     trash_bytes: Annotated[
         Mapping[str, int] | None, "Deleted segments that are still in the trash, by topic. Null if unknown."
     ] = None
-    cache_bytes: Annotated[Mapping[str, int] | None, "Read back from the bucket to disks. Null if unknown."] = None
+    cache_bytes: Annotated[
+        Mapping[str, int] | None, "Bytes from the bucket that are cached on the brokers' disks. Null if unknown."
+    ] = None
     without_bucket: Annotated[
         tuple[MissingBucket, ...], "Brokers that cannot use the cluster's bucket, and therefore write no backup."
     ] = ()

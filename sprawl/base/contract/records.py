@@ -154,7 +154,7 @@ class SearchRequest(Struct):
 
 class FoundRecords(Struct, kw_only=True):
     records: Sequence[FoundRecord] = ()
-    left_out: Annotated[Sequence[LeftOutRecord], "Records that cannot be read or searched, and may be matches."] = ()
+    left_out: Annotated[Sequence[LeftOutRecord], "Records that could not be read or searched, and so might match."] = ()
     held_back: Annotated[list[int], "Partitions with records after an open transaction, which are not searched."]
     unavailable: Annotated[list[int], "Partitions whose leaders do not respond. They may also contain matches."]
 

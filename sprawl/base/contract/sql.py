@@ -44,11 +44,11 @@ class SqlTopic(Struct, kw_only=True):
     may_be_outdated: Annotated[
         bool, "True if `latest()` may return an outdated value, because a newer record is unreadable."
     ] = False
-    without_fields: Annotated[
-        int, "Number of records that are null in all columns, because their values have no fields."
-    ] = 0
+    without_fields: Annotated[int, "Number of records whose values have no fields. All their columns are null."] = 0
     warnings: Annotated[Sequence[str], "All reasons why the result may not cover all records."] = ()
-    rest: Annotated[list[RestField], "Fields with values that do not fit their column, and are in the column `rest`."]
+    rest: Annotated[
+        list[RestField], "Fields with values of the wrong type for their column. These values are in the column `rest`."
+    ]
 
 
 class SqlResult(Struct):

@@ -72,8 +72,8 @@ class SchemaRefusal(Struct, frozen=True):
     subject: Annotated[str, "Subject that the topic expects."]
     reason: Annotated[
         str,
-        "The violation in the batch's first invalid record. Its location is hidden from callers to whom a field "
-        "mask applies.",
+        "Why the batch's first invalid record was rejected. The field path is omitted if a field mask applies to the "
+        "caller.",
     ]
     records: Annotated[int, "Number of invalid records in all such batches."]
     latest: Annotated[int, "Milliseconds since 1970."]

@@ -41,7 +41,7 @@ class TopicFacts(Struct, kw_only=True):
     settings: Annotated[
         Omittable[dict[str, str | None]], "The topic's own settings. Omitted if the caller may not see them."
     ] = UNSET
-    home: Annotated[Omittable[str], "For a topic of a link: the cluster that assigns the offsets."] = UNSET
+    home: Annotated[Omittable[str], "For a linked topic, the primary cluster, which assigns its offsets."] = UNSET
 
 
 class TopicDescription(TopicFacts, kw_only=True):
@@ -122,7 +122,7 @@ class ActiveTopic(TopicSummary, kw_only=True):
         "Size on the leaders' disks. This field, `records`, `newest` and the rates are null unless all leaders "
         "respond.",
     ] = None
-    records: Annotated[int | None, "Offsets between the oldest record and the end, over all partitions."] = None
+    records: Annotated[int | None, "Sum of the partitions' offset ranges, from log start to log end."] = None
     newest: Annotated[
         int | None, "Time of the newest record, in milliseconds since 1970. Null if there are no records."
     ] = None
@@ -230,7 +230,7 @@ class TableOfTopic(Struct):
     query: Annotated[str | None, "DuckDB query for the newest rows."] = None
     rest: Annotated[
         list[RestField] | None,
-        "The top 100 fields by number of values that were stored in `rest` because they match no column.",
+        "The 100 fields that most often matched no column, so that their values were stored in `rest`.",
     ] = None
 
 

@@ -426,7 +426,7 @@ def translated(url: str, key: str) -> Iterator[None]:
             "Grant read and write permission to the user that runs the broker (chown, chmod)",
         ) from error
     except IsADirectoryError as error:
-        raise InvalidKey(f"{key} in {url} is a directory: it has objects in it", "Choose another") from error
+        raise InvalidKey(f"{key} in {url} is a directory that contains other objects", "Choose another") from error
     except OSError as error:
         if is_full(error):
             raise StoreUnavailable(

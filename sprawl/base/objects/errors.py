@@ -39,8 +39,8 @@ class NotFound(StoreError):
     def __init__(self, where: str) -> None:
         super().__init__(
             f"object {where} does not exist",
-            "The bucket is unmounted or at another location, the object was deleted, or its upload did not finish. "
-            "Check with `sprawl-admin tier status` and `tier verify`",
+            "The object was deleted, its upload did not finish, or the bucket is unmounted or has moved. Check with "
+            "`sprawl-admin tier status` and `tier verify`",
         )
 
 

@@ -84,8 +84,8 @@ async def _only_winner(store: ObjectStore, header: str, put: Callable[[int], Awa
         raise StoreUnavailable(f"{store.url} rejected all of {_WRITERS} simultaneous puts with {header}")
     if len(winners) > 1:
         raise Unsupported(
-            f"{store.url} accepted {len(winners)} of {_WRITERS} simultaneous puts with {header}, although only one "
-            "can meet the condition: brokers could overwrite each other's records",
+            f"{store.url} accepted {len(winners)} of {_WRITERS} simultaneous puts with {header}, but should accept "
+            "only one. Brokers could overwrite each other's records",
             OTHER_STORE,
         )
     return winners[0]

@@ -283,7 +283,8 @@ _ANSWERS: Final[tuple[tuple[Callable[[_S3Refusal], bool], Callable[[_S3Refusal],
     (
         lambda it: it.code in _CANNOT or it.status == 501,
         lambda it: Unsupported(
-            f"{it.url} does not support {it.asked.action} as the tier needs it ({it.said})", OTHER_STORE
+            f"{it.url} does not support {it.asked.action} in the form that the cloud tier requires ({it.said})",
+            OTHER_STORE,
         ),
     ),
     (

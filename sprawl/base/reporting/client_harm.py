@@ -205,7 +205,12 @@ class ClientHarm:
                 state = f"expires in {days:.1f} days" if days > 0 else "has expired"
                 cause = f"the certificate of client {certificate.client_id} ({principal} on {host}) {state}"
                 subject = Subject(SubjectType.CLIENT, f"{principal} on {host}")
-                yield ActiveCondition(subject, days, cause, "renew it, or the client is locked out")
+                yield ActiveCondition(
+                    subject,
+                    days,
+                    cause,
+                    "renew the certificate before it expires, or the client will be unable to connect",
+                )
 
 
 def _condition(key: _HarmKey, counts: _HarmCounts, total: int) -> ActiveCondition:

@@ -185,7 +185,7 @@ def _capacity(attribution: LoadAttribution, surplus: float, brokers: int) -> Loa
     where = " on another volume" if attribution.limit is LoadLimit.DISK else ""
     if brokers == 1:
         return LoadCause(kind=LoadCauseKind.CAPACITY, cause=cause, step=f"add 1 broker{where}")
-    step = f"move {surplus:.0%} of the broker's traffic to other brokers, adding one{where} if they are busy too"
+    step = f"move {surplus:.0%} of the broker's traffic to other brokers, or add a broker{where} if no move helps"
     return LoadCause(kind=LoadCauseKind.CAPACITY, cause=cause, step=step, command="sprawl-admin balancer plan")
 
 

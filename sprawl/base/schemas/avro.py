@@ -51,7 +51,7 @@ class AvroCodec:
             raise SchemaError("it is nested too deeply") from None
         if source.left:
             raise SchemaError(
-                f"{source.left:,} bytes are left over, so it was not written with the schema that it refers to"
+                f"{source.left:,} bytes are left over after decoding, so the record does not match its schema"
             )
         return value, ""
 

@@ -23,7 +23,9 @@ _MAX_BY_JSON: Final = 64
 class TooManyValues(SchemaError):
     def __init__(self, reason: str = "") -> None:
         limit = f"{LARGEST_DECODED >> 20} MiB"
-        super().__init__(reason or f"it has so many values that decoding would take more than {limit} of memory")
+        super().__init__(
+            reason or f"decoding would take more than {limit} of memory, because the record has too many values"
+        )
 
 
 def object_size(names: Iterable[str]) -> int:

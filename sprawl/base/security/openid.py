@@ -118,8 +118,8 @@ class OpenIdProvider:
             raise CodeRefused("the provider has not verified the email address that identifies the user")
         if groups_in(claims, f"_claim_names.{self.rules.groups_claim}"):
             raise CodeRefused(
-                f"{user.name!r} has too many groups for a token: let the provider send only those of this application, "
-                "or set sprawl.oauthbearer.groups.claim.name to another claim, or to nothing"
+                f"{user.name!r} has too many groups for a token: configure the provider to send only this "
+                "application's groups, or change or clear sprawl.oauthbearer.groups.claim.name"
             )
         if not is_complete and self.rules.groups_claim and groups_in(claims, self.rules.groups_claim) is None:
             return replace(user.principal, groups=frozenset({UNKNOWN_GROUPS}))

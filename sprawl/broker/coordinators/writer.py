@@ -363,7 +363,7 @@ def _settling(settle: Done, apply: Apply) -> Done:
             try:
                 apply()
             except BaseException:
-                message = "the decision was written, but the coordinator failed and is reloading its state"
+                message = "the change was written, but the coordinator failed and is reloading its state"
                 settle(ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, message))
                 raise
         settle(error)

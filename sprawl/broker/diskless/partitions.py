@@ -552,7 +552,7 @@ class DisklessPartitions:
         except (ClientError, TimeoutError, LeaderReplaced) as problem:
             raise ApiError(
                 ErrorCode.REQUEST_TIMED_OUT,
-                f"the deletion is not durable yet, and may be lost in a leader change (retry it): {problem}",
+                f"the deletion is not durable yet, and a leader change could undo it; retry the request: {problem}",
             ) from problem
 
 

@@ -177,8 +177,8 @@ class StoredNode:
             raise ConfigError(
                 "log.dirs",
                 root,
-                f"has files that this start would delete, such as {foreign[0]}. With sprawl.diskless.node=true, use an "
-                "empty directory.",
+                f"has files that the broker would delete at startup, such as {foreign[0]}. With "
+                "sprawl.diskless.node=true, use an empty directory.",
             )
         files.write_atomic(f"{root}/{CACHE_FILE}", b"A start replaces this directory by what is in the object store.\n")
 

@@ -464,5 +464,8 @@ async def _number_at(store: ObjectStore, key: str, etag: str | None = None) -> i
     """Raises `StoreError`."""
     raw = bytes(await store.get(key, etag=etag))
     if not raw.isdigit():
-        raise Corrupt(f"{key} in {store.url} is not a number", "Write the number of the journal's first object into it")
+        raise Corrupt(
+            f"{key} in {store.url} is not a number",
+            "Repair the object, which must contain the number of the journal's first object",
+        )
     return int(raw)

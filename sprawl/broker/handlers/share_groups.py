@@ -298,7 +298,7 @@ class ShareGroupHandlers(ApiHandlers):
             results = await self._coordinator.delete_share_offsets(request.group_id, wanted)
         except ApiError as refusal:
             return DeleteShareGroupOffsetsResponse(error_code=int(refusal.code), error_message=refusal.message)
-        missing = ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the group has no offsets of this topic")
+        missing = ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the group has no offsets for this topic")
         response = DeleteShareGroupOffsetsResponse()
         for name in names:
             answer = DeleteShareGroupOffsetsResponseTopic(topic_name=name)

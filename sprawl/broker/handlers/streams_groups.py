@@ -185,7 +185,7 @@ class StreamsGroupHandlers(ApiHandlers):
         """Rejects descriptions, as Kafka does without a plugin that stores them."""
         try:
             self._must(context, Operation.READ, request.group_id)
-            raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "this broker does not store descriptions of topologies")
+            raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "this broker does not store topology descriptions")
         except ApiError as refusal:
             return StreamsGroupTopologyDescriptionUpdateResponse(
                 error_code=int(refusal.code), error_message=refusal.message
@@ -225,10 +225,13 @@ def check_heartbeat(request: StreamsGroupHeartbeatRequest) -> None:
         (joins and any(kinds), "a joining member must own no tasks"),
         (joins and request.topology is None, "a joining member needs a topology"),
         (not joins and request.topology is not None, "only a joining member sends a topology"),
-        (len({kind is None for kind in kinds}) > 1, "it must include all three kinds of tasks, or none"),
+        (
+            len({kind is None for kind in kinds}) > 1,
+            "active, standby and warm-up tasks must be sent together, or not at all",
+        ),
         (
             any(subtopology.source_topic_regex for subtopology in subtopologies),
-            "regular expressions of topics are not supported",
+            "regex topic subscriptions are not supported",
         ),
         (epoch == LEAVING_FOR_A_WHILE and request.instance_id is None, "only a static member can leave temporarily"),
         (epoch < LEAVING_FOR_A_WHILE, f"{epoch} is not a member epoch"),

@@ -124,7 +124,7 @@ class RecordReader:
             for record in self.visible(records[len(shown) :]):
                 size = size_of(record)
                 if not budget.take(size):
-                    problem = f"its {size:,} bytes do not fit into this response: request fewer records"
+                    problem = f"the record ({size:,} bytes) does not fit into this response: request fewer records"
                     record = LeftOut(
                         record.offset, record.offset + 1, record.timestamp, LeftOutCause.TOO_LARGE, problem
                     )

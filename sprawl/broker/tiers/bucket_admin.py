@@ -140,8 +140,8 @@ class BucketAdmin:
         image = self._quorum.image
         if diskless := sorted(name for name in image.topics if topic_settings(image, name).is_diskless):
             raise _rejected(
-                f"these diskless topics have their records in the lost bucket only: {some_names(diskless)}. Delete "
-                "them first, and create them again after the reset"
+                f"these diskless topics had records only in the lost bucket: {some_names(diskless)}. Delete them "
+                "first, and create them again after the reset"
             )
         answers = await self._calls.ask(RESET_EFFECTS, NoQuery())
         rows = {(row.topic, row.partition): row for row in answers.rows()}
@@ -158,7 +158,9 @@ class BucketAdmin:
             warnings.append(f"the loss is unknown for {unknown} partitions, because no leader has reported it")
         kept = (find_kept(image, topic_id) for topic_id, _ in self._catalogs.keys())  # noqa: SIM118 - not a mapping
         if deleted := sorted({topic.name for topic in kept if topic is not None}):
-            warnings.append(f"deleted topics that can still be undeleted lose records too: {some_names(deleted)}")
+            warnings.append(
+                f"these deleted topics, which could still be undeleted, also lose records: {some_names(deleted)}"
+            )
         if tables := sorted(name for name in image.topics if topic_settings(image, name).has_table):
             warnings.append(f"tables in the lost bucket are rebuilt from the remaining records: {some_names(tables)}")
         return BucketChange(url, False, [rows[place] for place in sorted(rows)], warnings)

@@ -89,7 +89,7 @@ class OwedMarkers:
 
         def stored() -> None:
             if debt not in self._decisions:
-                log.info("%s: the outcome of its transaction is kept for the deleted topic %s", *debt)
+                log.info("%s: keeping the transaction's outcome in case topic %s is undeleted", *debt)
                 self._decisions[debt] = narrowed
                 self._send(debt)
             markers.written(partitions)

@@ -96,7 +96,7 @@ class TransactionStateMachine:
             new = TransactionMetadata(fresh_id, 0, timeout_ms, TransactionStatus.EMPTY, now_ms)
             return self._propose(new)
         if current.is_decided:
-            raise _busy("the markers of the last transaction are not all written")
+            raise _busy("the markers of the previous transaction are still being written")
         if self.is_former:
             return self._propose(self._aborted(current, NO_EPOCH, fresh_id, now_ms, is_fence=True))
         repeated = claimed is not None and _is_previous(current, claimed)
@@ -140,7 +140,7 @@ class TransactionStateMachine:
         if latest is None:
             raise _unknown(identity)
         if latest.is_decided:  # checked before the identity, because the producer may already have the next one
-            raise _busy("the markers of the last transaction are not all written")
+            raise _busy("the markers of the previous transaction are still being written")
         _check_identity(identity, latest)
         written = self._written
         if written is not None and written.status is TransactionStatus.ONGOING and partitions <= written.partitions:
@@ -167,7 +167,7 @@ class TransactionStateMachine:
             raise _unknown(identity)
         _check_identity(identity, current)
         if current.is_decided:
-            raise _busy("the markers of the last transaction are not all written")
+            raise _busy("the markers of the previous transaction are still being written")
         return partitions - current.partitions
 
     # EndTxn
@@ -279,7 +279,7 @@ class TransactionStateMachine:
 
     def _check_idle(self, current: TransactionMetadata) -> None:
         if self._writes or current.is_decided:
-            raise _busy("the last request or transaction is not finished")
+            raise _busy("the previous request or transaction is still in progress")
 
 
 def _raised(current: TransactionMetadata, *, commit: bool, fresh_id: int | None, now_ms: int) -> TransactionMetadata:

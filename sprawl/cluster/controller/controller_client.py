@@ -172,8 +172,7 @@ class AnyController:
 def _unseen(topic: str) -> ApiError:
     return ApiError(
         ErrorCode.REQUEST_TIMED_OUT,
-        f"Topic {topic} was created, but is not in the broker's metadata. Either the metadata is lagging or the topic "
-        "was deleted again: retry.",
+        f"Topic {topic} was created, but is not in the broker's metadata yet, or has since been deleted: retry.",
     )
 
 

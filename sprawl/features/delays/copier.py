@@ -361,7 +361,10 @@ class DelayCopier:
         deadline = self._runtime.clock.monotonic() + _SLOW_DISK_SECONDS
         while plan.waiting.is_behind:
             if self._runtime.clock.monotonic() >= deadline:
-                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, "the leader's disk is too slow for the index: check it")
+                raise ApiError(
+                    ErrorCode.KAFKA_STORAGE_ERROR,
+                    "the leader's disk is too slow to index delayed records: check the disk",
+                )
             await sleep(_PACE)
 
     async def _piece(self, partition: Partition, first: int, until: int) -> tuple[int, LogRead]:

@@ -98,7 +98,7 @@ class ErasureFeature(OptionalFeature):
                         await search_bucket(findings, tier.second_region.store, "second region", key, set)
                 await self._tiers.verify_buckets()
             case KeySearchStep.BUCKETS if config.remote_storage_enable:
-                findings.record_gap("the tier was not searched, because this broker lacks its settings")
+                findings.record_gap("the cloud tier was not searched, because it is not configured on this broker")
             case KeySearchStep.TABLE:
                 await self._search_table(findings, topic, is_written=config.sprawl_table_mode != "off")
             case KeySearchStep.BUFFERS:

@@ -87,7 +87,7 @@ class KeyFindings:
                     self.record_gap(f"{name} cannot be read: {problem}")
             if attempt and not vanished:
                 return
-        self.record_gap(f"files such as {vanished} are replaced faster than they are searched: try again")
+        self.record_gap(f"files such as {vanished} were replaced during the search: try again")
 
     async def search_pieces(self, file: SearchedFile, pieces: AsyncIterator[Buffer]) -> None:
         """Takes a file whose batches may span its pieces. Raises `ProtocolError`."""

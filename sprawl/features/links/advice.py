@@ -88,7 +88,7 @@ def _before_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Li
     elif mattering := [finding for finding in findings if finding.weight.matters]:
         text = f"Before you move consumers, review the findings: {first_of(mattering)}."
     else:
-        text = "Before you move consumers, use `link verify`: the content of the records is not compared yet."
+        text = "The records have not been compared yet. Run `link verify` before you move consumers."
     return LinkAdvice(f"{text} {_TO_FORWARD}", LinkAction.FORWARD)
 
 
@@ -117,7 +117,7 @@ def _after_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Lin
         if link.groups_at_source:
             return LinkAdvice(f"Move the consumers of {some_names(sorted(link.groups_at_source))} to this cluster.")
         if link.has_warnings:
-            return LinkAdvice("See the warnings: consumers may still read at the source.")
+            return LinkAdvice("Consumers may still be reading from the source; see the warnings.")
     if not link.has_promoted or any(mirror.topic not in link.excluded for mirror in link.mirrors):
         return LinkAdvice("Some topics have stopped mirroring. `link failover` converts them to ordinary topics.")
     if obstacles := stopping(findings, MoveStep.DELETE):

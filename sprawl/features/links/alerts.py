@@ -85,7 +85,7 @@ def link_left_behind(feature: LinksFeature) -> Conditions:
     Level.WARNING,
     headline="Link {name} is incomplete",
     expr="sprawl_link_findings > 0",
-    summary="Link $link is not copying part of its source. See sprawl-admin link verify.",
+    summary="Link $link is not copying all of its source's data. See sprawl-admin link verify.",
 )
 def link_differs(feature: LinksFeature) -> Conditions:
     """Clients that migrate now could skip records, because the link has been unable to copy part of [the source

@@ -487,7 +487,7 @@ class GroupFollower:
             key = SharePartitionKey(group, topic.id, at.partition)
             return first_unfinished(position.offset, await read_record_states(self._source, key, position.leader_epoch))
         except (ApiError, ClientError) as problem:
-            log.debug("share group %s may get its last records of %s again: %s", group, at.topic, problem)
+            log.debug("share group %s may receive its most recent records of %s again: %s", group, at.topic, problem)
             if isinstance(problem, ApiError) and problem.code is ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
                 self._reads_states = False
             return position.offset

@@ -97,7 +97,9 @@ class CallersTopics:
     def similar(self, name: str) -> str:
         matches = get_close_matches(name, list(self.names()), 1)
         return (
-            f'Did you mean the topic "{matches[0]}"?' if matches else "There is no such topic, or you may not see it."
+            f'Did you mean the topic "{matches[0]}"?'
+            if matches
+            else "The topic does not exist, or you are not authorized to describe it."
         )
 
     def _may_see(self, name: str) -> bool:

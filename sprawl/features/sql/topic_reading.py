@@ -74,7 +74,7 @@ _MIN_PART: Final = 0.05
 """Part of the limit that is worth another look for the time since which so many records exist."""
 _SECONDS: Final = 15.0
 """Time after which a query reads no further back. It reads the first records also on a busy machine."""
-_HIDDEN_FIELDS: Final = "its files have fields that you may not see"
+_HIDDEN_FIELDS: Final = "its files contain fields that are masked for you"
 
 
 @dataclass(frozen=True, slots=True)

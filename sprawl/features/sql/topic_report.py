@@ -94,7 +94,7 @@ class QueriedTopic:
         if self.drops_invalid:
             yield "its table drops unreadable records without counting them"
         if self.has_old_versions:
-            yield f"the join counts old versions of keys, too: latest({self.name}) has only the newest ones"
+            yield f"the join includes old versions of each key: use latest({self.name}) for only the newest"
 
     def _changed_values(self) -> Iterator[str]:
         rows = self.rows
@@ -108,7 +108,7 @@ class QueriedTopic:
         if rows.key_problem:
             yield f"latest() may count one key as several: {rows.key_problem}"
         if rows.has_hidden_fields:
-            yield "fields that you may not see are hidden"
+            yield "masked fields are hidden"
         if rows.has_unresolved_versions:
             yield "records with masked fields are decoded with their writer's schema version, not with the latest one"
         if self.registry_problem:

@@ -53,10 +53,7 @@ def table_run(
         bool,
         Option(
             "--drop-lost",
-            help=(
-                "Delete rows whose records an unclean election removed. Without this flag, the command exits in that "
-                "case."
-            ),
+            help=("Delete rows whose records were lost in an unclean leader election, instead of exiting."),
         ),
     ] = False,
     retention: Annotated[

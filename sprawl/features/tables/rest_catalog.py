@@ -63,7 +63,9 @@ class RestCatalog:
     async def answer(self, method: str, path: str, query: str = "") -> Mapping[str, Any]:
         """`path` begins after `/v1/`. Raises `CatalogError`, `StoreError`."""
         if method not in ("GET", "HEAD"):
-            raise CatalogError(403, "ForbiddenException", "tables of topics are written by the cluster only")
+            raise CatalogError(
+                403, "ForbiddenException", "the catalog is read-only, because only the cluster writes these tables"
+            )
         match [unquote(part) for part in path.strip("/").split("/")]:
             case ["config"]:
                 return {"defaults": await self._reader_settings(), "overrides": {}, "endpoints": list(_READS)}
@@ -99,7 +101,9 @@ class RestCatalog:
                     "config": {},
                 }
         raise CatalogError(
-            404, "NoSuchTableException", f"there is no table {namespace}.{topic}, or you may not read it"
+            404,
+            "NoSuchTableException",
+            f"table {namespace}.{topic} does not exist, or you are not authorized to read it",
         )
 
 

@@ -101,4 +101,8 @@ class TableDeletions:
             try:
                 await self._runtime.in_thread(lambda: self._runtime.files.write_atomic(self._path, content))
             except OSError as problem:
-                log.warning("%s: %s; a table may outlive its topic if all brokers stop", self._path, problem)
+                log.warning(
+                    "%s: %s; if all brokers stop now, the table of a deleted topic may be left behind",
+                    self._path,
+                    problem,
+                )

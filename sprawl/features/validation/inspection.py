@@ -125,7 +125,7 @@ def _fault_of(
         framed = Framed(0, bytes(stored))
         use = SchemaUse(topic, rule, None)
         if not rule.checks_content or rule.strategy is not SubjectStrategy.TOPIC:
-            return use.subject(), FaultReason("it has no schema ID: send it with a serializer of the schema registry")
+            return use.subject(), FaultReason("it has no schema ID: produce it with a schema registry serializer")
     inspection.used.add(use)
     verdict = verdicts.get(use)
     reason = None if verdict is None else _reason_of(framed, verdict, inspection)

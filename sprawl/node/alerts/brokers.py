@@ -169,7 +169,10 @@ def clock_wrong(watch: WatchedNode) -> Conditions:
     ahead = clock.ahead_ms
     step = "set the clock, and enable NTP"
     if ahead is None:
-        cause = "no majority of the brokers agrees on the time, or the others are offline, so retention is suspended"
+        cause = (
+            "retention is suspended, because the brokers' clocks disagree or too few brokers are online to confirm "
+            "the time"
+        )
         step = f"start or unregister the brokers that are offline; {step}"
     elif clock.memory is not None:
         cause = (

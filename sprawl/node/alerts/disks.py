@@ -91,8 +91,8 @@ def disk_slow(watch: WatchedNode) -> Conditions:
     for disk in watch.services.disks.slow_disks():
         if disk.stepped_aside_ms is None:
             state = (
-                "The broker is still in its ISRs, because it can leave them only if the metadata quorum is "
-                "available and all brokers run 0.3.0 or newer"
+                "The broker is still in its ISRs, because leaving them requires a metadata quorum and version 0.3.0 "
+                "or newer on all brokers"
             )
         else:
             state = (

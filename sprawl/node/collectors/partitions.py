@@ -179,7 +179,7 @@ def measure_upkeep(registry: Registry, cleaner: Cleaner, scrubber: Scrubber) -> 
         registry.counter(name, text, read)
     registry.gauge(
         "kafka_log_logcleanermanager_uncleanable_partitions_count",
-        "Logs that compaction skips for a while after a failure.",
+        "Logs whose compaction is temporarily suspended after a failure.",
         lambda: cleaner.set_aside,
     )
     registry.gauge(

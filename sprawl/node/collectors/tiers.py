@@ -74,7 +74,7 @@ class TierMetrics:
         registry.gauge("sprawl_tier_cache_bytes", "Bytes of the cache on disk.", lambda: tiering.cached_bytes)
         registry.counter(
             "sprawl_tier_records_refused_total",
-            "Records from former leaders that were ignored in the tier's catalog topic.",
+            "Records in the tier's catalog topic that were ignored because a former leader wrote them.",
             lambda: tiering.catalogs.refused,
         )
         for name, text, of in (

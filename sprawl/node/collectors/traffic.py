@@ -252,7 +252,12 @@ _MAXIMUM: Final = 100
 _KAFKAS: Final = (
     (QuotaKey.PRODUCED_BYTES, "produce", "byte_rate", "Bytes per second from producers with quotas."),
     (QuotaKey.FETCHED_BYTES, "fetch", "byte_rate", "Bytes per second to consumers with quotas."),
-    (QuotaKey.REQUEST_TIME, "request", "request_time", "Percent of a core for requests of clients with quotas."),
+    (
+        QuotaKey.REQUEST_TIME,
+        "request",
+        "request_time",
+        "Request processing time of clients with quotas, as a percentage of one core.",
+    ),
 )
 """Quotas with their types in Kafka's metrics, such as `kafka.server:type=Produce,user=ann,client-id=shop`."""
 

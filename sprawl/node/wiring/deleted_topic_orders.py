@@ -330,7 +330,7 @@ def _purge(topic_id: UUID, context: DecisionContext) -> list[MetadataRecord]:
 
 
 def _changed_meanwhile() -> ApiError:
-    message = "Another request has undeleted or purged the topic, or is doing so: see `topic list --deleted`."
+    message = "Another request has already started to undelete or purge the topic: see `topic list --deleted`."
     return ApiError(ErrorCode.REASSIGNMENT_IN_PROGRESS, message)
 
 

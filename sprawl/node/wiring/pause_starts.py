@@ -100,7 +100,8 @@ class PauseStarts:
                 await self._save_log_ends(group_id, partitions)
         except (TimeoutError, ApiError) as problem:
             log.info(
-                "group %s: cannot save its start offsets, so a pause will use the log end offsets at that time: %r",
+                "group %s: cannot save the offsets at which its members started, so after a pause, uncommitted "
+                "partitions resume where the log ended when the pause began: %r",
                 group_id,
                 problem,
             )

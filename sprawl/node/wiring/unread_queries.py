@@ -79,7 +79,7 @@ class UnreadQueries:
                     await self._facts(part) async for part in cooperatively(query.questions, _QUESTIONS_PER_ITERATION)
                 ]
         except TimeoutError:
-            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the records could not be read in time") from None
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "reading the records timed out") from None
 
     async def open_transactions(self, requester: Requester, query: ProducersQuery) -> list[OpenTransaction]:
         """Returns the unfinished transactions of some producers, as far as this node coordinates them."""

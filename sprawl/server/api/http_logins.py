@@ -152,7 +152,7 @@ class HttpLogins:
         for groups in (person.groups, self._admission.groups_in_use(person.groups)):
             if len(json.dumps(list(groups))) <= _GROUP_BYTES:
                 return self._new_session(person.name, groups, headers)
-        raise NotAdmitted(f"the user's groups that appear in ACLs exceed {_GROUP_BYTES} bytes: use fewer groups")
+        raise NotAdmitted(f"the names of the user's ACL groups exceed {_GROUP_BYTES} bytes in total: use fewer groups")
 
     def is_encrypted(self, headers: Mapping[str, str]) -> bool:
         """Returns True if the client speaks TLS, with this node or with a proxy."""

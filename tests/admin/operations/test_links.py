@@ -115,7 +115,7 @@ def test_consumers_may_move_at_any_time_only_if_everything_is_known_to_be_equal(
         return str(described(LINK, nodes, (), findings, all_compared_ms)["next_step"]["text"])
 
     assert text([], 1).startswith("Move consumers at any time.")
-    assert "the content of the records is not compared yet" in text([], None)
+    assert "The records have not been compared yet" in text([], None)
     for kind in FindingKind:
         finding = LinkFinding.of(kind, "topic other", "has something", topics=("other",))
         assert text([finding], 1).startswith("Move consumers") is not finding.weight.matters

@@ -81,7 +81,7 @@ async def test_a_topic_refuses_contents_that_it_cannot_check_and_takes_large_one
         for name, configs in (("ids", by_id), ("contents", {**by_id, "sprawl.schema.content.validation": "true"})):
             await posted(api, "/v1/topics", {"name": name, "configs": configs})
             schema, _ = await register(api, f"{name}-value", {"type": "array"}, "JSON")
-        for count, reason in ((2_000_000, "so many values"), (6_000_000, "when decompressed")):
+        for count, reason in ((2_000_000, "too many values"), (6_000_000, "when decompressed")):
             record = None, framed(schema, b"[" + b"{}," * count + b"{}]")
             answer = await send(api, "contents", record)
             assert (answer.error_code, reason in answer.error_message) == (ErrorCode.INVALID_RECORD, True)

@@ -35,5 +35,5 @@ async def test_a_batch_that_expands_much_is_loaded_in_pieces(tmp_path, caplog):
 
 
 def test_json_with_millions_of_objects_is_not_parsed():
-    with pytest.raises(ValueError, match="so many values"):
+    with pytest.raises(ValueError, match="too many values"):
         parse_stored(json.dumps([{}] * 2 * MEGABYTE).encode())

@@ -55,7 +55,7 @@ async def test_hidden_fields_are_hidden_before_the_query_begins(tmp_path: Path) 
         status, found = await api.ask("POST", "/v1/sql", {"query": query})
         assert status == 200, found
         assert (status, found["rows"]) == (200, [["Ada", "•••", None], ["Bob", "•••", None], [None, None, "•••"]])
-        assert found["notes"][0].endswith("; fields that you may not see are hidden.")
+        assert found["notes"][0].endswith("; masked fields are hidden.")
         status, found = await api.ask("POST", "/v1/sql", {"query": "SELECT card::INT FROM customers"})
         assert (status, "41" in found["detail"]) == (400, False)
 
@@ -92,7 +92,7 @@ async def test_a_join_with_the_latest_records_counts_each_key_once(tmp_path: Pat
         assert answer["rows"] == [["moved", "Oslo"], ["ö", "Bonn"]]
         assert [topic["warnings"] for topic in answer["topics"]] == [[], []]
         _, answer = await api.ask("POST", "/v1/sql", {"query": join.format("shop.customers-v1")})
-        assert "the join counts old versions of keys" in answer["notes"][1]
+        assert "the join includes old versions of each key" in answer["notes"][1]
         query = "SELECT city FROM latest('shop.customers-v1') WHERE kafka.key = 'ö'"
         assert (await api.ask("POST", "/v1/sql", {"query": query}))[1]["rows"] == [["Bonn"]]
 

@@ -151,7 +151,7 @@ def _problem_of_name(entry: AclEntry) -> str:
     if name == ANY_NAME:
         return "the prefix * matches only names that begin with *" if entry.pattern is Pattern.PREFIXED else ""
     if not name or name != name.strip():
-        return f"{name!r}: the name of a {word(entry.type)} is empty, or has blanks around it"
+        return f"{name!r}: the name of a {word(entry.type)} is empty, or has leading or trailing whitespace"
     if ANY_NAME in name:
         prefix = name.partition(ANY_NAME)[0]
         remedy = f"to match all names that begin with {prefix}, use {prefix} with --prefixed"

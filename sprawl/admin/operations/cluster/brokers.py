@@ -87,7 +87,7 @@ async def _obstacle(cluster: ClusterQueries, broker: int, placed: list[Placed]) 
     try:
         return await drain_obstacles.obstacle_of(cluster, broker, placed)
     except ClusterRefusedError as problem:
-        return f"no replicas are moving, and the reason cannot be read: {problem}"
+        return f"no replicas are moving, and the cause could not be determined: {problem}"
 
 
 async def check_drain(cluster: ClusterQueries, leaving: Sequence[int]) -> list[Placed]:

@@ -86,7 +86,7 @@ class FilePlan:
         if not only_removes(step):
             return ""
         if place := unread_place(self._files, step):
-            return f"not declared in the files, unless it is in {place}, which was skipped"
+            return f"not declared in the files that were read, but possibly in the skipped {place}"
         return "" if self._prune else _NEEDS_PRUNE
 
     async def _put_in_order(self, taken: Sequence[PlanStep]) -> None:

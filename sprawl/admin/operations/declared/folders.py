@@ -86,7 +86,7 @@ class _DocumentReader:
         elif (_looks_ours(text) and "values" not in path.stem) or self._is_final(name, content):
             self.add(name, content)
         else:
-            self.files.skip(name, "the file is neither in Sprawl's format nor a resource of Kubernetes", DeclaredKind)
+            self.files.skip(name, "the file is neither in Sprawl's format nor a Kubernetes resource", DeclaredKind)
 
     def _is_final(self, name: str, content: bytes) -> bool:
         """Returns True if the file can be read, and has no placeholder in what it declares."""

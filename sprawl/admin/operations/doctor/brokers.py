@@ -78,7 +78,7 @@ def check_brokers(facts: Facts) -> Iterator[Finding]:
 
 def _if_gone(facts: Facts, broker: int) -> str:
     if any(broker in place.replicas for place in facts.placed):
-        return "If it stays offline, spare brokers rebuild its replicas after sprawl.rebuild.grace.ms"
+        return "If it stays offline, its replicas are rebuilt on other brokers after sprawl.rebuild.grace.ms"
     return f"It has no replicas. If it is lost permanently, remove it with `sprawl-admin broker unregister {broker}`"
 
 

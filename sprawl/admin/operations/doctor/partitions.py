@@ -53,7 +53,7 @@ def check_leaders(facts: Facts) -> Iterator[Finding]:
     if not offline:
         return
     homes = {broker for place in offline for broker in place.replicas}
-    step = f"find out why the replicas cannot be opened, in the log of {brokers_named(homes)}"
+    step = f"the replicas cannot be opened: check the log of {brokers_named(homes)}"
     if facts.controller == NO_CONTROLLER:
         step = f"restore the controller first; if no leader is elected then, read the log of {brokers_named(homes)}"
     recovery = bring_back(facts, homes & facts.away) if homes & facts.away else Recovery(step)

@@ -222,8 +222,8 @@ class _CurePlanner:
         effects = [
             f"up to {sum(unread.values()):,} records that were processed but not committed are consumed again",
             (
-                "a librdkafka client keeps a partition paused if it is assigned the same partition again; in that "
-                "case, restart it"
+                "if the consumer uses librdkafka and has paused the partition, restart it, because the pause "
+                "survives a rejoin"
             ),
         ]
         if at_risk := sum(unread[part] for part in parts if commits.get(part, -1) < starts[part]):

@@ -269,9 +269,7 @@ async def _verdicts_on(cluster: ClusterQueries, name: str) -> tuple[list[Verdict
         return [], "no broker of version 0.3.0 or later is reachable over HTTP from this host"
     return (
         verdicts,
-        ""
-        if verdicts
-        else "the coordinator has not seen the group consume any topic that you are authorized to describe",
+        "" if verdicts else "the group has not consumed any topic that you are authorized to describe",
     )
 
 

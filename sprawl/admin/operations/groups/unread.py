@@ -55,8 +55,8 @@ class TopicReaders:
         settings = (await topic_settings(self._cluster, [topic], [_POLICY])).get(topic, {})
         if "compact" in split_list(settings.get(_POLICY, "")):
             message = (
-                f"{topic} is compacted: old values stay in their partitions, where new values and tombstones of their "
-                "keys no longer replace them. `topic erase` removes a key from all partitions"
+                f"{topic} is compacted: if a key moves to another partition, its old value is never compacted away. "
+                "`topic erase` removes a key from all partitions"
             )
             warnings.append(UnreadWarning(None, None, message))
         return warnings

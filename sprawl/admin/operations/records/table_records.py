@@ -177,7 +177,7 @@ def _object(text: str, title: str) -> dict[str, Any]:
     if isinstance(parsed, dict):
         return parsed
     cut = ", because a spreadsheet has truncated it" if len(text) >= _SPREADSHEET else ""
-    raise LineError(f"the cell {title!r} is not a JSON object{cut}: delete this column to use only the other columns")
+    raise LineError(f"the cell {title!r} is not a JSON object{cut}: correct it, or delete this column")
 
 
 def _of_row(row: Mapping[str, str], schema: Mapping[str, SchemaField]) -> dict[str, Any]:

@@ -85,12 +85,7 @@ async def undo_notes(cluster: ClusterQueries, names: Sequence[str]) -> list[str]
         kept_ms = min([int(await setting_of(cluster, "broker", node, _KEPT_MS) or 0) for node in answering], default=0)
         return [await _undo_note(cluster, name, kept_ms) for name in names]
     except ClusterRefusedError:  # a user may have the right to delete a topic, but not to read settings
-        return [
-            (
-                "`topic undelete NAME` undoes a deletion while `topic list --deleted` shows the topic; after that, "
-                "it is permanent"
-            )
-        ]
+        return [("`topic undelete NAME` can restore the topic for as long as `topic list --deleted` shows it")]
 
 
 async def _undo_note(cluster: ClusterQueries, name: str, kept_ms: int) -> str:

@@ -239,7 +239,7 @@ class TopicCase:
         if self.has_moved:
             cause += "the group reads other topics"
         else:
-            cause += f"the group has never run for long, and does not set {MAX_DELAY}"
+            cause += f"the group has only run briefly, and does not set {MAX_DELAY}"
         if not any(part.lag.arrivals is not None and part.lag.arrivals.rates[0] for part in self.behind):
             return self.says(VerdictKind.IDLE, Level.OK, cause)
         step = f"start a consumer of {self.topic}, which still receives records, or delete the group if it is unused"

@@ -188,10 +188,7 @@ class LossCase:
         alike = [loss for _, loss in memory.passed.values() if loss.reason is latest.reason]
         cause = latest.reason.sentence(alike)
         if latest.reason is LossReason.COMPACTED:
-            step = (
-                "consumers that keep state by key still have the deleted keys: clear their state, and reread "
-                f"{case.topic}"
-            )
+            step = f"stateful consumers may still hold the deleted keys: clear their state, and reread {case.topic}"
             return self._says(VerdictKind.LOST, cause, step)
         cause += f", {duration_text(self._now - at)} ago"
         starts = {part.lag.partition: part.lag.start for part in case.partitions}

@@ -88,7 +88,9 @@ class TierBucket:
         try:
             members = [member async for member in self.pages.walk(key, [entry])]
         except LostPage as problem:
-            log.warning("%s-%d: the segments of a page will be deleted as orphans: %s", *key, problem)
+            log.warning(
+                "%s-%d: cannot read a catalog page, so its segments will be deleted later as orphans: %s", *key, problem
+            )
             return []
         names = [SegmentName.of(key, member.segment) for member in members if member is not entry]
         return None if await self.references.of(names) else members

@@ -358,8 +358,7 @@ class BucketFence:
         known, etag = await _read_stamp(self.store, stamps.directory_id)
         if not stamps.check(known, self.store.url):
             raise ForeignBucket(
-                f"{self.store.url} has recorded a newer state of the broker's data directory, so the directory is an "
-                "old copy"
+                f"the broker's data directory is an old copy: {self.store.url} has recorded a newer state of it"
             )
         if known is None:
             await self._compare_backup()

@@ -166,7 +166,7 @@ class FormerObjects:
             try:
                 pages = msgspec.json.decode(await self.first.get(key), type=_StoredPages)
             except NotFound:
-                log.debug("%s does not exist: the former cluster had no pages", key)
+                log.debug("%s does not exist, because the former cluster had no catalog pages", key)
             except (Corrupt, msgspec.DecodeError) as problem:
                 log.warning("%s cannot be read, so the old segments of the former cluster are kept: %s", key, problem)
             self._inherited_pages[recovery_id] = dict(pages)

@@ -312,8 +312,8 @@ def _undecided(left: LeftRecords, start: int) -> Iterable[Loss]:
     for producer_id, offsets in left.undecided.items():
         if offsets.stop > start:
             why = (
-                f"the transaction of producer {producer_id} is aborted, though its commit may have been acknowledged; "
-                "read_uncommitted consumers get its records"
+                f"the transaction of producer {producer_id} is aborted, although its commit may have been "
+                "acknowledged. Only read_uncommitted consumers see its records"
             )
             yield Loss(max(offsets.start, start), offsets.stop, why)
 

@@ -465,7 +465,7 @@ class Backups:
             info = await self._store.put(key, packed, if_absent=last.etag is None, if_match=last.etag)
         except PreconditionFailed:
             self._put.pop(due.name, None)  # the next round reads the other node's section
-            log.info("%s in %s: another broker has written it in the meantime", key, self._store.url)
+            log.info("%s in %s: another broker has updated it concurrently", key, self._store.url)
             return
         self._put[due.name] = _Put(info.etag, due.epoch, history, body, due.made_of, time_ms)
         self._bucket.counters.backups += 1

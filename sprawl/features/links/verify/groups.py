@@ -83,12 +83,10 @@ def _transactions(compared: ComparedGroup) -> Iterator[LinkFinding]:
     ]
     if skipping:
         text = (
-            "the offsets that the group committed in transactions here were copied to the source, but the output of "
-            "these transactions was not"
+            "the group's transactional offset commits were copied to the source, but the records of those "
+            "transactions were not"
         )
-        remedy = (
-            "before the group moves back, reset its offsets at the source to their values at the time of its migration"
-        )
+        remedy = "before you move the group back, reset its offsets at the source to where they were when it migrated"
         yield _finding(FindingKind.WAY_BACK_BROKEN, compared, skipping, text, remedy)
     else:
         text = "commits offsets in transactions here, so neither its output nor its offsets reach the source"

@@ -151,7 +151,9 @@ class SourceInventory:
         ]
         if not only:
             parts += [
-                self._part(LinkAspect.TOPICS, "topics that the link's user may not see", self._hidden(answer)),
+                self._part(
+                    LinkAspect.TOPICS, "topics that the link's user is not authorized to describe", self._hidden(answer)
+                ),
                 self._part(LinkAspect.GROUPS, "excluded groups", self._excluded_groups()),
                 self._part(LinkAspect.ACCESS, "clients", self._clients()),
                 self._part(LinkAspect.SETTINGS, _BROKERS, self._broker_settings(answer)),
@@ -204,7 +206,7 @@ class SourceInventory:
         """The source's disks show the topics that its metadata hides from the link's user."""
         sizes = await local_sizes(self._source, [broker.node_id for broker in answer.brokers])
         if sizes is None:
-            text = "topics and groups that the link's user may not see cannot be listed"
+            text = "the link cannot list topics and groups that its user is not authorized to describe"
             remedy = "grant the link's user DESCRIBE on the source cluster, if the source supports that permission"
             finding = LinkFinding.of(FindingKind.UNCHECKED, "hidden topics", text, remedy, aspect=LinkAspect.TOPICS)
             return [finding.acceptable("", MoveStep.DELETE)]
@@ -502,5 +504,5 @@ def _group_setting(subject: str, name: str, there: str, here: str | None) -> Lin
             FindingKind.GROUP_DIFFERS, subject, f"{name} is {there} at the source, and not set here", remedy
         )
     text = f"{name} is {there} at the source and {here} here"
-    remedy = "a value that was set here is kept until the source's value changes"
+    remedy = "a local override is kept until the value changes at the source"
     return LinkFinding.of(FindingKind.GROUP_DIFFERS, subject, text, remedy).acceptable(text, MoveStep.MOVE_CLIENTS)

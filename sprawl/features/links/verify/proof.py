@@ -110,7 +110,9 @@ class RecordProof:
         reading, findings = await self._read(source, comparisons)
         await self._controller.commit(lambda context: self._changes(context.image, comparisons, reading, gone))
         if late := sorted({comparison.offsets.topic for comparison in _unfinished(needed, reading)}):
-            text = "the source has records from after the promotion, which the quick check had no time to compare"
+            text = (
+                "the source has records from after the promotion, and the quick check timed out before comparing them"
+            )
             findings += [
                 LinkFinding.of(
                     FindingKind.UNCHECKED,
@@ -122,7 +124,7 @@ class RecordProof:
                 )
             ]
         if left := len(_unfinished(optional, reading)):
-            text = f"the quick check had no time to read the last batches of {left:,} partitions"
+            text = f"the quick check timed out before reading the last batches of {left:,} partitions"
             findings.append(
                 LinkFinding.of(FindingKind.NOTE, "records", text, "to compare them, run `link verify` without --quick")
             )

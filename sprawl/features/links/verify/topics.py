@@ -156,7 +156,7 @@ class TopicComparison:
         promoted = sorted(name for name, topic in linked.items() if topic.state is MirrorState.PROMOTED)
         for name, topic in sorted(linked.items()):
             if name not in at_source and topic.state in (MirrorState.FOLLOWING, MirrorState.PROMOTED):
-                text = "the source no longer has it, or the link's user may not see it"
+                text = "the source no longer has it, or the link's user is not authorized to describe it"
                 yield _finding(
                     FindingKind.TOPIC_STOPPED,
                     name,
@@ -256,7 +256,7 @@ class TopicComparison:
             yield _finding(FindingKind.RECORDS_ONLY_AT_SOURCE, topic, text, remedy)
         lacking = count({index: bounds.end - bounds.written_back for index, bounds in partitions.items()})
         if lacking and is_mirror:
-            text = f"the source does not have {lacking}, which are here"
+            text = f"the source lacks {lacking} that this cluster has"
             remedy = f"if this persists, {_REMEDIES[MirrorState.DIVERGED]}"
             yield _finding(FindingKind.RECORDS_DIFFER, topic, text, remedy)
         elif lacking and self._settings.writes == FORWARD:

@@ -201,7 +201,7 @@ class BackWriter:
     def _take_leader(self, written: WrittenPartition, topic: MetadataResponseTopic | None) -> None:
         name, index = written.place
         if topic is None or topic.error_code:
-            written.problem = "the former source does not have the topic, or the link may not see it"
+            written.problem = "the former source does not have the topic, or the link is not authorized to describe it"
             self._due.set()
         elif topic.topic_id != written.partition.topic_id:
             self._stop(written, "the topic was deleted and created again in the former source")

@@ -105,7 +105,7 @@ function Details({ topic, record, again, sendBack, pick }) {
       A dead letter: ${visible(letter.who) || "a consumer"} could not process
       ${" "}<a href=${`${path`#/topics/${letter.topic}`}?${new URLSearchParams({ partition: letter.partition, offset: letter.offset })}`}><bdi>${visible(letter.topic)}</bdi></a>, partition ${visible(letter.partition)}, offset
       ${" "}${visible(letter.offset)}${letter.tries && `, in ${plural(Number(letter.tries), "delivery", "deliveries")}`}. ${visible(letter.why)}
-      ${" "}${original.note}${" "}<button class="small" onClick=${sendBack}>Send back</button>
+      ${" "}${original.note}${" "}<button class="small" onClick=${sendBack}>Redrive</button>
     </p>`}
     ${part("Key", "key")}${part("Value", "value")}
     ${headers.length > 0 &&
@@ -398,7 +398,7 @@ export function Messages({ topic, may }) {
         ${live && newest ? "Live: on" : "Live: off"}
       </button>
       <div class="actions">
-        ${letters.length > 0 && html`<button onClick=${() => setDialog({ letters })}>Send ${plural(letters.length, "dead letter")} back</button>`}
+        ${letters.length > 0 && html`<button onClick=${() => setDialog({ letters })}>Redrive ${plural(letters.length, "dead letter")}</button>`}
         <button aria-pressed=${columns.length > 0} onClick=${() => setChoosing(true)}>Columns</button>
         <button onClick=${() => setDialog({ download: true })}>Download</button>
         <button class="primary" ...${may("topic", "write")} onClick=${() => setDialog({})}>Send a message</button>

@@ -38,14 +38,14 @@ export function Redrive({ topic, records, close }) {
   };
   if (rows !== null) {
     const failed = rows.filter((row) => row.problem);
-    return html`<${Dialog} title=${`${count(rows.length - failed.length)} of ${plural(rows.length, "dead letter")} sent back`} close=${close}>
+    return html`<${Dialog} title=${`${count(rows.length - failed.length)} of ${plural(rows.length, "dead letter")} redriven`} close=${close}>
       ${failed.slice(0, NAMED).map((row) => html`<p class="error">${visible(`${row.id}: ${row.problem}`)}</p>`)}
       ${failed.length > NAMED && html`<p class="error">And ${count(failed.length - NAMED)} more.</p>`}
       <footer><button class="primary" onClick=${close}>Close</button></footer>
     <//>`;
   }
   const topics = [...new Set(records.map((record) => letterOf(record.headers).topic))];
-  return html`<${FormDialog} title=${`Send ${plural(records.length, "dead letter")} back?`} verb="Send back" act=${send} close=${close} stays>
+  return html`<${FormDialog} title=${`Redrive ${plural(records.length, "dead letter")}?`} verb="Redrive" act=${send} close=${close} stays>
     <p>The records are written to <bdi>${visible(topics.join(", "))}</bdi> again, and all groups that consume there receive them. The dead letters are not deleted.</p>
   <//>`;
 }
