@@ -70,8 +70,8 @@ def link_stopped(feature: LinksFeature) -> Conditions:
 def link_left_behind(feature: LinksFeature) -> Conditions:
     """New records of a [promoted topic](how-to/from-kafka.md#the-way-back) no longer reach its former source.
     Usually a forgotten producer has written there, so that the offsets differ. Clients of this cluster are not
-    affected. Move the consumers that still read the former source, and stop that producer. `sprawl-admin link
-    describe NAME` shows the command that copies its records to this cluster."""
+    affected. Move the consumers that still read the former source, and stop the forgotten producer.
+    `sprawl-admin link describe NAME` shows the command that copies that producer's records to this cluster."""
     links = feature.service
     for (topic, index), (link, reason) in () if links is None else links.left_behind().items():
         label = f"{topic}-{index}"

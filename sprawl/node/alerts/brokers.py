@@ -136,7 +136,7 @@ def network_cut(watch: WatchedNode) -> Conditions:
     """Two brokers can reach the controller but not each other, or the network drops large packets between them. One
     of the two has handed over the partitions that it led, and partitions may have fewer in-sync replicas. A restart
     does not help. Check firewalls and routes in both directions, and test the MTU with `ping -M do -s 1472
-    OTHER_HOST`. Once the network is repaired, the broker rejoins automatically
+    OTHER_HOST`. Once the network is repaired, the broker that handed over its partitions rejoins automatically
     ([rules](inside/replication.md#broken-networks))."""
     cuts = watch.services.network.cuts
     for broker in sorted(cuts.cut_off):

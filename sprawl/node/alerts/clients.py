@@ -24,8 +24,8 @@ _CERTIFICATE_DAYS: Final = 14
 )
 def certificate_expiring(watch: WatchedNode) -> Conditions:
     """A listener's certificate expires in less than two weeks, after which clients reject it. Replace the file at
-    `ssl.keystore.location`. The broker loads it within ten seconds without a restart, and logs the new expiry date
-    ([renewal](security.md#certificates)). The alert also fires if the CA of that certificate, or of client
+    `ssl.keystore.location`. The broker loads the new file within ten seconds without a restart, and logs the new expiry
+    date ([renewal](security.md#certificates)). The alert also fires if the CA of that certificate, or of client
     certificates, is expiring. In that case, [replace the CA](how-to/new-authority.md)."""
     for listener, seconds in watch.certificates().items():
         if (days := seconds / 86_400) < _CERTIFICATE_DAYS:

@@ -63,8 +63,8 @@ def leaderless(watch: WatchedNode) -> Conditions:
     check=DoctorCheck.UNDER_REPLICATED,
 )
 def under_min_isr(watch: WatchedNode) -> Conditions:
-    """Fewer replicas are in sync than `min.insync.replicas` requires. The broker rejects producers that use
-    `acks=all` with `NOT_ENOUGH_REPLICAS`, and consumers get no new records. No data is lost.
+    """Fewer replicas are in sync than `min.insync.replicas` requires. Writes with `acks=all` fail with
+    `NOT_ENOUGH_REPLICAS`, and consumers get no new records. No data is lost.
 
     ```sh
     sprawl-admin partition list --under-replicated
@@ -157,8 +157,8 @@ def transaction_late(watch: WatchedNode) -> Conditions:
     sprawl-admin txn abort --hanging orders:0:1234  # shows the plan; --yes aborts the transaction
     ```
 
-    If `txn hanging` lists nothing, the coordinator is tracking the transaction but cannot write its marker, and its
-    log shows the reason. See [hanging transactions](transactions.md#hanging-transactions).
+    If `txn hanging` lists nothing, the coordinator is tracking the transaction but cannot write its marker. The
+    coordinator's log shows the reason. See [hanging transactions](transactions.md#hanging-transactions).
     """
     for (topic, index), seconds in watch.transactions.late().items():
         cause = f"a transaction has been open for {duration_text(seconds)}, and blocks read_committed consumers"

@@ -100,8 +100,8 @@ def backup_at_risk(watch: WatchedNode) -> Conditions:
     The alert also fires while the object store fails the broker's startup probe.
 
     If a replica still has the records, the leader uploads them again, and the alert resolves within six minutes.
-    Otherwise follow the fix in the alert, which resolves within an hour after you restore the object. If `cluster.json`
-    was deleted, the alert stays active for a day, or until the broker restarts.
+    Otherwise follow the fix in the alert. The alert then resolves within an hour after you restore the object. If
+    `cluster.json` was deleted, the alert stays active for a day, or until the broker restarts.
     """
     backup = None if (tier := watch.services.tiers.service) is None else tier.report
     if backup is not None and backup.problems and not backup.no_bucket:
@@ -182,9 +182,9 @@ def journal_waiting(watch: WatchedNode) -> Conditions:
 
 @AlertKind("SprawlFormerObjectsKept", Level.WARNING, headline="Objects of the former cluster await release")
 def former_objects_kept(watch: WatchedNode) -> Conditions:
-    """A bucket has objects from before a recovery or a restore that the cluster does not use. They may have records
-    that the cluster has lost, so nothing deletes them: neither retention, nor the erasure of a key. Save what you need,
-    and [release them](tiers.md#objects-of-the-former-cluster)."""
+    """A bucket has unused objects that date from before a recovery or a restore. They may have records that the cluster
+    has lost, so nothing deletes them: neither retention, nor the erasure of a key. Save what you need, and
+    [release them](tiers.md#objects-of-the-former-cluster)."""
     tier = watch.services.tiers.service
     kept = {} if tier is None else {url: former.listed for url, former in tier.former.items() if former.listed}
     if rows := [row for listed in kept.values() for row in listed]:
