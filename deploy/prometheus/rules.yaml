@@ -37,7 +37,7 @@ groups:
         for: 0s
         labels: {severity: critical}
         annotations:
-          summary: "Controller {{ $labels.instance }} has stopped committing metadata. Check the voters' disks, then restart it."
+          summary: "Controller {{ $labels.instance }} no longer commits metadata. Check the voters' disks, then restart the controller."
       - alert: SprawlNotStarted
         expr: >-
           sprawl_starting > 0
@@ -93,7 +93,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Client {{ $labels.client_id }} of user {{ $labels.user }} exceeds its {{ $labels.quota }} quota on {{ $labels.instance }}. Raise the quota, or reduce its traffic."
+          summary: "Client {{ $labels.client_id }} of user {{ $labels.user }} exceeds its {{ $labels.quota }} quota on {{ $labels.instance }}. Raise the quota, or reduce the client's traffic."
       - alert: SprawlProducerRefused
         expr: >-
           sprawl_harmful_clients{harm="refused"} > 0
@@ -226,14 +226,14 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} replicas on {{ $labels.instance }} cannot be opened or are damaged. See its log."
+          summary: "{{ $value }} replicas on {{ $labels.instance }} cannot be opened or are damaged. See the broker's log."
       - alert: SprawlTooFewReplicas
         expr: >-
           sum(sprawl_topics_with_too_few_replicas) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} topics have fewer replicas than their min.insync.replicas. Lower it, or add replicas."
+          summary: "{{ $value }} topics have fewer replicas than their min.insync.replicas. Lower that setting, or add replicas."
       - alert: SprawlTransactionLate
         expr: >-
           kafka_server_replicamanager_partitionswithlatetransactionscount > 0
@@ -261,21 +261,21 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} bytes on {{ $labels.instance }} are waiting for upload to the cloud tier. Check its log."
+          summary: "{{ $value }} bytes on {{ $labels.instance }} are waiting for upload to the cloud tier. Check the broker's log."
       - alert: SprawlSecondRegionLagging
         expr: >-
           sprawl_tier_replica_lag_bytes > 0 and delta(sprawl_tier_replica_lag_bytes[15m]) >= 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} bytes on {{ $labels.instance }} are waiting for replication to the second region. Check its log."
+          summary: "{{ $value }} bytes on {{ $labels.instance }} are waiting for replication to the second region. Check the broker's log."
       - alert: SprawlBackupOld
         expr: >-
           sprawl_backup_age_seconds > 1800 or sprawl_backup_age_seconds < 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "A restore from the bucket would lose the last {{ $value }} s of records on {{ $labels.instance }} (-1 means unknown). Check its log."
+          summary: "A restore from the bucket would lose the last {{ $value }} s of records on {{ $labels.instance }} (-1 means unknown). Check the broker's log."
       - alert: SprawlBackupAtRisk
         expr: >-
           sprawl_alerts_firing{alertname="SprawlBackupAtRisk"} > 0
@@ -317,7 +317,7 @@ groups:
         for: 0s
         labels: {severity: critical}
         annotations:
-          summary: "Producers of diskless topics on {{ $labels.instance }} have been waiting for the object store for {{ $value }} s. Check its log."
+          summary: "Producers of diskless topics on {{ $labels.instance }} have been waiting for the object store for {{ $value }} s. Check the broker's log."
       - alert: SprawlFormerObjectsKept
         expr: >-
           sprawl_alerts_firing{alertname="SprawlFormerObjectsKept"} > 0

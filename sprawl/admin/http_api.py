@@ -132,8 +132,8 @@ async def address_at(session: Session, broker: int) -> str | None:
         if refusal.exit_code != DENIED:
             raise
         reason = (
-            "discovering a broker's HTTP address requires DESCRIBE_CONFIGS on the cluster: specify it with --http "
-            "HOST:PORT"
+            "discovering a broker's HTTP address requires DESCRIBE_CONFIGS on the cluster: specify the address with "
+            "--http HOST:PORT"
         )
         raise ClusterRefusedError(f"{refusal.code.name}: {reason}", DENIED, code=refusal.code) from refusal
     if not address:

@@ -223,7 +223,7 @@ def translated(words: Sequence[str], command: CommandShape, path: str) -> list[s
             plain = []
         elif len(word) > 2 and word[0] == "-" != word[1] and word[:2] not in command.options and command.arguments:
             raise KafkaFlagError(
-                f"No such option: {word}. Put a name that begins with a dash at the end, after two dashes: -- {word}"
+                f"No such option: {word}. If a name begins with a dash, put the name last, after two dashes: -- {word}"
             )
         elif not flag.startswith("--"):
             found = [word, *islice(rest, 1 if command.takes_value(word) else 0)]

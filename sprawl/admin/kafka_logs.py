@@ -127,7 +127,7 @@ def _records_elsewhere(path: Path) -> str | None:
     ]
     if contents.unreadable is None and all(_segment_has(path, entry) for entry in entries):
         return None
-    return f"{path}: the newest records are only in the write-ahead log of its broker"
+    return f"{path}: the newest records are only in the broker's write-ahead log"
 
 
 @lru_cache(maxsize=1)
@@ -373,8 +373,8 @@ def _scan_directory(directory: Path, topics: frozenset[str], partitions: frozens
         aside = [each.name for each in path.iterdir() if each.suffix in _ASIDE]
         if aside:
             raise ClusterRefusedError(
-                f"{path / aside[0]}: the broker stopped while it was compacting this log; start it again, then shut "
-                "it down cleanly"
+                f"{path / aside[0]}: the broker stopped while it was compacting this log; start the broker again, "
+                "then shut it down cleanly"
             )
         found.append(
             KafkaPartition(

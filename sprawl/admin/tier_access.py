@@ -51,7 +51,7 @@ def in_store(place: str, work: Callable[[ObjectStore, Runtime], Awaitable[T]]) -
         runtime = RealRuntime()
         location = parse_url(url)
         if isinstance(location, DirectoryAt) and not runtime.files.exists(location.path):
-            raise NoCluster(f"{location.path} does not exist, so it has no cluster.json. Check its path and its mount")
+            raise NoCluster(f"{location.path} does not exist, so it has no cluster.json. Check the path and the mount")
         store = await open_store_here(url, runtime)
         try:
             return await work(store, runtime)

@@ -283,8 +283,8 @@ class Membership:
             self._remember_clock()
             if not before and clock.past is not None and clock.past.doubted_ms:
                 log.warning(
-                    "the clock has advanced by %s since the broker last checked it. If it is wrong, correct it "
-                    "within %s, or time-based retention may delete records early",
+                    "the clock has advanced by %s since the broker last checked it. If the clock is wrong, correct "
+                    "it within %s, or time-based retention may delete records early",
                     duration_text(clock.past.doubted_ms / 1000),
                     duration_text(clock.past.doubt_seconds),
                 )

@@ -206,8 +206,8 @@ def directories_of_machine(config: BrokerConfig) -> list[str]:
         directories, path = [top], Path(top).resolve()
         if re.fullmatch(_NODE_DIRECTORY, path.name) and len(directories_below(str(path.parent), runtime)) > 1:
             reason = (
-                f"belongs to one of several brokers. Specify {path.parent} instead, and move the directories of lost "
-                "brokers out of it."
+                f"belongs to one of several brokers. Specify {path.parent} instead, and move the subdirectories of "
+                "lost brokers out of that directory."
             )
             raise ConfigError("log.dirs", top, reason)
     elif not (directories := directories_below(top, runtime)):

@@ -107,8 +107,8 @@ async def _execute(runtime: Runtime, plan: RecoveryPlan, say: Callable[[str], No
             store = plan.bucket.store
             if broker := await find_writer(store, runtime, plan.image.cluster_id, plan.kept):
                 raise RecoveryRefusedError(
-                    f"the cluster is still running: broker {broker} has just written to {store.url}. Rejoin this "
-                    "host to that cluster, or stop it first. To take over the bucket anyway, add --force"
+                    f"the cluster is still running: broker {broker} has just written to {store.url}. Rejoin this host "
+                    "to that cluster, or stop the cluster first. To take over the bucket anyway, add --force"
                 )
         recovery_id = await recover(runtime, plan)
     except StoreError as problem:
@@ -133,7 +133,7 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
         yield "  Their records in other partitions remain. Before consumers start, compare the topics and offsets that"
         yield "  your transactions write together, and produce the missing records again."
         yield "Warning: new records reuse the offsets of lost ones. Groups and share groups that are past these offsets"
-        yield "  would skip them: rewind such groups with `sprawl-admin group seek` before producers start."
+        yield "  would skip the new records: rewind such groups with `sprawl-admin group seek` before producers start."
     yield f"Partitions with a replica that was in sync: {len(plan.with_fate(PartitionFate.COMPLETE))}"
     heard = moment_text(plan.heard_ms) if plan.heard_ms else "an unknown time"
     yield f"  They have all records that were acknowledged with acks=all before {heard}."

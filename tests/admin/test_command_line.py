@@ -156,7 +156,7 @@ def test_a_property_of_kafkas_lines_is_answered_with_the_format() -> None:
 def test_usage_error_explains_names_with_leading_dash(words: str) -> None:
     done = CliRunner().invoke(cli.app, words.split())
     assert done.exit_code == 2
-    assert "Put a name that begins with a dash at the end, after two dashes: -- -weird" in " ".join(done.stderr.split())
+    assert "put the name last, after two dashes: -- -weird" in " ".join(done.stderr.split())
 
 
 @pytest.mark.parametrize(

@@ -49,7 +49,7 @@ def test_a_drain_waits_for_another_broker() -> None:
 def test_a_drain_waits_for_the_only_copy() -> None:
     behind = replace(placed(3, 2), in_sync=(2,))
     told = obstacle([behind], 3, [1], {1: disk(900), 3: disk(900)})
-    assert told.endswith("no broker with all its records is active: start broker 2")
+    assert told.endswith("no active broker has all of the partition's records: start broker 2")
 
 
 async def test_the_reason_is_looked_for_when_no_replica_moves(monkeypatch: pytest.MonkeyPatch) -> None:

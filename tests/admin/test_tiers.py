@@ -385,7 +385,7 @@ def test_restore_warns_of_split_transactions(
 
 def test_restore_names_the_file_of_the_new_secret(place: Place) -> None:
     secret = place.path.parent / "data" / "cluster.secret"
-    assert f"new secret is in {secret}, and is used unless --secret-file" in restore(place, "--yes")[2]
+    assert f"uses the new secret in {secret}, unless --secret-file" in restore(place, "--yes")[2]
     assert secret.exists()
 
 

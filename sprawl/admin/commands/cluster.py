@@ -236,9 +236,9 @@ def cluster_restore(
         click.echo(line, err=True)
     if yes:
         click.echo(
-            f"{request.data_dir} holds a single broker: start it without --nodes. Its new secret is in "
-            f"{request.data_dir}/{SECRET_FILE}, and is used unless --secret-file or sprawl.cluster.secret.file "
-            "specifies another file. Brokers that join need the same secret",
+            f"{request.data_dir} holds a single broker: start it without --nodes. The broker uses the new secret in "
+            f"{request.data_dir}/{SECRET_FILE}, unless --secret-file or sprawl.cluster.secret.file specifies another "
+            "file. Brokers that join need the same secret",
             err=True,
         )
     later = f"Records committed after {report.known_until}" if report.known_until else "Records"
@@ -268,9 +268,8 @@ def _moment_lines(report: RestoreReport) -> Iterator[str]:
         yield f"group {group} will reprocess {count} offsets"
     if report.groups_that_may_skip:
         yield (
-            "warning: these groups may skip records whose output was lost: "
-            f"{', '.join(report.groups_that_may_skip)}. Next: check their output, and rewind them with `group seek` "
-            "before they start"
+            f"warning: these groups may skip records whose output was lost: {', '.join(report.groups_that_may_skip)}. "
+            "Next: check each group's output, and rewind the group with `group seek` before it starts"
         )
 
 

@@ -396,7 +396,8 @@ def _skipped_offsets(text: str) -> SkippedOffsets:
 def _check_moving(where: Target, group: str, offsets: dict[Partition, int], seconds: float | None) -> None:
     if not seconds:
         click.echo(
-            f"done; once its consumers are running, `group describe` shows whether {group} makes progress", err=True
+            f"done; once the group's consumers are running, `group describe` shows whether {group} makes progress",
+            err=True,
         )
         return
     click.echo(f"done; waiting up to {seconds:g} s for {group} to make progress", err=True)

@@ -56,7 +56,7 @@ def topic_import(
         int | None,
         Option(
             "--of",
-            help="Number of partitions of a new topic. Default: the number found.",
+            help="Number of partitions of a new topic. Default: the number found in the log directories.",
             metavar="N",
             min=1,
         ),

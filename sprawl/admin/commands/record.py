@@ -72,8 +72,8 @@ Separator = Annotated[
     Option(
         "--separator",
         help=(
-            "Separator between key and value with `--format keyed` (default: tab). With `csv`, it overrides the "
-            "detected delimiter."
+            "Separator between key and value with `--format keyed` (default: tab). With `csv`, this option overrides "
+            "the detected delimiter."
         ),
     ),
 ]

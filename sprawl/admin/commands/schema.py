@@ -40,7 +40,7 @@ References = Annotated[
     list[str] | None,
     Option(
         "--reference",
-        help="Another schema that the file imports as NAME. Default: its newest version. May be repeated.",
+        help="Another schema that the file imports as NAME. Default: that schema's newest version. May be repeated.",
         metavar="NAME=SUBJECT[:VERSION]",
     ),
 ]

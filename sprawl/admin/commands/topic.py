@@ -189,7 +189,8 @@ def topic_undelete(
         bool,
         Option(
             "--replace",
-            help="If a topic with this name exists, delete it first. It can be restored with `topic undelete`.",
+            help="If a topic with this name exists, delete it first. The replaced topic can be restored with `topic "
+            "undelete`.",
         ),
     ] = False,
     drop_protection: DropProtection = False,

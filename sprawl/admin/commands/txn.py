@@ -139,7 +139,5 @@ def txn_abort(
         return await abort_at(session, place[0], int(place[1]), int(place[2]), execute=yes)
 
     show_one(run(where, work), output)
-    preview = (
-        "nothing was aborted; --yes aborts it, and discards the transaction's records for read_committed consumers"
-    )
+    preview = "nothing was aborted; --yes aborts the transaction, and discards its records for read_committed consumers"
     click.echo("aborted" if yes else preview, err=True)

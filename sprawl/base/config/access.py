@@ -122,7 +122,7 @@ def _missing(what: str, value: str, names: Callable[[str], str]) -> ConfigError:
     return ConfigError(
         names(key),
         None,
-        f"OAUTHBEARER requires {value}, because tokens issued for other services would be accepted otherwise. To "
+        f"OAUTHBEARER requires {value}, because otherwise tokens issued for other services would be accepted. To "
         f"accept that risk, set sasl.oauthbearer.allow.unverified.{what}=true.",
     )
 
@@ -142,7 +142,9 @@ def _checked_url(own: BearerConfig, key: str, *, insecure: bool) -> str:
     if url not in own.sprawl_oauthbearer_allowed_urls:
         raise ConfigError(key, url, "must also be in sprawl.oauthbearer.allowed.urls.")
     if parts.scheme == "http" and not is_loopback(host) and not insecure:
-        raise ConfigError(key, url, "must be an https URL, because an attacker on the network could replace the keys.")
+        raise ConfigError(
+            key, url, "must be an https URL, because an attacker on the network could otherwise replace the keys."
+        )
     return url
 
 

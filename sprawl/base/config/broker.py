@@ -145,17 +145,17 @@ class BrokerConfig(
     sprawl_routing: Routing = setting(
         STRING,
         Routing.DIRECT,
-        "How clients reach partitions. With `direct`, they connect to the partition leaders. With `any`, they stay "
-        "on their bootstrap address, and every broker serves all requests. Override it for one listener with "
-        "`listener.name.NAME.sprawl.routing`.",
+        "How clients reach partitions. With `direct`, clients connect to the partition leaders. With `any`, they "
+        "stay on their bootstrap address, and every broker serves all requests. Override this setting for one "
+        "listener with `listener.name.NAME.sprawl.routing`.",
         enum=Routing,
     )
     sprawl_trusted_proxies: tuple[str, ...] = setting(
         LIST,
         (),
         "IP addresses or ranges of load balancers that pass on client addresses with the PROXY protocol, version 1 "
-        "or 2. These must send the PROXY header, and all others must not. Override it for one listener with "
-        "`listener.name.NAME.sprawl.trusted.proxies`.",
+        "or 2. Connections from these load balancers must send the PROXY header, and all others must not. Override "
+        "this setting for one listener with `listener.name.NAME.sprawl.trusted.proxies`.",
         ADDRESS_RANGES,
     )
     sprawl_host: str = setting(
@@ -301,8 +301,8 @@ class BrokerConfig(
         INT,
         1,
         "Replication factor of a new topic whose request does not specify one. If not set, such topics get one "
-        "replica per host, up to 3, and gain replicas when hosts join later. -1 requires every request to specify "
-        "it.",
+        "replica per host, up to 3, and gain replicas when hosts join later. -1 requires every request to specify a "
+        "replication factor.",
         at_least(-1),
     )
     sprawl_topic_replicas_min: int = setting(

@@ -102,7 +102,7 @@ _DEFINITIONS: Final = (
         "share.record.lock.duration.ms",
         INT,
         30_000,
-        "How long a member has to acknowledge a record before its lock expires, in ms.",
+        "How long a member has to acknowledge a record before the record's lock expires, in ms.",
         at_least(1000),
     ),
     Definition(

@@ -26,8 +26,8 @@ class HttpConfig:
         STRING,
         "",
         "Address of the console, HTTP API, schema registry, status and metrics: `host:port` or `https://host:port`. "
-        "An empty value disables it. If not set, `sprawl start` uses 127.0.0.1 and the first listener's port plus "
-        "552 (9644 for 9092), if that port is free.",
+        "An empty value disables the HTTP listener. If not set, `sprawl start` uses 127.0.0.1 and the first "
+        "listener's port plus 552 (9644 for 9092), if the resulting port is free.",
     )
     sprawl_http_names: tuple[str, ...] = setting(
         LIST,
@@ -62,7 +62,7 @@ class HttpConfig:
         LIST,
         (),
         "Alerts that are withheld from the webhook until the given time, as `NAME@TIME` or `NAME/SUBJECT@TIME`. "
-        "Change it with `sprawl-admin alert silence`.",
+        "Change this list with `sprawl-admin alert silence`.",
         Allowed("a list of NAME@TIME or NAME/SUBJECT@TIME", lambda value: parses(AlertSilence.parse, *value)),
         dynamic=True,
     )

@@ -193,7 +193,7 @@ def _check_spelling(setting: Setting) -> None:
     elif _PLACEHOLDER.search(setting.value):
         problem = "only ${env:NAME}, ${file:PATH:KEY} and ${directory:DIR:FILE} are replaced, when a broker starts."
     elif " #" in setting.value and definition.type not in (STRING, PASSWORD):
-        problem = "a comment after a value is part of the value: move it to a separate line."
+        problem = "a comment after a value is part of the value: move the comment to a separate line."
     if problem:
         raise ConfigError(setting.key, "(hidden)" if definition.sensitive else setting.value, problem, setting.source)
 
@@ -342,7 +342,7 @@ def _decoded(key: str, value: str, variable: str) -> str:
     try:
         return parse_value(value)
     except PropertiesError as problem:
-        message = f"a backslash begins an escape in this variable, so write it twice ({problem})."
+        message = f"a backslash begins an escape in this variable, so write each backslash twice ({problem})."
         raise ConfigError(key, "(hidden)", message, variable) from None
 
 

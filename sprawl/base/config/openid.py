@@ -50,7 +50,7 @@ class OpenIdConfig:
         STRING,
         "",
         f"URL to which the identity provider redirects after login, ending in `{CALLBACK}`. Defaults to the host that "
-        "the browser uses, so it is required behind a proxy that does not forward that host.",
+        "the browser uses, so this setting is required behind a proxy that does not forward that host.",
     )
 
     @property
@@ -115,4 +115,6 @@ def _check(key: str, url: str, *, insecure: bool) -> None:
     if parts.scheme not in ("http", "https") or not host or parts.query or parts.fragment:
         raise ConfigError(key, url, "must be a URL such as https://id.example.com, without ? and #")
     if parts.scheme == "http" and not is_loopback(host) and not insecure:
-        raise ConfigError(key, url, "must be an https URL, because an attacker on the network could log in as anyone")
+        raise ConfigError(
+            key, url, "must be an https URL, because an attacker on the network could otherwise log in as anyone"
+        )

@@ -78,7 +78,7 @@ class ShareGroupConfig(GroupSettingChecks):
     group_share_record_lock_duration_ms: int = setting(
         INT,
         30_000,
-        "How long a member of a share group has to acknowledge a record before its lock expires, in ms.",
+        "How long a member of a share group has to acknowledge a record before the record's lock expires, in ms.",
         between(1_000, 3_600_000),
     )
     group_share_min_record_lock_duration_ms: int = lowest(15_000, LOCK_DURATION, between(1_000, 30_000))

@@ -37,7 +37,7 @@ class TierConfig:
         BOOLEAN,
         False,
         "Suspends compaction and default retention after a restore or recovery whose backup lacked the broker "
-        "defaults. Check the brokers' retention settings, then unset it to resume.",
+        "defaults. Check the brokers' retention settings, then unset this setting to resume compaction and retention.",
         dynamic=True,
     )
     sprawl_tier_replica_url: str = setting(
@@ -73,7 +73,7 @@ class TierConfig:
         LONG,
         86_400_000,
         "Maximum time, in ms, that a deleted segment stays in the bucket's trash, where `tier undelete` can restore "
-        "it. A younger segment is kept only for a period equal to its age. 0 disables the trash.",
+        "it. A segment younger than this limit is kept only for a period equal to its age. 0 disables the trash.",
         at_least(0),
         dynamic=True,
     )

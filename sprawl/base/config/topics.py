@@ -297,7 +297,7 @@ class TopicConfig(_Derives):
     sprawl_link_promoted: str = setting(
         STRING,
         "",
-        "Link that mirrored this topic until its promotion, and the end offsets of its partitions at that time. "
+        "Link that mirrored this topic until the topic was promoted, and the partitions' end offsets at that time. "
         "Managed by the link.",
     )
     sprawl_link_epochs: str = setting(
@@ -309,8 +309,8 @@ class TopicConfig(_Derives):
     sprawl_link_stale: str = setting(
         STRING,
         "",
-        "Reason why a compacted mirror may have missing keys, or keys that its source has deleted. Managed by the "
-        "link.",
+        "Reason why a compacted mirror may lack some keys, or still hold keys that its source has deleted. Managed "
+        "by the link.",
     )
     sprawl_link_begun: int = setting(
         LONG, 0, "Creation time of a compacted mirror, in ms since the epoch. Managed by the link."
@@ -403,15 +403,15 @@ class TopicConfig(_Derives):
     sprawl_table_history_expire_max__snapshot__age__ms: int = setting(
         LONG,
         432_000_000,
-        "Age, in ms, at which the table's snapshots expire, like the Iceberg property of the same name. The latest "
-        "100 are always kept, and never more than 3,000.",
+        "Age, in ms, at which the table's snapshots expire, like the Iceberg property of the same name. The table "
+        "always keeps the latest 100 snapshots, and never keeps more than 3,000.",
         at_least(0),
     )
     sprawl_table_erase_lag_ms: int = setting(
         LONG,
         -1,
         "Time, in ms, within which a tombstone in a compacted topic erases its key's rows from all files of the "
-        "table. Erasing also drops the table's older snapshots. -1 disables it.",
+        "table. Erasing also drops the table's older snapshots. -1 disables erasing.",
         Allowed("-1 or at least 60000", lambda lag: lag == -1 or lag >= 60_000),
     )
     sprawl_table_delete: bool = setting(BOOLEAN, True, "Deletes the Iceberg table when its topic is deleted.")

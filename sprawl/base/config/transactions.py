@@ -24,8 +24,8 @@ class TransactionConfig:
     transaction_partition_verification_enable: bool = setting(
         BOOLEAN,
         True,
-        "Verifies an older client's transaction with the coordinator before its first record is appended to a "
-        "partition. Without this check, a late record could cause a hanging transaction.",
+        "Verifies an older client's transaction with the coordinator before the transaction's first record is "
+        "appended to a partition. Without this check, a late record could cause a hanging transaction.",
         dynamic=True,
     )
     unstable_api_versions_enable: bool = setting(

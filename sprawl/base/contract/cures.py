@@ -73,7 +73,7 @@ class CuredPartition(Struct, frozen=True):
 class CurePlan(Struct, frozen=True):
     action: Annotated[str, "The change, as a sentence."]
     effects: Annotated[
-        list[str], "Descriptions of the fix's limits, and of the records that it skips, repeats or reorders."
+        list[str], "Descriptions of the fix's limits, and of the records that the fix skips, repeats or reorders."
     ]
     partitions: Annotated[list[CuredPartition], "The partitions that the fix affects."]
     obstacle: Annotated[str | None, "A prerequisite that must be completed before the fix can be applied."] = None

@@ -94,8 +94,8 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     kind: Annotated[str, "Machine-readable type of the problem. Later releases may add types."]
     level: Annotated[
         Level,
-        "Severity. `critical` means that clients are affected now or after one more failure, and `unknown` that the "
-        "check could not run.",
+        "Severity. `critical` means that clients are affected now or will be after one more failure, and `unknown` "
+        "means that the check could not run.",
     ]
     subjects: Annotated[
         tuple[Subject, ...],

@@ -57,7 +57,7 @@ class LoadCourse(Struct):
     source: Annotated[HotspotSource, "Source of the forecast's highest step."]
     times: Annotated[list[int], "Start of each step, in milliseconds since 1970."]
     actual: Annotated[_Rates, "Measured traffic of the last three hours."]
-    said: Annotated[_Rates, "The traffic that was predicted for this interval, 15 minutes before it ended."]
+    said: Annotated[_Rates, "The traffic for this interval, as predicted 15 minutes before the interval ended."]
     median: Annotated[_Rates, "The current forecast for 5, 15 and 30 minutes."]
     upper: Annotated[_Rates, "Upper bound of the forecast (p90), exceeded with 10% probability."]
     ahead: Annotated[
@@ -158,8 +158,8 @@ class Hotspot(CourseOfPartition):
     leader_load: Annotated[float | None, "The leader's load in the last ten seconds. Null if unknown."] = None
     load_share: Annotated[
         float | None,
-        "The partition's share of its leader's load. Null if unknown, or not among the leader's ten busiest "
-        "partitions.",
+        "The partition's share of its leader's load. Null if the share is unknown, or the partition is not among the "
+        "leader's ten busiest.",
     ] = None
     fills_leader: Annotated[bool, "True for the largest partitions of a leader with at least 80% load."] = False
 

@@ -130,8 +130,8 @@ class NodeLoad(Struct, kw_only=True):
     produce_p50_ms: Annotated[
         float | None,
         (
-            "Median time from reading a Produce request to its response, excluding the time that it was queued "
-            "before being read."
+            "Median time from reading a Produce request to responding, excluding the time that the request was "
+            "queued before being read."
         ),
     ] = None
     produce_p99_ms: Annotated[float | None, "p99 of the Produce latency. Latencies are null without such requests."] = (

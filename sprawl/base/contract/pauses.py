@@ -40,14 +40,15 @@ class PauseStatus(Struct):
     pause: Annotated[GroupPause | None, "Null if the group is not paused."]
     members: int
     holders: Annotated[
-        list[RebalanceMember], "Members that still have partitions. During a rebalance, the members that delay it."
+        list[RebalanceMember],
+        "Members that still have partitions. During a rebalance, the members that delay the rebalance.",
     ]
     open_offsets: Annotated[int, "Partitions with an offset in an open transaction."]
     uncommitted: Annotated[
         dict[str, list[int]],
         (
             "Subscribed partitions without a committed offset, for the topics that the user may describe. After a "
-            "pause, the group resumes each of them at the offset at which its member started."
+            "pause, the group resumes each such partition at the offset where the assigned member started."
         ),
     ] = {}
 

@@ -20,7 +20,10 @@ _Replicas = Annotated[int, "Number of replicas of the first partition."]
 _ReplicationFactor = Annotated[int, "The same as `replicas`.", Spec(deprecated=True)]
 _Leaderless = Annotated[int, "Partitions without a leader."]
 _UnderReplicated = Annotated[int, "Partitions with replicas out of sync."]
-_Marks = Annotated[list[TopicMark], "Kinds of the topic. Missing if the caller may not see its settings."]
+_Marks = Annotated[
+    list[TopicMark],
+    "Features of the topic, such as `compacted` or `tiered`. Omitted if the caller may not see its settings.",
+]
 _RetentionMs = Annotated[
     int, "Age at which records are deleted, or -1 for no limit. Omitted if the caller may not see the topic's settings."
 ]
@@ -224,7 +227,9 @@ class RestField(Struct):
 
 class TableOfTopic(Struct):
     mode: Annotated[str, "`sprawl.table.mode` of the topic; `off`: it has no table."]
-    location: Annotated[str | None, "Directory or bucket with the table; null until a broker has written it."] = None
+    location: Annotated[
+        str | None, "Directory or bucket with the table; null until a broker has written the table."
+    ] = None
     rows: int | None = None
     files: int | None = None
     query: Annotated[str | None, "DuckDB query for the newest rows."] = None

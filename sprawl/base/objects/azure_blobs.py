@@ -296,7 +296,8 @@ class AzureBlobs:
                 return _BehindTheEnd(answered)
             case 400 | 409 | 412, _ if code not in ("Md5Mismatch", "PendingCopyOperation"):
                 return Unsupported(
-                    answered, "Use a container without leases, immutability policies and the archive tier"
+                    answered,
+                    "Use a container that has no leases or immutability policies, and does not use the archive tier",
                 )
         return StoreUnavailable(answered)
 

@@ -291,7 +291,7 @@ class Directory:
         if condition.if_absent and there:
             raise PreconditionFailed(
                 f"{key} already exists in {self.url}",
-                "Another writer created it first: use its object, or choose another name",
+                "Another writer created it first: use the existing object, or choose another name",
             )
         if condition.if_match is None:
             return

@@ -9,8 +9,9 @@ from __future__ import annotations
 from typing import Final
 
 OTHER_STORE: Final = (
-    "Use a store with conditional writes, such as AWS S3, Cloudflare R2, MinIO, gs://, az://, a directory, or Ceph or "
-    "SeaweedFS 4.18 without versioning. Backblaze B2 and Google Cloud Storage's S3 interface do not support them"
+    "Use a store with conditional writes, such as AWS S3, Cloudflare R2, MinIO, gs://, az://, a directory, or Ceph "
+    "or SeaweedFS 4.18 without versioning. Backblaze B2 and Google Cloud Storage's S3 interface do not support "
+    "conditional writes"
 )
 """Next step for a store that the tier cannot use."""
 UNRELIABLE_LISTINGS: Final = (

@@ -110,6 +110,6 @@ async def reject_other_cluster(store: ObjectStore, cluster_id: str) -> None:
 def owned_by_other_cluster(url: str, owner: str, cluster_id: str) -> ForeignBucket:
     return ForeignBucket(
         f"{url} belongs to the cluster {owner}, not to {cluster_id}",
-        "Choose another bucket or prefix (sprawl.tier.url). To continue with that cluster's data, stop it and run "
-        "`sprawl-admin cluster restore`",
+        "Choose another bucket or prefix (sprawl.tier.url). To continue with that cluster's data, stop that cluster "
+        "and run `sprawl-admin cluster restore`",
     )

@@ -225,7 +225,8 @@ _ANSWERS: Final[tuple[tuple[Callable[[_S3Refusal], bool], Callable[[_S3Refusal],
         lambda it: it.code == "NoSuchBucket",
         lambda it: NoSuchBucket(
             f"there is no bucket {it.asked.bucket} at {it.url}",
-            f"Create it (aws s3 mb s3://{it.asked.bucket}), or change its URL in the settings, or AWS_ENDPOINT_URL",
+            f"Create it (aws s3 mb s3://{it.asked.bucket}), change the bucket's URL in the settings, or correct "
+            "AWS_ENDPOINT_URL",
         ),
     ),
     (

@@ -417,7 +417,7 @@ class ObjectStore:
     def _damaged_source(self, key: str, wanted: int, actual: int) -> Corrupt:
         return Corrupt(
             f"the bytes for {key} have the CRC-32C {actual:08x}, not {wanted:08x}",
-            "They were damaged on this host, so nothing was uploaded. Check its disk and memory",
+            "They were damaged on this host, so nothing was uploaded. Check the host's disk and memory",
         )
 
 

@@ -44,7 +44,7 @@ _REFUSALS: Final[Mapping[ErrorCode, str]] = {
         "check the producer's error for the reason, such as a record that violates the topic's schema, or a record "
         "without a key in a compacted topic"
     ),
-    ErrorCode.CORRUPT_MESSAGE: "read the producer's error, and check its library and its network",
+    ErrorCode.CORRUPT_MESSAGE: "read the producer's error, and check the producer's library and network",
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: "add an ACL that allows this user to write, or stop the producer",
     ErrorCode.POLICY_VIOLATION: "check the producer's error, and point it at another topic",
     ErrorCode.INVALID_TOPIC_EXCEPTION: "point the producer at another topic",

@@ -230,7 +230,7 @@ class _Connection(asyncio.Protocol):
             self._unread = unread
             self._expect_activity()  # a large answer on a slow connection
         elif self._receiving is not None:
-            reason = f"request dropped: its body stalled for {REQUEST_SECONDS:g} seconds; send it again"
+            reason = f"request dropped: its body stalled for {REQUEST_SECONDS:g} seconds; send the request again"
             self._reject(h11.RemoteProtocolError(reason, error_status_hint=408))
         else:
             self.abort()

@@ -70,7 +70,7 @@ class JsonSchemaCodec:
         try:
             return next(validator.iter_errors(value), None)
         except RecursionError:
-            raise SchemaError("the JSON schema cannot be used: it or the value is nested too deeply") from None
+            raise SchemaError("the JSON schema cannot be used: the schema or the value is nested too deeply") from None
         except UnicodeEncodeError:
             raise SchemaError("it contains an unpaired surrogate, which is not valid Unicode") from None
         except Unresolvable as invalid:

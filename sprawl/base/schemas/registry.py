@@ -110,7 +110,7 @@ class RegistryUrl:
             return await self.ask("GET", target)  # the registry may have come back just now
         raise OSError(
             "its address returned a 404 that is not from a schema registry; check the path, and any proxy in front "
-            "of it"
+            "of the registry"
         )
 
     async def ask(self, method: str, target: str, body: bytes = b"") -> HttpAnswer:

@@ -221,12 +221,12 @@ class ListenerTls:
         elif not problem and self._nodes_log_in_with(present[0]) and not self._nodes_log_in_with(new[0]):
             problem = (
                 "the certificate is only valid for servers, but brokers also present it to each other as clients: "
-                "add the extended key usage clientAuth. If this is the cluster's only broker, restart it"
+                "add the extended key usage clientAuth. If the cluster has only one broker, restart that broker"
             )
         elif not problem and lacks_issuer and any(each.subject != each.issuer for each in present[1:]):
             problem = (
                 f"lacks the certificate of its issuer {new[0].issuer.rfc4514_string()}, which clients may not trust: "
-                "add it to the file. If clients already trust this issuer, restart the broker"
+                "add the issuer's certificate to the file. If clients already trust this issuer, restart the broker"
             )
         if problem:
             raise self._error("ssl.keystore.location", f"{problem}.")

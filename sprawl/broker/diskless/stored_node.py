@@ -99,8 +99,8 @@ class TakenOver(Exception):
 
     def __init__(self, url: str) -> None:
         super().__init__(
-            f"another broker has taken over the state in {url}, so this one is stopping: only one broker may run "
-            "with sprawl.diskless.node=true and this URL. Give each its own sprawl.tier.url, or stop one of them"
+            f"another broker has taken over the state in {url}, so this one is stopping: only one broker may run with "
+            "sprawl.diskless.node=true and this URL. Give each broker its own sprawl.tier.url, or stop one of them"
         )
 
 
@@ -269,7 +269,8 @@ class StoredNode:
             await until_first_ends(copying, writing)
         except ApiError as problem:
             return (
-                f"the cache of this broker's state on the disk is damaged, and must be read from the store: {problem}"
+                "the cache of this broker's state on the disk is damaged, so the state must be read from the store: "
+                f"{problem}"
             )
         finally:
             await cancel_all((copying, writing))

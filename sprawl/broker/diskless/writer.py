@@ -367,7 +367,7 @@ class JournalWriter:
             wanted, putting = self._under_way[0]
             if not await asyncio.shield(putting):
                 log_.warning(
-                    "journal %s: ended at object %d, because another broker sealed it or the bucket was lost",
+                    "journal %s: ended at object %d, because another broker sealed the journal, or the bucket was lost",
                     self.journal,
                     wanted.header.number,
                 )

@@ -68,8 +68,8 @@ class GroupMigration:
         if self._policy is MigrationPolicy.DISABLED:
             raise ApiError(
                 ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
-                f"group {group_id!r} has members with group.protocol=consumer, and group.consumer.migration.policy is"
-                " disabled: stop them first",
+                f"group {group_id!r} has members with group.protocol=consumer, and group.consumer.migration.policy is "
+                "disabled: stop those members first",
             )
 
     # To the consumer protocol

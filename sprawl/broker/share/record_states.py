@@ -216,7 +216,7 @@ def _check_batch(first: int, last: int, types: Sequence[int], follows: int, grea
         (first < follows, "batches overlap, are not in order, or begin below offset 0"),
         (
             len(types) not in (1, last - first + 1),
-            f"{len(types)} acknowledge types: send either one, or one for each offset",
+            f"{len(types)} acknowledge types: send either one type for all offsets, or one for each offset",
         ),
         (not all(0 <= kind <= greatest for kind in types), f"types must be between 0 and {greatest}"),
     ):

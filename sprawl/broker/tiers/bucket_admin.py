@@ -130,8 +130,9 @@ class BucketAdmin:
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"broker {answers.silent[0]} does not respond: retry")
         if intact := [row for row in answers.rows() if row.region is fence.region and row.usable]:
             raise _rejected(
-                f"broker {intact[0].broker} still has the cluster's bucket at {intact[0].url}. Give all brokers access "
-                f"to it. To abandon it anyway, stop all brokers and start them with a new {fence.region.setting}"
+                f"broker {intact[0].broker} still has the cluster's bucket at {intact[0].url}. Give all brokers "
+                "access to that bucket. To abandon it anyway, stop all brokers and start them with a new "
+                f"{fence.region.setting}"
             )
         if not isinstance(fence.problem, ForeignBucket):
             raise fence.problem or StoreUnavailable(f"{fence.store.url} has not been checked yet", "Retry")
@@ -151,7 +152,7 @@ class BucketAdmin:
         if Region.SECOND in self._fences and any(row.lost_offsets != 0 for row in rows.values()):
             raise _rejected(
                 "the second region may still have the lost records, and a reset would delete them there. Restore the "
-                f"cluster from it, or restart the brokers without {Region.SECOND.setting}"
+                f"cluster from that region, or restart the brokers without {Region.SECOND.setting}"
             )
         warnings = []
         if unknown := sum(row.lost_offsets is None for row in rows.values()):

@@ -331,7 +331,7 @@ def _check_identity(identity: ProducerIdentity, current: TransactionMetadata) ->
 def _fenced(identity: ProducerIdentity, current: TransactionMetadata) -> ApiError:
     return ApiError(
         ErrorCode.PRODUCER_FENCED,
-        f"{identity} is fenced: a newer producer uses the transactional ID, or its transaction has timed out (the "
+        f"{identity} is fenced: its transaction has timed out, or a newer producer uses the transactional ID (the "
         f"current epoch is {current.epoch})",
     )
 

@@ -247,7 +247,7 @@ def _check_wins(after: BrokerConfig, changed: Set[str]) -> None:
             raise ApiError(
                 ErrorCode.INVALID_CONFIG,
                 f"{min(overruled)} would have no effect, because {given[0]} is also set and takes precedence. Change "
-                "that setting instead.",
+                "the overriding setting instead.",
             )
 
 

@@ -172,7 +172,7 @@ class StopJudge:
         """Leaves out harm that waiting cannot prevent. `lasting_harm` names that."""
         host = self._census.hosts[broker]
         if count := self._census.only_copies[host]:
-            return f"this host has the only copy of {_partitions(count)}, until they are replicated to other hosts"
+            return f"this host has the only copy of {_partitions(count)}, until the data is replicated to other hosts"
         if count := self._census.depending[host]:
             return f"{_partitions(count)} would become unavailable, because other replicas are offline or lagging"
         if self._majority_depends_on(host):

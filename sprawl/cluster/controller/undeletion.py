@@ -82,7 +82,7 @@ def check_may_return(image: MetadataImage, deleted: DeletedTopic, name: str) -> 
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
             f"Topic '{deleted.name}' cannot be undeleted: a link has mirrored it again as '{copy.name}', which "
-            "overwrote its files.",
+            "overwrote the deleted topic's files.",
         )
     if name in STATE_TOPICS and name != deleted.name:
         raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"'{name}' is the name of an internal topic.")

@@ -262,7 +262,7 @@ class Gossip:
         if event.what is MemberChange.CONFLICT:
             if self._log_limiter.due((MemberChange.CONFLICT, member.directory_id), self._now()):
                 log.error(
-                    "gossip: node.id %d is also used by the broker at %s; change it on one of them",
+                    "gossip: node.id %d is also used by the broker at %s; change the ID on one of the two brokers",
                     member.node_id,
                     address(member.host, member.gossip_port),
                 )

@@ -218,7 +218,7 @@ class Exchanges:
         if known is not None and known[1] is State.ALIVE and known[0].directory_id != client.directory_id:
             raise PeerRefused(
                 f"two brokers have node.id {client.node_id}; the other one is at "
-                f"{address(known[0].host, known[0].gossip_port)}: change it on one of them"
+                f"{address(known[0].host, known[0].gossip_port)}: change the ID on one of them"
             )
 
     def _merged(self, theirs: GossipSnapshot) -> GossipSnapshot:

@@ -126,8 +126,8 @@ CLUSTER_STATE: Final = (
         "share-groups",
         "the progress of all share groups",
         _LOST,
-        "they start at share.auto.offset.reset, which by default skips existing records: reset them with `group "
-        "seek` first",
+        "the groups start at share.auto.offset.reset, which by default skips existing records: reset their offsets "
+        "with `group seek` first",
         topic="__share_group_state",
     ),
     StateItem(

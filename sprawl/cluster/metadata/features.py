@@ -163,7 +163,10 @@ def _update(image: MetadataImage, change: FeatureChange) -> Iterator[MetadataRec
         raise _refused(f"{change.name} is always at level {present}, and cannot be changed to {change.level}")
     minimum = max((record for record in _NEW_RECORDS if record <= present), default=0)
     if change.name == METADATA_VERSION and change.level < minimum:
-        raise _refused(f"{METADATA_VERSION} cannot be lowered below {minimum}, whose records older brokers cannot read")
+        raise _refused(
+            f"{METADATA_VERSION} cannot be lowered below {minimum}, because older brokers cannot read the records of "
+            "that level"
+        )
     if change.level > present and change.downgrade:
         raise _refused(f"{change.name} is at level {present}: use an upgrade to raise it to {change.level}")
     if change.level < present and not change.downgrade:

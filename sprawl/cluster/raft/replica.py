@@ -191,14 +191,16 @@ async def _load(metadata_log: MetadataLog, kept: SmallState) -> tuple[LoadedMeta
         loaded = await metadata_log.load()
         if metadata_log.end_offset == 0 and state.begun and not state.log_lost:
             raise DamagedMetadataError(
-                f"the metadata log is empty, but this broker has been in epoch {state.epoch}: its files are lost. "
-                "Restore them from a copy, or start with a new data directory. The broker does not start, because it "
-                "would lose all topics"
+                f"the metadata log is empty, but this broker has been in epoch {state.epoch}: the log's files are "
+                "lost. Restore them from a copy, or start with a new data directory. The broker does not start, "
+                "because it would lose all topics"
             )
     except DamagedMetadataError as problem:
         if not state.others_vote:
             raise
-        log.error("%s. Fetching it again from the other voters; until then this broker does not vote", problem)
+        log.error(
+            "%s. Fetching the metadata log again from the other voters; until then this broker does not vote", problem
+        )
         state = replace(state, log_lost=True)
         keep(kept, state)
         await kept.until_stored()  # before anything is given up

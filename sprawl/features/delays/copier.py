@@ -114,7 +114,7 @@ class DelayCopier:
         if not count:
             return ""
         reason = self._refusal or "the reason is unknown until the next attempt"
-        return f"the target rejects {count} of its records, which are kept and retried: {reason}"
+        return f"the target rejects {count} of the partition's records, which are kept and retried: {reason}"
 
     def hours(self) -> Counter[int]:
         return Counter() if self._plan is None else self._plan.hours()

@@ -40,7 +40,8 @@ def topic_erase(
     ],
     is_base64: Annotated[bool, Option("--base64", help="The key is base64-encoded.")] = False,
     check: Annotated[
-        bool, Option("--check", help="Search all copies, and exit with code 7 if any still has a value.")
+        bool,
+        Option("--check", help="Search all copies, and exit with code 7 if any copy still has a value for the key."),
     ] = False,
     yes: Yes = False,
     registry: RegistryOption = None,

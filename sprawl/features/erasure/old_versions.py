@@ -28,7 +28,7 @@ from sprawl_protocol.errors import ProtocolError
 log = logging.getLogger("sprawl.erasure.old_versions")
 
 _PIECE_BYTES: Final = 4 * 1024 * 1024
-_EXPIRE: Final = "delete it in the store, or wait until a lifecycle rule expires noncurrent versions"
+_EXPIRE: Final = "delete the version in the store, or wait until a lifecycle rule expires noncurrent versions"
 
 
 async def search_versions(
@@ -41,7 +41,7 @@ async def search_versions(
 ) -> None:
     """`remove` returns the reason if the version has to remain. Without it, the search ends at the first value."""
     if (await store.describe()).may_omit_objects:
-        findings.record_gap(f"listings of {store.url} can omit objects while it has versioning")
+        findings.record_gap(f"listings of {store.url} can omit objects while the bucket has versioning")
     removed: set[tuple[str, str]] = set()
     has_soft_deleted = False
     async for version in list_old_versions(store, prefix):
@@ -74,7 +74,10 @@ async def search_versions(
         async for version in list_old_versions(store, prefix):
             if (version.key, version.id) in removed:
                 cause = "it is soft-deleted now" if version.is_soft_deleted else "the store has not deleted it"
-                findings.record_gap(f"version {version.id} of {version.key} in {store.url} still has a value: {cause}")
+                findings.record_gap(
+                    f"version {version.id} of {version.key} in {store.url} still has a value for the erased key: "
+                    f"{cause}"
+                )
                 removed.discard((version.key, version.id))
         findings.removed_versions += len(removed)
 
@@ -86,7 +89,7 @@ async def erase_segment_versions(
 
     async def remove(version: OldVersion) -> str:
         if not may_delete:
-            return "run the check as a user with the Delete permission on the topic, so that it removes the version"
+            return "to remove the version, run the check as a user with the Delete permission on the topic"
         try:
             if not await bucket.erase_old_version(version):
                 return "the cluster still needs this segment, so check it with `sprawl-admin tier verify`"

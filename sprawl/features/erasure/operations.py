@@ -82,7 +82,9 @@ async def erase_key(
     if is_check and config.sprawl_deliver_to:
         gaps.append("the index of a delay topic cannot be searched")
     if not stored and not in_files.values and survey.key.fits_no_key:
-        reason = f"the key matches no key schema of {topic}: enter it in the format that `topic consume -f json` prints"
+        reason = (
+            f"the key matches no key schema of {topic}: enter the key in the format that `topic consume -f json` prints"
+        )
         raise ClusterRefusedError(reason, NOT_FOUND)
     only_in_table = _only_in_table(stored, in_files)
     tombstones = [*(tombstone_for(form) for form in stored if form.is_live), *map(_tombstone_for_rows, only_in_table)]

@@ -124,7 +124,7 @@ def _after_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Lin
         return _resolve(obstacles)
     if link.has_problem:
         return LinkAdvice(
-            "The source does not respond, so nothing is verified. If you have shut it down, use `link delete`."
+            "The source does not respond, so nothing is verified. If you have shut the source down, use `link delete`."
         )
     return LinkAdvice(
         "Delete the link once you no longer need to roll back. Then shut down the source.", LinkAction.DELETE

@@ -214,8 +214,8 @@ def why_not_followed(image: MetadataImage, link: str, topic: SourceTopic) -> str
     """Returns the reason why a link cannot follow a topic; empty if it can."""
     if topic.id == NO_ID:
         return (
-            "the source reports no topic ID for it: the source must run Apache Kafka 2.8 or newer, with a matching "
-            "inter.broker.protocol.version"
+            "the source reports no topic ID for this topic: the source must run Apache Kafka 2.8 or newer, with a "
+            "matching inter.broker.protocol.version"
         )
     if topic.name not in image.topics:
         if find_kept(image, topic.id) is not None:  # a mirror has the id of its source, and would take the kept logs

@@ -58,7 +58,8 @@ class LinkSecrets:
             if opened := self._opened_by(secret, {name: value}):
                 return opened[name]
         raise ApiError(
-            ErrorCode.INVALID_CONFIG, f"{name} cannot be decrypted with the current cluster secret: set it again"
+            ErrorCode.INVALID_CONFIG,
+            f"{name} cannot be decrypted with the current cluster secret: set this link setting again",
         )
 
     def _opened_by(self, secret: bytes, settings: Mapping[str, str]) -> dict[str, str]:

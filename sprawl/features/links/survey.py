@@ -51,8 +51,8 @@ _WITH_RIGHTS: Final = 8
 _WITH_IDS: Final = 10
 """Versions of Metadata."""
 _WITHOUT_IDS: Final = (
-    "the source has no topic IDs, which a link needs to detect a re-created topic: upgrade it to Apache Kafka 2.8 or "
-    "newer with inter.broker.protocol.version 2.8 or higher, or use MirrorMaker"
+    "the source has no topic IDs, which a link needs to detect a re-created topic: upgrade the source to Apache "
+    "Kafka 2.8 or newer with inter.broker.protocol.version 2.8 or higher, or use MirrorMaker"
 )
 
 Survey = Callable[[str, SourceCluster], Awaitable[LinkPlan]]
@@ -192,9 +192,9 @@ def why_no_room(needed: int | None, room: int | None, settings: LinkSettings) ->
     if needed is None or room is None or needed <= room or settings.start_ms is not None:
         return ""
     return (
-        f"the topics have {_bytes(needed)}, but this cluster's disks have room for only {_bytes(room)}, so nothing "
-        "is copied: select fewer topics (--set topics.include=PATTERN), skip old records (--set start=latest), or "
-        "store them in a bucket (log.diskless.enable=true)"
+        f"the topics have {_bytes(needed)}, but this cluster's disks have room for only {_bytes(room)}, so nothing is "
+        "copied: select fewer topics (--set topics.include=PATTERN), skip old records (--set start=latest), or store "
+        "the topics in a bucket (log.diskless.enable=true)"
     )
 
 

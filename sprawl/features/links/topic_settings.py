@@ -87,4 +87,4 @@ def why_unknown(error: ErrorCode | None) -> str:
     """Explains why a topic whose settings the source does not tell is not copied."""
     if error is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         return "the link's user lacks DESCRIBE_CONFIGS at the source"
-    return f"the source did not report its settings{'' if error is None else f' ({error.name})'}"
+    return f"the source did not report the topic's settings{'' if error is None else f' ({error.name})'}"

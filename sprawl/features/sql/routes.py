@@ -44,7 +44,7 @@ class SqlRoutes(HttpRoutes):
             quota = self._cluster.readers.quota(call.caller, _QUOTA_SECONDS)
             answer = await service.answer(call.caller, body.query, topics, body.rows, body.records or None, quota)
         except QuotaUsedUp as refusal:
-            refusal.message += ", and read fewer records with a time condition or with `records`"
+            refusal.message += ", and read fewer records: add a time condition, or lower the `records` limit"
             raise
         except QueryError as problem:
             raise Problem(422 if problem.is_limit else 400, str(problem)) from None

@@ -90,7 +90,10 @@ class QueriedTopic:
         if self.rows.invalid:
             yield f"skipped as unreadable: {_counted(self.rows.invalid, 'record')}"
         if self.may_be_outdated:
-            yield "latest() shows an older value for a key whose newest record is unreadable: `topic get` finds it"
+            yield (
+                "latest() shows an older value for a key whose newest record is unreadable: `topic get` finds the "
+                "newest record"
+            )
         if self.drops_invalid:
             yield "its table drops unreadable records without counting them"
         if self.has_old_versions:
@@ -125,7 +128,7 @@ class QueriedTopic:
             )
         if rows.split:
             pairs = ", ".join(f"{name} and {other}" for name, other in rows.split[:_NAMED_FIELDS])
-            yield f"a field has had several types, and its values are in two columns: {pairs}"
+            yield f"fields whose type has changed are split across two columns: {pairs}"
 
 
 def _by_field(counts: Mapping[str, int]) -> str:

@@ -71,8 +71,8 @@ def table_run(
         Option(
             "--erase-lag",
             help=(
-                "Seconds within which a tombstone removes its key's rows from all files, along with all older "
-                "snapshots."
+                "Seconds within which a tombstone removes its key's rows from all files. All older snapshots are "
+                "removed too."
             ),
             metavar="SECONDS",
             min=60,

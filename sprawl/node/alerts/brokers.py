@@ -86,7 +86,10 @@ def no_controller(watch: WatchedNode) -> Conditions:
         "update sprawl.seeds. Use `sprawl recover-quorum` only if the disks of most voters are lost permanently"
     )
     if len(watch.services.quorum.voters) == 1:
-        step = "start the only voter. If it is running, check its disk or, if it has none, its object store"
+        step = (
+            "start the only voter. If the voter is running, check its disk, or its object store if the voter is "
+            "diskless"
+        )
     yield ActiveCondition(THIS_NODE, seconds, cause, step)
 
 
@@ -95,7 +98,7 @@ def no_controller(watch: WatchedNode) -> Conditions:
     Level.CRITICAL,
     headline="Controller {name} has stalled",
     expr=f"sprawl_quorum_commit_delay_seconds > {STALL_SECONDS}",
-    summary="Controller $instance has stopped committing metadata. Check the voters' disks, then restart it.",
+    summary="Controller $instance no longer commits metadata. Check the voters' disks, then restart the controller.",
     check=DoctorCheck.CONTROLLER,
 )
 def controller_stalled(watch: WatchedNode) -> Conditions:
@@ -105,7 +108,7 @@ def controller_stalled(watch: WatchedNode) -> Conditions:
     quorum = watch.services.quorum
     if quorum.is_stalled:
         cause = f"controller {quorum.node_id} has not committed a change for {duration_text(quorum.commit_delay)}"
-        step = "check the disks of the voters, and restart the controller if they are healthy"
+        step = "check the disks of the voters, and restart the controller if the disks are healthy"
         subject = Subject.broker(quorum.node_id)
         yield ActiveCondition(subject, quorum.commit_delay, cause, step, "sprawl-admin quorum describe")
 

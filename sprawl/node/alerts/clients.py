@@ -80,8 +80,8 @@ def connections_full(watch: WatchedNode) -> Conditions:
     local=True,
     after=300,
     expr="rate(sprawl_quota_throttle_seconds_total[5m]) > 0.05",
-    summary="Client $client_id of user $user exceeds its $quota quota on $instance. Raise the quota, or reduce "
-    "its traffic.",
+    summary="Client $client_id of user $user exceeds its $quota quota on $instance. Raise the quota, or reduce the "
+    "client's traffic.",
 )
 def client_throttled(watch: WatchedNode) -> Conditions:
     """A client has exceeded its quota for five minutes, so the broker throttles it. If the client needs more

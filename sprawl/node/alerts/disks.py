@@ -97,7 +97,7 @@ def disk_slow(watch: WatchedNode) -> Conditions:
         else:
             state = (
                 f"The broker left its ISRs when fsync latency reached {sync_time_text(disk.stepped_aside_ms)}, and "
-                "rejoins once it recovers"
+                "rejoins once the disk recovers"
             )
         seconds = (disk.sync_ms or disk.stepped_aside_ms or 0) / 1000
         step = f"check the disk of broker {disk.node}, and replace it if it stays slow"

@@ -68,5 +68,9 @@ def loop_late(watch: WatchedNode) -> Conditions:
     if late is not None and late > _LATE_LOOP_SECONDS:
         cause = f"the event loop runs {late * 1000:.0f} ms late"
         yield ActiveCondition(
-            THIS_NODE, late, cause, "check the broker's load, and its host for swapping", "sprawl-admin broker load"
+            THIS_NODE,
+            late,
+            cause,
+            "check the broker's load, and whether its host is swapping",
+            "sprawl-admin broker load",
         )

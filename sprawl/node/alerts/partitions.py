@@ -111,7 +111,7 @@ def under_replicated(watch: WatchedNode) -> Conditions:
     headline="Replicas are damaged",
     after=120,
     expr="kafka_server_replicamanager_offlinereplicacount > 0",
-    summary="$value replicas on $instance cannot be opened or are damaged. See its log.",
+    summary="$value replicas on $instance cannot be opened or are damaged. See the broker's log.",
     check=DoctorCheck.DAMAGE,
 )
 def replicas_offline(watch: WatchedNode) -> Conditions:
@@ -128,7 +128,7 @@ def replicas_offline(watch: WatchedNode) -> Conditions:
     headline="Topic {name} has too few replicas",
     after=60,
     expr="sum(sprawl_topics_with_too_few_replicas) > 0",
-    summary="$value topics have fewer replicas than their min.insync.replicas. Lower it, or add replicas.",
+    summary="$value topics have fewer replicas than their min.insync.replicas. Lower that setting, or add replicas.",
     check=DoctorCheck.SETTINGS,
 )
 def too_few_replicas(watch: WatchedNode) -> Conditions:

@@ -34,7 +34,7 @@ class _CopyLag:
     after=900,
     expr="sum by (instance) (kafka_server_brokertopicmetrics_remotecopylagbytes) > 0 and sum by (instance) "
     "(delta(kafka_server_brokertopicmetrics_remotecopylagbytes[15m])) >= 0",
-    summary="$value bytes on $instance are waiting for upload to the cloud tier. Check its log.",
+    summary="$value bytes on $instance are waiting for upload to the cloud tier. Check the broker's log.",
 )
 class TierLagging(_CopyLag):
     """The backlog of closed segments to upload to the cloud tier is not shrinking. Nothing is lost, but the segments
@@ -51,7 +51,7 @@ class TierLagging(_CopyLag):
     headline="The second region is lagging",
     after=900,
     expr="sprawl_tier_replica_lag_bytes > 0 and delta(sprawl_tier_replica_lag_bytes[15m]) >= 0",
-    summary="$value bytes on $instance are waiting for replication to the second region. Check its log.",
+    summary="$value bytes on $instance are waiting for replication to the second region. Check the broker's log.",
 )
 class SecondRegionLagging(_CopyLag):
     """The backlog of segments to copy to the [second region](tiers.md#a-second-region) is not shrinking. Clients are
@@ -70,7 +70,7 @@ class SecondRegionLagging(_CopyLag):
     expr="sprawl_backup_age_seconds > 1800 or sprawl_backup_age_seconds < 0",
     summary=(
         "A restore from the bucket would lose the last $value s of records on $instance (-1 means unknown). Check "
-        "its log."
+        "the broker's log."
     ),
     check=DoctorCheck.BACKUP,
 )
@@ -164,7 +164,8 @@ def tier_missing(watch: WatchedNode) -> Conditions:
     headline="Diskless topics are stalled",
     expr=f"sprawl_journal_waiting_seconds > {_JOURNAL_SECONDS}",
     summary=(
-        "Producers of diskless topics on $instance have been waiting for the object store for $value s. Check its log."
+        "Producers of diskless topics on $instance have been waiting for the object store for $value s. Check the "
+        "broker's log."
     ),
 )
 def journal_waiting(watch: WatchedNode) -> Conditions:

@@ -69,7 +69,8 @@ class FormerTransactions:
         """The next look shows whether the marker was written."""
         producer = partition.log.producers[producer_id]
         log.warning(
-            "%s: aborting the transaction of producer %d from offset %d, because the recovery has lost its state",
+            "%s: aborting the transaction of producer %d from offset %d, because the recovery has lost the "
+            "transaction's state",
             partition,
             producer_id,
             producer.transaction_start,

@@ -88,18 +88,20 @@ class KeyPromises:
                 )
             if unfinished and await self._may_have_keys(topic):
                 return (
-                    f"Share group {group_id} uses key ordering, and has not subscribed to a topic yet. If it will "
-                    f"consume this topic, it has {unfinished} unfinished records: start its consumers, and wait for "
-                    f"them. If it will consume another topic, run `sprawl-admin share seek {quote(group_id)} --topic "
-                    f"TOPIC --to-earliest --yes`. If it is unused, set {KEY_ORDER}=off."
+                    f"Share group {group_id} uses key ordering, and has not subscribed to a topic yet. If the group "
+                    f"will consume this topic, it has {unfinished} unfinished records: start its consumers, and wait "
+                    "until they finish these records. If the group will consume another topic, run `sprawl-admin "
+                    f"share seek {quote(group_id)} --topic TOPIC --to-earliest --yes`. If the group is unused, set "
+                    f"{KEY_ORDER}=off."
                 )
         for delay_topic in delay_topics_of(image, topic.name):
             cancels = topic_settings(image, delay_topic.name).in_force(None).compacts  # it has its own policy
             if (cancels or is_read_in_order) and (waiting := await self._waiting(delay_topic)):
                 harm = "could not be replaced or canceled" if cancels else "would not keep the order of their keys"
                 return (
-                    f"Pending records in {delay_topic.name} {harm}, and it has {waiting}. Stop its producers until "
-                    f"no records are pending, or deliver them with `sprawl-admin topic due {delay_topic.name} --now`."
+                    f"Pending records in {delay_topic.name} {harm}, and that topic has {waiting}. Stop its producers "
+                    "until no records are pending, or deliver the records with `sprawl-admin topic due "
+                    f"{delay_topic.name} --now`."
                 )
         return ""
 

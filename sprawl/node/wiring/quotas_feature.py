@@ -84,7 +84,7 @@ class QuotasFeature(NodeFeature):
 
 def _tell(use: QuotaUse) -> None:
     message = (
-        "quotas: %s is exceeded, so its clients are throttled; raise it with `sprawl-admin quota alter`, or reduce "
-        "the traffic"
+        "quotas: %s is exceeded, so its clients are throttled; raise the quota with `sprawl-admin quota alter`, or "
+        "reduce the traffic"
     )
     log.info(message, use)

@@ -157,7 +157,7 @@ class GroupRoutes(HttpRoutes):
             raise Problem(409, f"group {group} has no members, so it has nothing to rebalance")
         concerned = [member for member in members if member_id in (None, member.id)]
         if not concerned:
-            raise Problem(404, f"group {group} has no member {member_id}: `group describe --members` lists them")
+            raise Problem(404, f"group {group} has no member {member_id}: `group describe --members` lists the members")
         if not body.plan:
             await self._cluster.ask_coordinator(REBALANCE_NOW, RebalanceQuery(group, member_id), call.caller)
         return [RebalanceMember(member.id, member.client, member.host) for member in concerned]

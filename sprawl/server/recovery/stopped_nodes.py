@@ -180,7 +180,10 @@ async def stopped_nodes(runtime: Runtime, directories: Iterable[str]) -> AsyncIt
                 nodes.append(StoppedNode(runtime, directory, state, identity))
         if len({node.identity.cluster_id for node in nodes}) > 1:
             clusters = ", ".join(f"{node.directory} to {node.identity.cluster_id}" for node in nodes)
-            raise RecoveryRefusedError(f"the brokers belong to several clusters ({clusters}): move the others away")
+            raise RecoveryRefusedError(
+                f"the brokers belong to several clusters ({clusters}): keep one cluster's directories, and move the "
+                "others away"
+            )
         for node in nodes:
             await node.read_metadata()
         for node in nodes:

@@ -191,7 +191,7 @@ def test_values_of_kafkas_variables_are_read_as_in_a_properties_file() -> None:
     assert load(environment={"KAFKA_BROKER_RACK": lines}).config.given["broker.rack"] == (
         "-----BEGIN CERTIFICATE-----\nMIIB\nxyz"
     )
-    with pytest.raises(ConfigError, match="KAFKA_BROKER_RACK.*write it twice"):
+    with pytest.raises(ConfigError, match="KAFKA_BROKER_RACK.*write each backslash twice"):
         load(environment={"KAFKA_BROKER_RACK": r"C:\users"})
 
 

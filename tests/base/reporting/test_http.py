@@ -332,7 +332,7 @@ def test_a_slow_body_is_received_and_one_that_stops_is_refused() -> None:
         whole, part = await asyncio.gather(slow(node.runtime.network, b"12345"), slow(node.runtime.network, b"12"))
         assert whole.startswith(b"HTTP/1.1 200")
         assert part.startswith(b"HTTP/1.1 408")
-        assert b"send it again" in part
+        assert b"send the request again" in part
         await server.stop()
 
     with Simulation(1) as world:

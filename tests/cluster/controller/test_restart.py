@@ -239,7 +239,7 @@ def test_lost_metadata_is_noticed(index_too: bool) -> None:
         node.runtime.files.remove_tree(METADATA_DIRECTORY)
         if index_too:
             node.runtime.files.remove_tree(f"{DIRECTORY}/{INDEX_DIRECTORY}")
-        told = "its files are lost" if index_too else "the segment that began at offset 0 is missing"
+        told = "the log's files are lost" if index_too else "the segment that began at offset 0 is missing"
         assert told in refused(world, node)
 
 

@@ -37,7 +37,9 @@ async def _compare_names(cluster: ClusterQueries, old: str, new: str, *, drop_pr
         )
         if drop_protection:
             return [unknown]
-        raise ClusterRefusedError(f"{unknown} Run the command as such a user, or add {OVERRIDE}.", DENIED) from error
+        raise ClusterRefusedError(
+            f"{unknown} Run the command as a user with these permissions, or add {OVERRIDE}.", DENIED
+        ) from error
     if losses and not drop_protection:
         raise ClusterRefusedError(explain_losses(old, new, losses), code=ErrorCode.POLICY_VIOLATION)
     return [loss.description for loss in losses]

@@ -49,7 +49,10 @@ def obstacle(left: Sequence[Placed], broker: int, others: Collection[int], disks
         name = f"{partition.topic}-{partition.partition}"
         if disks.keys().isdisjoint(partition.in_sync):
             holder = next(iter(partition.in_sync), broker)
-            reason = f"{name} cannot be copied, because no broker with all its records is active: start broker {holder}"
+            reason = (
+                f"{name} cannot be copied, because no active broker has all of the partition's records: start broker "
+                f"{holder}"
+            )
         elif not free:
             reason = (
                 f"{name} has {len(partition.replicas)} replicas, and no other active broker can take one: add a broker"

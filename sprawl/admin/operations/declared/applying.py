@@ -96,8 +96,8 @@ class FilePlan:
         self._order = in_order(taken, self._files, self._present.acls, caller)
         if caller is not None and self._order.ended_rights:
             self.lockout = (
-                f"the plan revokes permissions that you ({caller.principal}) need to apply these files: "
-                f"{some_names(self._order.ended_rights)}. Grant them in the files, or add --allow-lockout"
+                f"the plan revokes permissions that you ({caller.principal}) need in order to apply these files: "
+                f"{some_names(self._order.ended_rights)}. Grant the permissions in the files, or add --allow-lockout"
             )
 
     async def carry_out(self, *, allow_lockout: bool) -> None:

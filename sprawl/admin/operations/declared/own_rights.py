@@ -149,8 +149,8 @@ def _batches(steps: Sequence[AclStep], now: _CallerRights) -> list[list[AclStep]
     if _CHANGE_ACLS in now.after(removed_from_cluster):
         return [added, removed, removed_from_cluster, added_to_cluster]
     raise ClusterRefusedError(
-        "this plan would revoke your permission to change ACLs before it completes: run it as another user; nothing "
-        "was changed",
+        "partway through, this plan would revoke your permission to change ACLs: run it as another user; nothing was "
+        "changed",
         DENIED,
     )
 

@@ -69,7 +69,9 @@ def check_brokers(facts: Facts) -> Iterator[Finding]:
             step = f"{start}, read its log"
             command = facts.starts.get(broker) or None
             if command is not None and HIDDEN in command:  # nodes up to 0.4.0 leave no variable for a secret
-                step += f". It was started with `{command}` (replace each {HIDDEN} with its secret)"
+                step += (
+                    f". The broker was started with `{command}` (replace each {HIDDEN} with the secret that it hides)"
+                )
                 command = None
             elif command is not None:
                 step += ". On its host, run"

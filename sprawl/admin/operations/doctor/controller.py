@@ -89,14 +89,17 @@ def check_quorum(facts: Facts) -> Iterator[Finding]:
 def _no_controller(facts: Facts, voters: Sequence[Subject]) -> Finding:
     cause = "there is no controller, so no leader can be elected, and metadata cannot change"
     if len(voters) == 1 and not facts.away_voters:
-        step = f"start broker {voters[0].name}. If it is running, check its disk or, if it has none, its object store"
+        step = (
+            f"start broker {voters[0].name}. If it is running, check its disk (or its object store, if the broker has "
+            "no disk)"
+        )
         return NO_MAJORITY.about(voters, cause, step)
     if facts.lacks_majority:
         cause += f". A majority of the voters does not respond: {brokers_named(facts.away_voters)}"
     step = (
-        "start voters until a majority is online, each with its data directory, or repair the network between them. If "
-        "their addresses have changed, update sprawl.seeds. Only if their disks are lost permanently, "
-        "stop the surviving brokers, and review the recovery plan on their host"
+        "start voters until a majority is online, each with its data directory, or repair the network between them. "
+        "If their addresses have changed, update sprawl.seeds. As a last resort, if the voters' disks are lost "
+        "permanently, stop the surviving brokers, and review the recovery plan on the surviving host"
     )
     return NO_MAJORITY.about(voters, cause, step, shlex.join(["sprawl", "recover-quorum", *_recovery_options(facts)]))
 

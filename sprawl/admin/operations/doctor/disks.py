@@ -39,7 +39,7 @@ def check_disks(facts: Facts) -> Iterator[Finding]:
         for disk in disks:
             subjects = [Subject(SubjectType.DISK, str(broker), disk.path)]
             if disk.failed:
-                step = f"replace the disk of broker {broker}, and start it with an empty directory"
+                step = f"replace the disk of broker {broker}, and start the broker with an empty directory"
                 yield DISK_FAILED.about(subjects, "the data directory has failed", step)
             elif disk.total > 0 and 0 <= disk.usable < _FILLING * disk.total:
                 level = Level.CRITICAL if disk.usable < _FULL * disk.total else Level.WARNING
@@ -65,6 +65,6 @@ def _room(disk: Disk, internal: Container[str]) -> tuple[str, str | None]:
         sizes[held.topic] = sizes.get(held.topic, 0) + held.size
     largest = max((name for name in sizes if name not in internal), key=sizes.__getitem__, default=None)
     if largest is None:
-        return "delete other files or enlarge the disk, because topics use little of it", None
+        return "topics use little of the disk, so delete other files or enlarge the disk", None
     size = f"{sizes[largest] / 1_000_000:,.0f} MB"
     return f"shorten the retention of {largest} ({size}), or trim it", f"sprawl-admin topic trim {largest}"

@@ -81,11 +81,11 @@ def _back_in_sync(facts: Facts, missing: set[int]) -> Recovery:
         step = f"free up space on the full disk of {named}; the replicas then catch up"
         return Recovery(step, DISK_FULL.of_brokers(missing))
     if missing <= slow_disk_alerts(facts).keys() - {*facts.fenced}:
-        step = f"check the slow disk of {named}; the replicas rejoin once it recovers"
+        step = f"check the slow disk of {named}; the replicas rejoin once the disk recovers"
         return Recovery(step, DISK_SLOW.of_brokers(missing))
     if missing & facts.away:
         return bring_back(facts, missing & facts.away)
-    return Recovery(f"wait until they have caught up; if they do not, check the disk and network of {named}")
+    return Recovery(f"wait until the replicas have caught up; if they do not, check the disk and network of {named}")
 
 
 def check_damage(facts: Facts) -> Iterator[Finding]:

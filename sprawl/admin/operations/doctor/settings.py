@@ -96,7 +96,10 @@ def _missing_replicas(facts: Facts) -> Iterator[Finding]:
     wanted = max(former.values())
     step = "wait while the cluster adds replicas on the new hosts"
     if len({facts.machines.get(broker) for broker in facts.active}) < wanted:
-        step = f"add hosts until there are {wanted}, with empty data directories: the topics then grow automatically"
+        step = (
+            f"add hosts until there are {wanted}, with empty data directories: the topics then gain replicas "
+            "automatically"
+        )
     is_below_minimum = any(
         len(place.replicas) < int(facts.settings[place.topic].get("min.insync.replicas", "1"))
         for place in facts.placed
@@ -191,7 +194,10 @@ def _more_replicas(facts: Facts, topics: Iterable[str], cause: str) -> Iterator[
 def _bypassed_acls(facts: Facts) -> Iterator[Finding]:
     targets = delay_targets(facts.settings)
     for name, principal in bypassed_denials(targets, facts.topic_acls, facts.access):
-        cause = f"an ACL denies {principal} writes to {targets[name]}, but this delay topic delivers its records there"
+        cause = (
+            f"an ACL denies {principal} writes to {targets[name]}, but this delay topic delivers that principal's "
+            "records there"
+        )
         command = f"sprawl-admin acl create {shlex.quote(principal)} write --topic {name} --deny"
         yield ACL_BYPASSED.about([Subject.topic(name)], cause, command=command)
 
@@ -210,12 +216,12 @@ def _host_rules(facts: Facts) -> Iterator[Finding]:
     if blind := facts.blind_host_rules:
         cause = (
             f"all clients of listener {', '.join(blind.listeners)} connect through a proxy and share its address, so "
-            f"these rules cannot distinguish them: {some_names(blind.rules)}"
+            f"these rules cannot distinguish between clients: {some_names(blind.rules)}"
         )
         step = (
             "enable the PROXY protocol on the load balancer, and set "
-            f"listener.name.{blind.listeners[0].lower()}.sprawl.trusted.proxies to its address, or to 0.0.0.0 if it "
-            "preserves client addresses"
+            f"listener.name.{blind.listeners[0].lower()}.sprawl.trusted.proxies to the load balancer's address. If "
+            "the load balancer already preserves client addresses, just set that property to 0.0.0.0"
         )
         yield HOST_RULES_BLIND.about([], cause, step)
 

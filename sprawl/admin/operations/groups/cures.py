@@ -123,12 +123,14 @@ class _CurePlanner:
             raise _no_effect(f"{group} does not read {topic}")
         own = (await own_settings(self._cluster, "topic", [topic])).get(topic, {})
         if OwnTopicSettings.described(own).follows_retention:
-            raise _no_effect(f"{topic} follows the retention of its link's source: set its own retention.ms first")
+            raise _no_effect(
+                f"{topic} follows the retention of its link's source: set retention.ms on the mirror first"
+            )
         limit = int(settings[WAIT_BYTES])
         effects = [
             "no record is skipped, repeated or reordered",
             f"the group's offsets in {topic} no longer expire",
-            f"its unread records and tombstones stay until a partition has {limit:,} bytes ({WAIT_BYTES})",
+            f"the group's unread records and tombstones stay until a partition has {limit:,} bytes ({WAIT_BYTES})",
         ]
         obstacle = None
         try:
@@ -222,8 +224,8 @@ class _CurePlanner:
         effects = [
             f"up to {sum(unread.values()):,} records that were processed but not committed are consumed again",
             (
-                "if the consumer uses librdkafka and has paused the partition, restart it, because the pause "
-                "survives a rejoin"
+                "if the consumer uses librdkafka and has paused the partition, restart the consumer, because the "
+                "pause survives a rejoin"
             ),
         ]
         if at_risk := sum(unread[part] for part in parts if commits.get(part, -1) < starts[part]):

@@ -156,6 +156,7 @@ def must_stand_still(status: PauseStatus, outcome: str) -> None:
         raise ClusterRefusedError(message, UNHEALTHY, code=ErrorCode.NON_EMPTY_GROUP)
     if status.open_offsets:
         message = (
-            f"{outcome}: an open transaction has pending offsets for the group. Find it with `sprawl-admin txn list`"
+            f"{outcome}: an open transaction has pending offsets for the group. Find the transaction with "
+            "`sprawl-admin txn list`"
         )
         raise ClusterRefusedError(message, UNHEALTHY, code=ErrorCode.NON_EMPTY_GROUP)

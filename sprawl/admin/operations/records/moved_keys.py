@@ -30,7 +30,10 @@ class KeyElsewhere:
     def warning(self, *, has_tombstones: bool) -> str:
         partitions = ", ".join(dict.fromkeys(str(form.partition) for form in self.forms))
         if has_tombstones and self.gap:
-            return f"other partitions may still contain the key, because {self.gap}. `topic erase --check` finds them"
+            return (
+                f"other partitions may still contain the key, because {self.gap}. `topic erase --check` finds those "
+                "partitions"
+            )
         if has_tombstones:
             return partitions and f"the key has values in partitions {partitions}, which get a tombstone"
         return partitions and (

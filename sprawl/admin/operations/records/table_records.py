@@ -99,8 +99,8 @@ class TableRecords:
             self._warn(f"line {line} is treated as the header, not as a record: {', '.join(names)[:80]}")
         if not self._has_fields and (unused := _unused(parts)):
             self._warn(
-                f"unknown columns are ignored: {', '.join(map(repr, unused))}. To keep them, name each column of the "
-                f"value {_FIELD}NAME"
+                f"unknown columns are ignored: {', '.join(map(repr, unused))}. To keep them as fields of the value, "
+                f"rename each to {_FIELD}NAME"
             )
 
     def _record(self, cells: Sequence[str]) -> RecordLine:

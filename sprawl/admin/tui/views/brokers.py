@@ -266,7 +266,7 @@ async def _drain(access: ClusterAccess, row: Row, _: str) -> Plan:
         f"Drain broker {broker.id}?",
         [
             f"Reassigns {counted(broker.replicas, 'replica')} ({counted(broker.leaders, 'leader')}) to other brokers.",
-            "The broker keeps serving clients while they are copied. R cancels the drain.",
+            "The broker keeps serving clients while its replicas are copied. R cancels the drain.",
         ],
         f"broker drain {broker.id} --no-wait",
         lambda access: drain(access.session, [broker.id], None),

@@ -68,7 +68,7 @@ class LettersView(View):
         return Plan(
             f"Redrive {len(able)} of {len(returns)} dead letters to {topics}?",
             [
-                "Every group that consumes these topics receives them again. The dead letters are not deleted.",
+                "Every group that consumes these topics receives the records again. The dead letters are not deleted.",
                 *map(_line, returns),
             ],
             _command(self._topic, chosen),

@@ -46,7 +46,10 @@ def why_no_pause(group: AnyGroup) -> str | None:
             f"its members use protocol type {group.protocol_type!r}, which does not assign partitions. For Kafka "
             "Connect, pause the connector, or the consumer group of its sink"
         )
-    return "no consumer has joined it, and consumers that call assign() choose their own partitions: stop them instead"
+    return (
+        "no consumer has joined it, and consumers that call assign() choose their own partitions: stop those "
+        "consumers instead"
+    )
 
 
 def holders(group: AnyGroup) -> list[RebalanceMember]:

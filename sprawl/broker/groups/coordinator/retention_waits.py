@@ -96,7 +96,10 @@ class RetentionWaits:
         was_filling, self._is_filling = self._is_filling, free < (_RELIEVED if self._is_filling else _FILLING)
         if self._is_filling and not was_filling:
             names = ", ".join(topics[:_MAX_NAMED]) + (" and others" if len(topics) > _MAX_NAMED else "")
-            reason = f"only {free:.0%} of the disk is free, so retention no longer waits for the groups of {names}"
+            reason = (
+                f"only {free:.0%} of the disk is free, so retention no longer waits for consumer groups in these "
+                f"topics: {names}"
+            )
             self._observe(STOPS_WAITING, f"node {self._cluster.node_id}", f"{reason}: free or add disk space")
 
     async def _positions_of(self, group: str) -> GroupPositions:

@@ -180,8 +180,8 @@ class Shard:
         if isinstance(group, kind):
             raise ApiError(
                 code,
-                f"group {group_id!r} is a {group.group_type} group: choose another group.id, or stop its members and"
-                " delete it",
+                f"group {group_id!r} is a {group.group_type} group: choose another group.id, or stop the group's "
+                "members and delete the group",
             )
 
     def group_or_new(self, group_id: str, now: Instant) -> ClassicGroup:

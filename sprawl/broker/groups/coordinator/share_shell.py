@@ -171,6 +171,6 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         if group_id in self._shard.groups:
             raise ApiError(
                 ErrorCode.GROUP_ID_NOT_FOUND,
-                f"group {group_id!r} is not a share group: choose another group.id, or delete it",
+                f"group {group_id!r} is not a share group: choose another group.id, or delete the existing group",
             )
         return self._shard.new(ShareGroup, group_id), ()

@@ -417,7 +417,7 @@ class TopicCase:
         left = duration_text(max(transaction.timeout_seconds - transaction.age_seconds, 0.0))
         cause = f"{place}: a transaction{client} has been open for {duration_text(transaction.age_seconds)}, "
         cause += f"and times out in {left}"
-        step = "if its producer hangs, restart it, which aborts the transaction"
+        step = "if the transaction's producer hangs, restart the producer to abort the transaction"
         command = shlex.join(["sprawl-admin", "txn", "describe", transaction.transactional_id])
         self._transactional_id = transaction.transactional_id
         return VerdictCause(kind, cause, step, command)
@@ -511,7 +511,7 @@ class TopicCase:
     def _misassigned(self, parts: Sequence[PartitionProgress]) -> VerdictCause:
         cause = f"has not assigned {some_names([self._name(part) for part in parts])} to a member that subscribes to "
         cause += f"{self.topic}, because its members have different subscriptions"
-        step = "give each application its own group.id, or all members the same topics"
+        step = "give each application its own group.id, or subscribe all members to the same topics"
         return VerdictCause(VerdictKind.STALLED_PARTITION, cause, step, self.command("describe", "--members"))
 
     def _is_starting(self, part: PartitionProgress) -> bool:
@@ -528,7 +528,9 @@ class TopicCase:
             f"offset {lag.next_offset} has waited for {duration_text(lag.seconds or 0.0)}"
         )
         if not self.members:
-            step = "restart the consumer of this partition. If it has none, add it to assign(), "
+            step = (
+                "restart the consumer of this partition. If there is none, add the partition to a consumer's assign(), "
+            )
             step += "which does not pick up new partitions"
             return VerdictCause(kind, cause, step)
         if owner is None:

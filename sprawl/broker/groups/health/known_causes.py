@@ -58,7 +58,7 @@ class KnownCauses:
         ):
             cause = f"cannot commit offsets: commits of {refused.fact.client} were rejected {_times(refused)}, "
             cause += f"most recently with {refused.fact.error}"
-            step = "check the consumer's log for this error, because it may reprocess records"
+            step = "check the consumer's log for this error, because the consumer may reprocess records"
             yield VerdictCause(VerdictKind.COMMITS_REFUSED, cause, step)
 
     def slowdowns(self) -> Iterator[VerdictCause]:

@@ -65,7 +65,7 @@ class LossCase:
             return behind
         if (deleted or case.behind) and self._is_abandoned(deleted):
             cause = f"has not read {case.topic} for {duration_text(case.idle_seconds())}, and seems abandoned"
-            step = "if the group no longer needs the topic, delete its offsets there"
+            step = "if the group no longer needs the topic, delete the group's offsets for that topic"
             return case.says(VerdictKind.IDLE, Level.OK, cause, step, case.command("delete", "--topic", case.topic))
         self._mark_tombstones()
         loss = self._lost(deleted) or self._passed() or self._foreseen(behind)

@@ -121,9 +121,9 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
     names = await _names(store, cluster_id)
     if CLUSTER not in names:
         raise NoBackup(
-            f"{store.url} has no backup of cluster {cluster_id}: {section_key(cluster_id, CLUSTER)} does not "
-            "exist. A cluster with a tier writes it every sprawl.tier.backup.interval.ms, but older versions did "
-            "not"
+            f"{store.url} has no backup of cluster {cluster_id}: {section_key(cluster_id, CLUSTER)} does not exist. A "
+            "cluster with a tier writes this object every sprawl.tier.backup.interval.ms, but older versions of "
+            "Sprawl did not"
         )
     sections = {name: await _section(store, cluster_id, name) for name in names}
     return await store.in_thread(partial(_joined, cluster_id, sections, names))

@@ -358,7 +358,8 @@ class BucketFence:
         known, etag = await _read_stamp(self.store, stamps.directory_id)
         if not stamps.check(known, self.store.url):
             raise ForeignBucket(
-                f"the broker's data directory is an old copy: {self.store.url} has recorded a newer state of it"
+                f"the broker's data directory is an old copy: {self.store.url} has recorded a newer state of that "
+                "directory"
             )
         if known is None:
             await self._compare_backup()

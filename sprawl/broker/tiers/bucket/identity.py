@@ -75,7 +75,8 @@ class ExpectedBucket:
             return replace(own, former=tuple(dict.fromkeys((*own.former, *inherited))), bucket_id=marker.bucket_id)
         if own.cluster_id in marker.former:
             raise BucketTaken(
-                f"{url} belongs to the cluster {marker.cluster_id} now, which was restored from it",
+                f"{url} belongs to the cluster {marker.cluster_id} now, because that cluster was restored from this "
+                "bucket",
                 f"If the restored cluster was never started, run "
                 f"`{self._for_region('sprawl-admin tier reclaim')}` against this running "
                 "cluster. Otherwise stop this cluster, and continue with the restored one",

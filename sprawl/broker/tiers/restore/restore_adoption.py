@@ -68,7 +68,8 @@ async def adopt(
         await write_marker(store, Marker(cluster_id, now_ms, former, recovery_id, owner.bucket_id, True), etag)
     except PreconditionFailed:
         raise BadBackup(
-            f"{MARKER} in {store.url} was changed by another restore at the same time. Check that cluster first"
+            f"{MARKER} in {store.url} was changed by another restore at the same time. First check the cluster that "
+            "the other restore created"
         ) from None
 
 

@@ -171,6 +171,6 @@ class PromotingLeader:
             newest = await partition.whole_log.max_timestamp_offset()
             if newest is not None and newest[1] > self._clock.wall_ms() - quiet * 1000:
                 raise _NotReadyError(
-                    f"a producer may still write to the source, because its newest record is less than {quiet} s old. "
-                    "Wait, or use --quiet"
+                    f"a producer may still write to the source, because the newest record there is less than {quiet} "
+                    "s old. Wait, or use --quiet"
                 )

@@ -24,8 +24,8 @@ from sprawl_protocol.messages import ListTransactionsRequest, ListTransactionsRe
 
 _NOT_FORWARDED: Final = "no rollback: the source gets no new records unless the link has writes=forward"
 _TRANSACTIONS: Final = (
-    "no rollback after the next transaction, and this topic has had transactions recently. They are not written "
-    "back, so an application that returns to the source would reprocess all input since the promotion"
+    "no rollback after the next transaction, and this topic has had transactions recently. Transactions are not "
+    "written back, so an application that returns to the source would reprocess all input since the promotion"
 )
 
 

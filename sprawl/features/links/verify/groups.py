@@ -36,11 +36,11 @@ def refusal_finding(group: str, error: ErrorCode) -> LinkFinding:
     if error.retriable:
         return LinkFinding.of(FindingKind.UNCHECKED, subject, f"the source returned {error.name}", "try again")
     if error is ErrorCode.GROUP_AUTHORIZATION_FAILED:
-        text = "its offsets are not copied, because the link's user lacks DESCRIBE on it at the source"
+        text = "its offsets are not copied, because the link's user lacks DESCRIBE on the group at the source"
         remedy = "grant that permission, or add the group to groups.exclude"
     else:
         text = f"its offsets are not copied, because the source returned {error.name}"
-        remedy = "set them with `group seek` when the group moves, and add it to groups.exclude"
+        remedy = "set the offsets with `group seek` when the group moves, and add the group to groups.exclude"
     return LinkFinding.of(FindingKind.GROUP_NOT_COPIED, subject, text, remedy)
 
 
@@ -90,7 +90,10 @@ def _transactions(compared: ComparedGroup) -> Iterator[LinkFinding]:
         yield _finding(FindingKind.WAY_BACK_BROKEN, compared, skipping, text, remedy)
     else:
         text = "commits offsets in transactions here, so neither its output nor its offsets reach the source"
-        remedy = "if it moves back, delete its local state, because it reprocesses everything since it migrated"
+        remedy = (
+            "if the application moves back, delete its local state, because it will reprocess all input since the "
+            "migration"
+        )
         yield _finding(FindingKind.GROUP_IN_TRANSACTIONS, compared, list(compared.here), text, remedy)
 
 
@@ -110,7 +113,7 @@ def _positions(compared: ComparedGroup) -> Iterator[LinkFinding]:
             (skipping if is_copy else ahead).append(at)
     seek = "share seek" if compared.group.kind == SHARE else "group seek"
     if unknown:
-        text = f"the end offset of {_partitions(unknown)} is currently unknown, so its offset is not copied"
+        text = f"the end offset of {_partitions(unknown)} is currently unknown, so the group's offset is not copied"
         yield _finding(FindingKind.UNCHECKED, compared, unknown, text, "try again")
     if missing:
         text = f"has no committed offset here in {_partitions(missing)}, and would skip or repeat records"

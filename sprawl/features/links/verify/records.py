@@ -161,7 +161,9 @@ def difference_finding(image: MetadataImage, difference: RecordDifference) -> Li
     promotion = promoted_at(image, topic, difference.partition)
     if promotion is not None and difference.offset >= promotion:
         kind = FindingKind.RECORDS_ONLY_AT_SOURCE
-        remedy = f"a producer has written there since offset {promotion}: copy its records with `topic consume`"
+        remedy = (
+            f"a producer has written to the source since offset {promotion}: copy those records with `topic consume`"
+        )
     else:
         kind = FindingKind.RECORDS_DIFFER
         remedy = "later offsets were not compared; if the source is correct, use `link refresh`"

@@ -198,7 +198,7 @@ class TopicComparison:
                 self._image.topics_by_id[gap.topic_id].name,
                 f"the source deleted records of partition {gap.partition} before they were copied, between offsets "
                 f"{gap.first} and {gap.last}",
-                "notify the owners of its consumers, then use `link verify --accept-gaps`",
+                "notify the owners of the topic's consumers, then use `link verify --accept-gaps`",
             )
 
     def of_excluded(self, names: Sequence[str]) -> Iterator[LinkFinding]:
@@ -281,7 +281,7 @@ class TopicComparison:
             FindingKind.RECORDS_MISSING,
             topic,
             text,
-            "remove the topic's own retention, then copy them with `link refresh`",
+            "remove the topic's own retention, then copy the missing records with `link refresh`",
         )
         return finding.acceptable("older", MoveStep.PROMOTE, MoveStep.DELETE)
 

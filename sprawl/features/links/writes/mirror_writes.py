@@ -93,7 +93,7 @@ class MirrorWrites:
         if queue is not None and queue.is_full:
             why = (
                 f"{self.partition}: {MAX_WAITING_BYTES >> 20} MB from this producer are waiting to be forwarded to "
-                "the source: reduce its rate"
+                "the source: reduce the producer's rate"
             )
             refusal = ApiError(ErrorCode.LEADER_NOT_AVAILABLE, why)
             self.partition.rejected.observe(batch.header, refusal, now)

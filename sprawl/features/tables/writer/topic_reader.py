@@ -146,7 +146,8 @@ class TopicReader:
             if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
                 end = (await self._offsets(LATEST, [partition]))[partition]
                 raise LostRecords(
-                    f"{self.topic}-{partition} ends at offset {end}, but its records were read up to {start}",
+                    f"{self.topic}-{partition} ends at offset {end}, but the table writer had already read up to "
+                    f"offset {start}",
                     LogSplit(partition, -1, 0),  # the records before `end` may be others, too
                 )
             check(data.error_code, f"{self.topic}-{partition} at offset {start}")
@@ -207,7 +208,8 @@ class TopicReader:
                     if end < positions[one.partition].offset:
                         raise LostRecords(
                             f"{self.topic}-{one.partition} lost its records from offset {end} onward in an unclean "
-                            f"election; they were read up to {positions[one.partition].offset}",
+                            "election; the table writer had already read up to offset "
+                            f"{positions[one.partition].offset}",
                             LogSplit(one.partition, one.leader_epoch, end),
                         )
             self._checked.update({each: epochs[each] for each in changed})
