@@ -38,6 +38,8 @@ _PARTITIONS: Final = 96
 _LEAD_IN_SECONDS: Final = 5.0
 _BOUNDED: Final = {"segment.bytes": str(8 << 20), "retention.bytes": "1", "file.delete.delay.ms": "0"}
 """Keeps a saturating load within the volume's size."""
+_BOUNDED_CONSUMED: Final = _BOUNDED | {"retention.bytes": str(4 << 20)}
+"""Keeps a segment that has just rolled until the consumers have read its end."""
 _BOUNDED_IMPORT: Final = _BOUNDED | {"segment.bytes": str(64 << 20)}
 
 
@@ -124,7 +126,7 @@ def small_batches(target: ReplayTarget, per_request: int = SMALL_BATCHES.batches
         finally:
             _pin(target.broker.server.pids, cores, cores)
 
-    with target.topic(_PARTITIONS, _BOUNDED) as topic:
+    with target.topic(_PARTITIONS, _BOUNDED_CONSUMED) as topic:
         yield measure
 
 
