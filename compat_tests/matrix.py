@@ -77,7 +77,7 @@ OTHERS = (
     "compiled",
     "formats",
     "installs",
-    "SASL authentication",
+    "logins",
     "programs",
     "registry",
     "security",

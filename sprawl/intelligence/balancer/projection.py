@@ -303,4 +303,4 @@ class Outlook:
         assert self.traffic is not None, "traffic is measured"
         peak_size, peak_batches = self.peak_traffic()
         now, peak = self.load[Goal.NETWORK] * peak_batches, peak_size * (self.traffic[2] + self.traffic[3])
-        return np.maximum(np.divide(peak, now, out=np.ones(len(now)), where=now > 0), 1.0)
+        return np.asarray(np.maximum(np.divide(peak, now, out=np.ones(len(now)), where=now > 0), 1.0))

@@ -316,7 +316,7 @@ def test_no_start_deletes_the_data_of_a_node_with_a_volume() -> None:
         member = it.cluster.members[1]
         member.kill()
         member.config["sprawl.diskless.node"] = "true"
-        assert "this start would delete, such as" in await refused(it)
+        assert "would delete at startup, such as" in await refused(it)
         member.config["sprawl.diskless.node"] = "false"
         member.machine.boot()
         member.start()

@@ -92,7 +92,7 @@ def test_offsets_of_transactions_at_the_source() -> None:
         await writer.commit_offset("counter", 120, TOPIC)
         await writer.end(commit=True)
         await asyncio.sleep(LOOKS)
-        assert "way-back-broken group counter: the offsets that the group committed in" in str(await mattering(pair))
+        assert "way-back-broken group counter: the group's transactional offset commits" in str(await mattering(pair))
         assert await alerts(pair) == [FindingKind.WAY_BACK_BROKEN]
 
     with bug_of_worlds("offsets-of-transactions-sent-back"):
