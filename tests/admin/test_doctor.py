@@ -185,7 +185,7 @@ HELD = (Held("orders", 0, 7_000_000, 0), Held("__consumer_offsets", 0, 9_000_000
         (replace(WELL, fenced=(3,)), "3", "start broker 3 with its data directory"),
         (replace(WELL, fenced=(3,), starts={3: "sprawl start"}), "3", "On its host, run: sprawl start"),
         (replace(WELL, fenced=(3,), placed=(placed(leader=-1),)), "t-0", "start broker 3"),
-        (replace(WELL, placed=(placed(leader=-1),)), "t-0", "in the log of brokers 1, 2, 3"),
+        (replace(WELL, placed=(placed(leader=-1),)), "t-0", "check the log of brokers 1, 2, 3"),
         (replace(WELL, active=(1,), controller=-1, voters=(VoterLag(1, 0),)), "1", "start broker 1. If it is running"),
         (replace(WELL, fenced=(3,), placed=(placed(away=1),)), "t-0", "start broker 3"),
         (replace(WELL, placed=(placed(away=1),)), "t-0", "check the disk and network of broker 3"),

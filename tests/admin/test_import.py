@@ -341,7 +341,7 @@ def test_log_of_a_crashed_node_is_not_imported_without_its_newest_records(cluste
     (directory / "generation-0123456789abcdef").touch()
     result = ask(cluster, "--kafka-log-dir", str(directory), "--yes")
     assert result.exit_code == REFUSED
-    assert "onlyinthewrite-aheadlog" in "".join(result.output.split())
+    assert "onlyinthebroker'swrite-aheadlog" in "".join(result.output.split())
     (directory / f"{0:020}.log").write_bytes(batch(0, "a") + batch(1, "b"))
     assert ask(cluster, "--kafka-log-dir", str(directory), "--yes", "--set", "retention.ms=-1").exit_code == 0
 

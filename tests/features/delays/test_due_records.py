@@ -270,7 +270,7 @@ async def test_records_that_are_refused_for_two_reasons_are_all_kept(
     monkeypatch.setattr(CopyProducer, "write", refusing)
     async with delaying(tmp_path, "compact") as api:
         await send(api, (b"a", b"a", 0), (b"b", b"b", 0), (b"c", b"c", 0))
-        await until(api, DUE, lambda due: "rejects 2 of its records" in str(due["problems"]))
+        await until(api, DUE, lambda due: "rejects 2 of the partition's records" in str(due["problems"]))
         await api.ask("POST", DUE)
         assert await delivered(api, 3) == ["c", "a", "b"]
 

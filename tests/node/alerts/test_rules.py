@@ -141,7 +141,7 @@ def test_rule_finds_its_subjects_and_values(name, values, expected):
         ("NoController", quorum(1, seconds=75.0), "its object store"),
         ("ClockWrong", clock(400_000 * DAY), "is 400 days ahead"),
         ("ClockWrong", clock(400_000 * DAY, memory=object()), "has jumped 400 days ahead"),
-        ("ClockWrong", clock(None), "no majority"),
+        ("ClockWrong", clock(None), "clocks disagree"),
         ("CertificateExpiring", {"certificates()": {"SSL": -1}, "limiting_authorities()": {}}, "has expired"),
         ("CertificateExpiring", {"certificates()": {"SSL": 1}, "limiting_authorities()": {"SSL": "CN=A"}}, "CN=A"),
         ("SizeAdvised", size(3, 4), "Cluster needs 4 brokers: the cluster has 3 brokers: cpu"),

@@ -46,7 +46,7 @@ async def test_names_that_would_match_nothing_are_refused(tmp_path: Path) -> Non
     grants: list[tuple[dict[str, Any], str]] = [
         ({"read": ["ord*"]}, "use ord with --prefixed"),
         ({"write": ["orders", "a,b"]}, "specify each topic separately"),
-        ({"read": ["orders "]}, "blanks"),
+        ({"read": ["orders "]}, "whitespace"),
         ({"read": ["orders"], "group": "g1,g2"}, "commas do not separate names"),
         ({"read": ["orders"], "group": "billing-*"}, "with --prefixed"),
         ({"write": ["orders"], "principal": "User:ann "}, "write User:ann"),
