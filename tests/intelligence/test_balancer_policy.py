@@ -77,6 +77,14 @@ def test_nothing_moves_while_no_node_takes_partitions() -> None:
     assert made == BalancePlan()
 
 
+@pytest.mark.parametrize("current", [1.0, 5.25], ids=["predicted", "current"])
+def test_an_overloaded_broker_is_relieved_to_80_percent(current) -> None:
+    on, peak = cluster([[0, 1, 2]] * 20), expected([5.25] * 20)
+    resource = NodeResource(peak, np.full(20, current), on.capacity, follower=0.0)
+    moves = BalancingPolicy(MINUTES, 300, CALM).plan(0.0, on, {Goal.NETWORK: resource}).moves
+    assert 70 < 5.25 * (20 - len(moves)) <= 80
+
+
 def test_a_leader_moves_before_the_peak_that_is_expected_in_half_an_hour() -> None:
     now, peak = [20.0, 20, 5, 5], [75.0, 60, 5, 5]
     on = cluster(BUSY_NODE_0)
