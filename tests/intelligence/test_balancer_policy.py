@@ -78,11 +78,11 @@ def test_nothing_moves_while_no_node_takes_partitions() -> None:
 
 
 @pytest.mark.parametrize("current", [1.0, 5.25], ids=["predicted", "current"])
-def test_an_overloaded_broker_is_relieved_to_80_percent(current) -> None:
+def test_an_overloaded_broker_is_relieved_to_70_percent(current) -> None:
     on, peak = cluster([[0, 1, 2]] * 20), expected([5.25] * 20)
     resource = NodeResource(peak, np.full(20, current), on.capacity, follower=0.0)
     moves = BalancingPolicy(MINUTES, 300, CALM).plan(0.0, on, {Goal.NETWORK: resource}).moves
-    assert 70 < 5.25 * (20 - len(moves)) <= 80
+    assert 60 < 5.25 * (20 - len(moves)) <= 70
 
 
 def test_a_leader_moves_before_the_peak_that_is_expected_in_half_an_hour() -> None:

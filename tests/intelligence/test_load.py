@@ -267,6 +267,14 @@ def test_recent_report_has_the_last_twenty_seconds() -> None:
     assert parse(reporter.recent() or b"").load[0].tolist() == [pytest.approx(9000, rel=1e-3)]
 
 
+def test_recent_report_ignores_load_that_was_measured_before_its_traffic() -> None:
+    reporter, used_seconds = LoadReporter(node_id=1), 0.0
+    for second, load in ((0, 0.3), (10, 0.3), (20, 0.55), (30, 0.8)):
+        used_seconds += 10 * load
+        sampled(reporter, second, second * 1000, [], used_seconds, {})
+    assert parse(reporter.recent() or b"").cpu == pytest.approx(0.8, abs=0.01)
+
+
 def test_cluster_load_omits_deleted_and_unknown_partitions() -> None:
     present = Present()
     present.take(parse(told(1, MINUTE, {0: busy(1000), 9: busy(1)})))

@@ -41,8 +41,9 @@ _MIN_SPREADS: Final = 0.3
 _MIN_DEVIATION: Final = 0.015
 """Fraction of a broker by which reports and costs are wrong, even if the traffic is known."""
 _OVERLOADED: Final = 0.98
-_RELIEVED: Final = 0.8
-"""Target load for leader moves at a horizon with an overloaded broker, whose true demand is uncertain."""
+_RELIEVED: Final = 0.7
+"""Target load for leader moves at a horizon with an overloaded broker. The load that remains on such a broker can be
+about 25 points higher than predicted, which must not require a second plan."""
 _SATURATING: Final = (0.9, 1.0)
 """Work of a broker at which it starts to run short of time for fetch rounds, and at which it is saturated."""
 _MARGIN_PACE: Final = 0.05

@@ -156,8 +156,13 @@ class LoadReporter:
 
         May run in a thread during a measurement, because it copies the list of spans, which are immutable.
         """
-        span = joined(tuple(self.meter.recent))
-        return pack(self._node_id, self._minute, replace(span, lags={})) if span.seconds else None
+        spans = tuple(self.meter.recent)
+        span = joined(spans)
+        if not span.seconds:
+            return None
+        # A span's load was measured up to ten seconds before its traffic, so only the last one covers this period.
+        cpu_seconds = None if span.cpu_seconds is None else spans[-1].used * span.seconds
+        return pack(self._node_id, self._minute, replace(span, cpu_seconds=cpu_seconds, lags={}))
 
     def sampling(
         self,
