@@ -157,7 +157,7 @@ class NodeLoad(Struct, kw_only=True):
         float | None,
         (
             "Estimated produce rate at which the broker reaches its capacity. Null if there is too little traffic "
-            "for an estimate."
+            "for an estimate, or if replication causes most of the load."
         ),
     ] = None
     within_ms: Annotated[int | None, "The setting `sprawl.capacity.latency.ms`."] = None

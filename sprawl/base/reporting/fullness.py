@@ -27,6 +27,8 @@ _WAITS_OF_A_RECORD: Final = 3.0
 _PRODUCING_PART: Final = 0.65
 """Most time that a node can give to the start of produce requests. Sockets, syncs and readers take the rest."""
 _MAX_WITHOUT_DELAY: Final = 0.7
+MOSTLY_REPLICATION: Final = 0.5
+"""Share of the load above which the broker's own produce rate is no basis for estimating its capacity."""
 _MIN_TELLING: Final = 0.3
 """The time of an emptier node goes into its own work, more than into its traffic."""
 _MAXIMUM: Final = 2.0
@@ -68,9 +70,11 @@ def _min_cost(counts: ProducerCounts, turns: float) -> float:
     return counts.size + BATCH_BYTES * min(batches, counts.batches) + REQUEST_BYTES * min(batches, counts.requests)
 
 
-def highest_rate(rate: float, full: float | None) -> float | None:
-    """Returns the rate at which the node would be just full; None if it has too little traffic to tell."""
-    return None if not rate or full is None or full < _MIN_TELLING else float(f"{rate / full:.3g}")
+def highest_rate(rate: float, full: float, replication_share: float) -> float | None:
+    """Returns the produce rate at which the broker reaches 100% load, or None if `rate` is no basis for an estimate."""
+    if not rate or full < _MIN_TELLING or replication_share > MOSTLY_REPLICATION:
+        return None
+    return float(f"{rate / full:.3g}")
 
 
 def usual_delay(delays: Collection[float]) -> float | None:

@@ -154,7 +154,6 @@ class NodeLoadMetrics:
             compiled=IS_COMPILED,
             wait_ms=None if wait is None or not delay.requests else round((wait + delay.in_sockets) * 1000, 2),
             full=None if full is None else round(full, 3),
-            highest_records_per_second=highest_rate(records_per_second, full),
             within_ms=within_ms,
             paced_producers=delay.paced_producers,
             pause_ms=round(delay.pause * 1000, 1),
@@ -164,7 +163,8 @@ class NodeLoadMetrics:
             limit = limiting_resource(use, pressure, is_late=is_late)
             attribution, clients = yield from attributing(period, limit, use.cores)
             attribution.causes = load_causes(load, attribution, clients, period, brokers)
-            load = with_fields(load, attribution=attribution)
+            highest = highest_rate(records_per_second, full, attribution.replication)
+            load = with_fields(load, attribution=attribution, highest_records_per_second=highest)
         self.latest = load
         return load
 

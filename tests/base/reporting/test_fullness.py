@@ -74,8 +74,8 @@ def test_a_cpu_limit_counts_before_the_node_has_to_wait_for_it():
 
 
 def test_the_highest_rate_needs_traffic():
-    assert highest_rate(5000, 0.4) == 12_500
-    assert [highest_rate(0, 0.4), highest_rate(14, 0.17), highest_rate(5000, None)] == [None] * 3
+    assert highest_rate(5000, 0.4, 0.2) == 12_500
+    assert [highest_rate(0, 0.4, 0.2), highest_rate(14, 0.17, 0.2), highest_rate(3, 0.4, 0.9)] == [None] * 3
 
 
 def test_one_stall_is_not_the_usual_delay():

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
 
 from msgspec import structs
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
 from sprawl.base.contract.loads import ClientLoad, ClientLoadRow, LoadRow, NodeLoad
+from sprawl.base.reporting.fullness import MOSTLY_REPLICATION
 from sprawl.base.reporting.node_load import is_disk_bound, is_overloaded
-
-_MOSTLY_REPLICATION: Final = 0.5
-"""Share of the load above which the broker's own produce rate is no basis for estimating its capacity."""
 
 
 async def list_loads(cluster: ClusterQueries) -> list[LoadRow]:
@@ -55,7 +52,7 @@ def load_sentence(load: NodeLoad) -> str:
     parts = ["busy time not measured yet" if load.busy is None else f"{load.busy:.0%} busy"]
     if load.full is not None:
         parts.insert(0, f"load {load.full:.0%}")
-    if load.attribution is not None and load.attribution.replication > _MOSTLY_REPLICATION:
+    if load.attribution is not None and load.attribution.replication > MOSTLY_REPLICATION:
         parts.append(f"incoming replication causes {load.attribution.replication:.0%} of the load")
     elif highest := load.highest_records_per_second:
         parts.append(f"capacity about {highest:,.0f} records/s within {load.within_ms:,} ms")
