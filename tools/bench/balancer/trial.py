@@ -105,12 +105,13 @@ class ScenarioTrials:
         raise RuntimeError(f"{clients.level * clients.nominal_rate:.0f} records/s overload no broker; lower --cores")
 
     def _prepare_surge(self, variant: BalancerVariant, cluster: EqualBrokers, topics: Sequence[str]) -> float:
-        """Returns the time of the surge. Brokers send their first load report at the next full minute."""
+        """Returns the time of the surge. Brokers send their first load report at the next full minute.
+
+        Reports take CPU time in every mode, so all variants must measure a period with the same number of them.
+        """
         first_report_at = 60 * math.ceil((time.time() + 2) / 60)
         if self._scenario.recurs and self._recorded is None:
             return first_report_at + 60  # records one full minute of base traffic
-        if variant is BalancerVariant.OFF:
-            return time.time()
         if variant is BalancerVariant.DEFAULT and self._recorded is not None:
             self._recorded.replay(cluster, topics, first_report_at // 60 + 1)
             return first_report_at + 60
