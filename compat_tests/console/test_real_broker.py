@@ -318,7 +318,7 @@ def test_the_page_for_sql_has_columns_warnings_and_a_stop(page: Browser, node: s
     page.find("textarea").send_keys(" FROM tea-prices")
     page.find(".editor .keyword", "FROM")
     page.click("button", "Run")
-    assert page.find(".stale", "NULL in all columns").location["y"] < page.find("td", "1234567890123457").location["y"]
+    assert page.find(".stale", "all columns are NULL").location["y"] < page.find("td", "1234567890123457").location["y"]
     for _ in range(3):  # more than run at a time
         page.fill("textarea", "SELECT count(*) FROM range(10000000000) a, range(10000000000) b")
         page.click("button", "Run")

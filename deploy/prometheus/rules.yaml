@@ -254,7 +254,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Share group {{ $labels.consumergroup }} has {{ $value }} records of {{ $labels.topic }}-{{ $labels.partition }} that are waiting for their keys. Run sprawl-admin share deliveries {{ $labels.consumergroup }} --waiting."
+          summary: "Share group {{ $labels.consumergroup }} has {{ $value }} records of {{ $labels.topic }}-{{ $labels.partition }} that are blocked by earlier records with the same key. Run sprawl-admin share deliveries {{ $labels.consumergroup }} --waiting."
       - alert: SprawlTierLagging
         expr: >-
           sum by (instance) (kafka_server_brokertopicmetrics_remotecopylagbytes) > 0 and sum by (instance) (delta(kafka_server_brokertopicmetrics_remotecopylagbytes[15m])) >= 0
@@ -373,7 +373,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Link {{ $labels.link }} is {{ $value }} s behind on {{ $labels.instance }}, in either direction. See sprawl-admin link describe."
+          summary: "Link {{ $labels.link }} is {{ $value }} s behind on {{ $labels.instance }}, in mirroring or write-back. See sprawl-admin link describe."
       - alert: SprawlLinkStopped
         expr: >-
           sprawl_link_stopped > 0

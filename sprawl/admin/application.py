@@ -49,7 +49,7 @@ COMMANDS: Final = (
     _core("acl", HelpSection.SECURITY, "Manage permissions (ACLs)."),
     _core("user", HelpSection.SECURITY, "Manage SCRAM users and their passwords."),
     _core("quota", HelpSection.SECURITY, "Manage quotas of users, clients and IP addresses."),
-    _core("profile", HelpSection.SETUP, "Save the connection settings of clusters under a name."),
+    _core("profile", HelpSection.SETUP, "Save a cluster's connection settings as a named profile."),
     _core("shims", HelpSection.SETUP, "Install Kafka's command names for existing scripts."),
     *(command for manifest in INSTALLED_FEATURES for command in manifest.commands),
 )

@@ -153,7 +153,9 @@ def _metadata_of(cluster: ClusterBody) -> list[metadata_records.MetadataRecord]:
     try:
         return list(map(metadata_records.decode, cluster.records))
     except metadata_records.UnreadableRecordError as problem:
-        raise FutureBackup(f"the backup has unknown metadata: {problem}. Restore with a newer version") from problem
+        raise FutureBackup(
+            f"the backup contains metadata that this version cannot read: {problem}. Restore with a newer version"
+        ) from problem
 
 
 def _damaged(what: Sequence[str], troubles: Sequence[Trouble], store: StoreDescription) -> ClusterRefusedError:
@@ -250,7 +252,11 @@ def _summary(
 
 def _split_transactions(complete_until: str | None) -> SplitTransactions:
     """Warns that the uploads of partitions end at different times, also in the middle of a transaction."""
-    when = f"after {complete_until}" if complete_until else "at any time (the backup records no limit)"
+    when = (
+        f"after {complete_until}"
+        if complete_until
+        else "at any time (the backup does not record up to what time it is complete)"
+    )
     return SplitTransactions(
         after=complete_until,
         message=(

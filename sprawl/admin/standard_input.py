@@ -76,7 +76,8 @@ async def _pieces(wanted: Callable[[], int]) -> AsyncGenerator[bytes, None]:
         return
     if was_read(source):
         raise EncodingError(
-            "is already used for the settings of an option: write them to a file, and pass that file instead"
+            "is already used for the settings of an option: write the settings to a file, and pass that file to the "
+            "option instead"
         )
     while True:
         await _readable(source)

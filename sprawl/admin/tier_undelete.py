@@ -35,7 +35,7 @@ def markers_of_topic(
     ids = sorted({str(note.topic_id) for note in wanted})
     if not ids:
         raise ClusterRefusedError(
-            f"the trash has no such records of {topic}. A deleted segment appears in the trash after about two "
+            f"the trash has no matching records of {topic}. A deleted segment appears in the trash after about two "
             "minutes, and is kept for a period equal to its age, up to sprawl.tier.trash.ms: see `sprawl-admin tier "
             "trash`. For a deleted topic, use `sprawl-admin topic undelete`",
             NOT_FOUND,

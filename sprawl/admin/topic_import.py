@@ -62,7 +62,7 @@ class ImportRequest:
     """Leave out topics that have records of their own."""
     needs_all: bool = False
     """Refuse a topic that has deleted any of the records, as its retention may do between two attempts."""
-    step_after_conflict: str = "import into a new topic (--to), skip it (--skip-existing), or delete it"
+    step_after_conflict: str = "import into a new topic (--to), skip the existing topic (--skip-existing), or delete it"
 
 
 @dataclass(frozen=True, slots=True)

@@ -181,5 +181,9 @@ class Forecasting:
     def _log_source(self, expectation: Expectation) -> None:
         if expectation.by != self._followed:
             errors = ", ".join(f"{whose} {part:.1%}" for whose, part in expectation.errors.items())
-            log.info("forecasts now use the %s (recent errors 15 minutes ahead: %s)", expectation.by, errors or "none")
+            log.info(
+                "forecasts now use the '%s' source (recent error of 15-minute forecasts: %s)",
+                expectation.by,
+                errors or "none",
+            )
             self._followed = expectation.by

@@ -45,11 +45,14 @@ def measure_forecast(
         ]
 
     registry.table(
-        "sprawl_forecast_by", "1 for the forecast source that is in use: model, baseline or now.", ("by",), foreseen_by
+        "sprawl_forecast_by",
+        "1 for the forecast source that is in use: 'model', 'baseline' or 'now'.",
+        ("by",),
+        foreseen_by,
     )
     error = "Recent error of 15-minute forecasts, as a fraction of the actual load."
     registry.gauges_by("of", "sprawl_forecast_error_ratio", error, load_monitor.errors)
-    load = "Predicted traffic of the busiest partitions in 15 minutes, in both directions."
+    load = "Predicted inbound plus outbound traffic of the busiest partitions, 15 minutes from now."
     registry.table("sprawl_forecast_bytes_per_second", load, ("topic", "partition", "quantile"), expected)
     registry.gauge("sprawl_forecast_age_seconds", "Age of the latest load data in the forecasts.", age)
 
@@ -70,7 +73,7 @@ def measure_balance(registry: Registry, balancer: BalancerService, scaling: Scal
 def measure_hottest(registry: Registry, core_shares: Callable[[], Mapping[tuple[str, int], float]]) -> None:
     registry.table(
         "sprawl_partition_foreseen_core_ratio",
-        f"Share of its leader's capacity that the partition is expected to need, for the hottest {HOTTEST}.",
+        f"Share of its leader's capacity that the partition is expected to need, for the {HOTTEST} hottest partitions.",
         ("topic", "partition"),
         lambda: [((topic, str(partition)), share) for (topic, partition), share in core_shares().items()],
     )

@@ -119,7 +119,7 @@ def start(
     ] = None,
     follow_config: Annotated[
         Path | None,
-        Option(help="Client properties file with the TLS and SASL settings for that cluster.", metavar="FILE"),
+        Option(help="Client properties file with the TLS and SASL settings for the --follow cluster.", metavar="FILE"),
     ] = None,
     nodes: Annotated[
         str | None,

@@ -129,7 +129,10 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
         yield f"{heading}: {len(partitions) or 'none'}"
         yield from _losses(partitions)
     if any(part.fate is not PartitionFate.COMPLETE for part in plan.partitions):
-        yield "Warning: transactions committed after the last record of such a partition may be incomplete."
+        yield (
+            "Warning: transactions committed after the last surviving record of an affected partition may be "
+            "incomplete."
+        )
         yield "  Their records in other partitions remain. Before consumers start, compare the topics and offsets that"
         yield "  your transactions write together, and produce the missing records again."
         yield "Warning: new records reuse the offsets of lost ones. Groups and share groups that are past these offsets"

@@ -69,8 +69,8 @@ _TICK_SECONDS: Final = 1.0
 _DIRECTORY_REQUESTS: Final = 4
 """Disk requests for creating or removing a partition's files."""
 _TOO_MANY_FILES: Final = (
-    "too many open files: the broker reserves the rest for connections. Raise its limit (ulimit -n, LimitNOFILE), or "
-    "spread the partitions over more brokers"
+    "too many open files: the broker reserves its remaining file descriptors for connections. Raise its limit "
+    "(ulimit -n, LimitNOFILE), or spread the partitions over more brokers"
 )
 _SLOW_TICK_SECONDS: Final = 30.0
 """Time between looks at all logs. With 10,000 logs, a look takes tens of milliseconds."""

@@ -76,7 +76,7 @@ class Fault:
         """Returns once the fault has affected `times` requests. Raises `TimeoutError`."""
         with self._faults._changed:
             if not self._faults._changed.wait_for(lambda: self.hits >= times, timeout):
-                raise TimeoutError(f"{self} affected {self.hits} requests in {timeout:g} s instead of {times}")
+                raise TimeoutError(f"{self} affected {self.hits} requests in {timeout:g} s; expected at least {times}")
 
     async def wait_until_hit_async(self, times: int = 1, timeout: float = 10.0) -> None:
         await asyncio.to_thread(self.wait_until_hit, times, timeout)
@@ -197,7 +197,7 @@ class Faults:
 
     def _order(self, fault: Fault) -> Fault:
         if fault.times is not None and fault.times < 1:
-            raise ValueError(f"{fault.times} times is not valid: use at least 1, or None for always")
+            raise ValueError(f"times={fault.times} is not valid: use at least 1, or None for always")
         with self._changed:
             self._ordered = (*self._ordered, fault)
         return fault

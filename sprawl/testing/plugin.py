@@ -48,15 +48,23 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
-        f"{_MARKER}(nodes=1, settings=None, **keywords): the cluster of this test's sprawl_cluster; arguments "
+        f"{_MARKER}(nodes=1, settings=None, **keywords): configures this test's sprawl_cluster fixture; arguments "
         "as for sprawl.testing.Cluster",
     )
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini("sprawl_session_nodes", "number of brokers of the sprawl_session cluster", default="1")
-    parser.addini("sprawl_session_settings", "its broker settings, one KEY=VALUE on each line", type="linelist")
-    parser.addini("sprawl_session_reset", "delete its topics, groups and schemas after each test", type="bool")
+    parser.addini(
+        "sprawl_session_settings",
+        "broker settings of the sprawl_session cluster, one KEY=VALUE per line",
+        type="linelist",
+    )
+    parser.addini(
+        "sprawl_session_reset",
+        "delete the topics, groups and schemas of the sprawl_session cluster after each test",
+        type="bool",
+    )
     parser.addoption(
         "--sprawl-console",
         action="store_true",

@@ -36,7 +36,7 @@ def test_a_drain_waits_for_disk_space() -> None:
     assert told.startswith(
         "orders-0 has 100 MB, and the disk of broker 2 has no room for it (5% of each disk is kept free)"
     )
-    assert "free or add disk space there, or add a broker" in told
+    assert "free up or add disk space, or add a broker" in told
     assert not obstacle([placed(3, 1)], 3, [1, 2], {**disks, 2: disk(151)}), "it fits"
     assert not obstacle([placed(3, 1)], 3, [1, 2], {**disks, 2: disk(-1)}), "the free space is unknown"
 

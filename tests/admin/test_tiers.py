@@ -250,7 +250,7 @@ def test_restore_states_the_time_of_the_oldest_log_end_that_it_uses(place: Place
     assert [(each["known_until"], each["missing"]) for each in told["partitions"]] == [
         ("2023-11-14T22:13:20+00:00", ["20 to 24: was not uploaded yet"]),
         ("2023-11-14T22:13:40+00:00", []),
-        (None, ["from 0 on: the backup does not record how many records followed"]),
+        (None, ["from 0 on: the backup does not record the log end offset, so the number of lost records is unknown"]),
     ]
     assert (told["known_until"], told["backup_written"]) == ("2023-11-14T22:13:20+00:00", "2023-11-14T22:14:10+00:00")
     assert "Records committed after 2023-11-14T22:13:20+00:00 may be missing even if they are not listed" in said

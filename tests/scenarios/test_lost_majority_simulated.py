@@ -228,7 +228,7 @@ def test_plan_names_partitions_whose_survivor_was_not_in_sync_and_those_without_
         lines = list(describe(plan))
         assert lines[0].startswith("Partitions that may lack records")
         assert any(
-            "transactions committed after the last record of such a partition may be incomplete" in line
+            "transactions committed after the last surviving record of an affected partition may be incomplete" in line
             for line in lines
         )
         assert f"  alone-{elsewhere[0]}: begins empty, at offset 0" in lines

@@ -75,7 +75,7 @@ def acl_list(
     transactions: Transactions = None,
     cluster: Cluster = False,
     matching: Annotated[
-        bool, Option("--matching", help="Include ACLs for prefixes and * that match the names.")
+        bool, Option("--matching", help="Also list prefixed and wildcard (*) ACLs that match the given names.")
     ] = False,
     output: OutputOption = None,
     watch: Watch = None,

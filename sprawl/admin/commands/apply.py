@@ -115,7 +115,9 @@ def _say_left_out(parts: list[str]) -> None:
 
 def _summary(changes: list[DeclaredChange], *, is_done: bool, is_whole: bool) -> str:
     if not changes:
-        return "the cluster matches the files" + ("" if is_whole else ", but the skipped ones were not compared")
+        return "the cluster matches the files" + (
+            "" if is_whole else ", but skipped files and resources were not compared"
+        )
     if all(change.action == "keep" for change in changes):
         return "nothing to do without --prune" if is_whole else "nothing to do: see the notes"
     return "done" if is_done else "nothing was changed; add --yes to proceed"

@@ -84,7 +84,9 @@ def broker_gossip(where: NodeTarget, output: OutputOption = None) -> None:
 @app.command("load")
 def broker_load(
     where: NodeTarget,
-    clients: Annotated[bool, Option("--clients", help="List the most expensive producers of each broker.")] = False,
+    clients: Annotated[
+        bool, Option("--clients", help="List the producers that cause the most load on each broker.")
+    ] = False,
     output: OutputOption = None,
     watch: Watch = None,
 ) -> None:

@@ -153,7 +153,7 @@ def cluster_restore(
     from_: Annotated[str, Option("--from", help="The cluster's bucket: s3://... or a directory.", metavar="URL")],
     data_dir: Annotated[
         str,
-        Option("--data-dir", help="The new broker's data directory. It must be empty or missing.", metavar="DIR"),
+        Option("--data-dir", help="The new broker's data directory. It must be empty or not exist yet.", metavar="DIR"),
     ],
     node_id: Annotated[int, Option("--node-id", help="Node ID of the new broker.", metavar="N", min=0)] = 1,
     others: Annotated[
@@ -177,7 +177,8 @@ def cluster_restore(
         bool,
         Option(
             "--newest-offsets",
-            help="Keep the newest committed offsets. Groups then do not reprocess records whose output was lost.",
+            help="Keep the newest committed offsets instead of rewinding groups. Groups may then skip records whose "
+            "output was lost.",
         ),
     ] = False,
     force: Annotated[

@@ -47,7 +47,9 @@ def topic_import(
     topics: Annotated[
         list[str] | None, Option("--topic", help="Only this topic; may be repeated. Default: all.")
     ] = None,
-    to: Annotated[str | None, Option("--to", help="Name of the topic in this cluster. Default: the same.")] = None,
+    to: Annotated[
+        str | None, Option("--to", help="Name of the topic in this cluster. Default: the name of the source topic.")
+    ] = None,
     partitions: Annotated[
         list[str] | None,
         Option("--partitions", help="Only these partitions; may be repeated. Default: all.", metavar="N[,N...]"),
@@ -95,7 +97,7 @@ def topic_import(
     try:
         found = scan_directories(directories, frozenset(topics or ()), frozenset(some))
         if to is not None and len({partition.topic for partition in found.partitions}) > 1:
-            fail("--to needs a single topic, but there are several: choose one with --topic.", USAGE)
+            fail("--to needs a single topic, but the directories contain several: choose one with --topic.", USAGE)
         size = sum(partition.size for partition in found.partitions)
         with byte_progress("checking", size) as update:
             sources = examined(found.partitions, request, lambda size: update(advance=size))

@@ -72,7 +72,11 @@ def topic_get(
             stored, _ = await KeySurvey(session, reader, wanted).stored()
             if live := ", ".join(str(form.partition) for form in stored if form.is_live):
                 step = "`topic erase` removes them"
-                click.echo(f"Warning: partitions {live} keep older values without a tombstone: {step}.", err=True)
+                click.echo(
+                    f"Warning: partitions {live} keep older values of the key, because they have no tombstone for it: "
+                    f"{step}.",
+                    err=True,
+                )
         return result, lines
 
     result, lines = run(target(bootstrap, timeout), work)

@@ -336,7 +336,7 @@ def tier_release(where: Target, from_: _From = "", yes: Yes = False, output: Out
     kept = in_store(from_ or run(where, _url), lambda store, _: release_former_objects(store, execute=yes))
     show_rows(kept, output)
     sweep = "released objects move to the trash at the bucket's next cleanup, within two hours by default"
-    done = f"released: {sweep}" if yes else "nothing was changed; --yes lets the cluster delete them"
+    done = f"released: {sweep}" if yes else "nothing was changed; --yes lets the cluster delete the listed objects"
     click.echo(done if kept else f"no objects of a former cluster are awaiting release; {sweep}", err=True)
 
 

@@ -116,7 +116,7 @@ def txn_abort(
         str | None,
         Option(
             "--hanging",
-            help="A hanging transaction from `txn hanging`, instead of a transactional ID.",
+            help="Abort this hanging transaction, as listed by `txn hanging`. Use instead of a transactional ID.",
             metavar="TOPIC:PARTITION:OFFSET",
         ),
     ] = None,

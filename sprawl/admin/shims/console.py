@@ -309,7 +309,7 @@ class MessageReader:
         if not found and not self.ignore_error:
             raise LineError(f"no header key separator found in {pair!r}")
         if found and name == self.null_marker:
-            raise LineError(f"a header's key is the null marker {name!r}, and cannot be null")
+            raise LineError(f"a header's key is the null marker {name!r}, but header keys cannot be null")
         return name, self._bytes(value) if found else None
 
     def _bytes(self, text: str | None) -> bytes | None:
@@ -355,9 +355,16 @@ async def open_topic(session: Session, name: str) -> None:
             return
         may_come = may_come or await _creates_topics(session)
         if not may_come:
-            told = f"topic {name} does not exist, and the broker does not create it ({_ENABLED}): kafka-topics --create"
+            told = (
+                f"topic {name} does not exist, and the broker does not create it automatically ({_ENABLED}): create "
+                "it with kafka-topics --create"
+            )
             raise ClusterRefusedError(told, NOT_FOUND)
-        raise ClusterRefusedError(f"topic {name} was requested, but does not exist yet", NOT_FOUND, retriable=True)
+        raise ClusterRefusedError(
+            f"automatic creation of topic {name} was requested, but the topic does not exist yet",
+            NOT_FOUND,
+            retriable=True,
+        )
 
     await session.with_retries(ask)
 

@@ -25,7 +25,7 @@ class _StoreOnce(argparse.Action):
     ) -> None:
         given = vars(namespace).setdefault(_GIVEN, set())
         if self.dest in given:
-            parser.error(f"{flag} is given more than once, and takes one value")
+            parser.error(f"{flag} is given more than once, but accepts only one value")
         given.add(self.dest)
         setattr(namespace, self.dest, values)
 

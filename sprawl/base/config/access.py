@@ -138,7 +138,9 @@ def _checked_url(own: BearerConfig, key: str, *, insecure: bool) -> str:
     if parts.scheme == "file" and parts.path and not host:
         return url
     if parts.scheme not in ("http", "https") or not host:
-        raise ConfigError(key, url or None, "must be file:///PATH or an https URL, for the issuer's keys.")
+        raise ConfigError(
+            key, url or None, "must be file:///PATH or an https URL that points to the issuer's keys (JWKS)."
+        )
     if url not in own.sprawl_oauthbearer_allowed_urls:
         raise ConfigError(key, url, "must also be in sprawl.oauthbearer.allowed.urls.")
     if parts.scheme == "http" and not is_loopback(host) and not insecure:

@@ -137,7 +137,7 @@ def open_kept_twice(runtime: Runtime, directory: str) -> KeptTwice:
     if not opened:
         raise OSError(f"{next(iter(damaged.values()))}. {_WITHOUT}")
     for path, damage in damaged.items():
-        log.error("%s; the damaged file was renamed, and restored from its copy", damage)
+        log.error("%s; the damaged file was renamed, and replaced with its intact copy", damage)
         for ending in (_JOURNAL, ""):
             if files.exists(path + ending):
                 files.rename(path + ending, path + _DAMAGED + ending)

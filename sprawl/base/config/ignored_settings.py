@@ -37,7 +37,7 @@ remote.log.storage.manager.class.name STRING null
 remote.log.storage.manager.class.path STRING null
 security.providers STRING null
 """,  # noqa: E501 - a Java class name
-    "two-phase commit (KIP-939) is not finished in Kafka either": """
+    "two-phase commit (KIP-939) is not supported, and is still unfinished in Kafka": """
 transaction.two.phase.commit.enable BOOLEAN false
 """,
     "throttling of replication and of the cloud tier does not use quota windows": """
@@ -155,7 +155,7 @@ controller.performance.sample.period.ms LONG 60000 internal
 server.max.startup.time.ms LONG 9223372036854775807 internal
 unstable.feature.versions.enable BOOLEAN false internal
 """,
-    "a broker has one data directory, and stops when that fails": """
+    "a broker has one data directory, and stops if that directory fails": """
 cordoned.log.dirs LIST dynamic
 log.dir.failure.timeout.ms LONG 30000
 """,

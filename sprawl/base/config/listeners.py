@@ -143,7 +143,8 @@ def endpoints_of(
             raise ConfigError(
                 "advertised.listeners",
                 f"{name}://{address(advertised_host, advertised_port)}",
-                "clients cannot connect to that address: set advertised.listeners to one that they can reach.",
+                "clients cannot connect to a wildcard address: set advertised.listeners to an address that they can "
+                "reach.",
                 advertised_source or source,
             )
         if any(one.name == name for one in endpoints):
@@ -152,7 +153,9 @@ def endpoints_of(
             raise ConfigError("listeners", text, f"the address {address(host, port)} occurs twice.", source)
         endpoints.append(ListenerEndpoint(name, protocol, host, port, advertised_host, advertised_port))
     for name in told.keys() - skipped:
-        raise ConfigError("advertised.listeners", name, "this listener name is not in listeners.", advertised_source)
+        raise ConfigError(
+            "advertised.listeners", name, "this listener name is not in the `listeners` setting.", advertised_source
+        )
     if not endpoints:
         problem = "at least one listener for clients is needed."
         if listeners:

@@ -138,7 +138,9 @@ def parse_file(path: str, text: str, wrong: list[ConfigError] | None = None) -> 
         except tomllib.TOMLDecodeError as problem:
             message = f"not a TOML file: {problem}."
             if "overwrite" in str(problem):
-                message += " A key is duplicated, or extends another key, in which case both need quotes: "
+                message += (
+                    " A key is duplicated, or one key is a prefix of another. For a prefix, put both keys in quotes: "
+                )
                 message += '"max.connections" = 9 beside "max.connections.per.ip" = 3.'
             raise ConfigError(path, None, message) from None
         broker = document.pop("broker", {})
@@ -191,7 +193,10 @@ def _check_spelling(setting: Setting) -> None:
     if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'":
         problem = "the quotes would be part of the value: remove them."
     elif _PLACEHOLDER.search(setting.value):
-        problem = "only ${env:NAME}, ${file:PATH:KEY} and ${directory:DIR:FILE} are replaced, when a broker starts."
+        problem = (
+            "unresolved placeholder: only ${env:NAME}, ${file:PATH:KEY} and ${directory:DIR:FILE} are replaced, "
+            "and only at broker startup."
+        )
     elif " #" in setting.value and definition.type not in (STRING, PASSWORD):
         problem = "a comment after a value is part of the value: move the comment to a separate line."
     if problem:
@@ -251,7 +256,7 @@ def _unknown(key: str) -> str:
     if key in TOPIC_DEFINITIONS:
         synonyms = TOPIC_DEFINITIONS[key].synonyms
         if synonyms:
-            return f"a topic setting; its default for all topics is {synonyms[0].name}"
+            return f"a topic setting; to set its default for all topics, use {synonyms[0].name}"
         return "a topic setting: set it on a topic"
     if (known := explain(key)) is not None:
         return known

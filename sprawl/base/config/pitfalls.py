@@ -24,7 +24,7 @@ def pitfalls(config: BrokerConfig) -> Iterator[str]:
             f"default.replication.factor={config.default_replication_factor} is below "
             f"sprawl.topic.replicas.min={config.sprawl_topic_replicas_min}: a new topic is rejected unless its "
             "request specifies more "
-            f"replicas{'' if config.names_replicas else ', or the cluster has enough machines'}"
+            f"replicas{'' if config.names_replicas else ', or the cluster has enough hosts'}"
         )
     for principal in sorted(principals_in(config.super_users)):
         if _SECOND_PRINCIPAL.search(principal):

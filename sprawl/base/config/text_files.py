@@ -90,7 +90,7 @@ def _decode_latin(raw: bytes) -> str:
     wrong = next(at for at in odd if "\udc80" <= kept[at] <= "\udcff")
     if not all("\udc80" <= kept[at] <= "\udcff" for at in odd):
         line = kept.count("\n", 0, wrong) + 1
-        raise EncodingError(f"line {line} is not UTF-8, as other lines are: save the whole file as UTF-8")
+        raise EncodingError(f"line {line} is not UTF-8, although other lines are: save the whole file as UTF-8")
     try:
         return raw.decode("cp1252")
     except UnicodeDecodeError as problem:

@@ -666,5 +666,5 @@ def accepted_values(texts: Mapping[str, str]) -> dict[str, Any]:
         try:
             values[name] = parse_topic_setting(name, text)
         except ApiError as problem:
-            log.error("a topic's setting is ignored, and its default applies: %s", problem.message)
+            log.error("an invalid topic setting is ignored, and its default applies: %s", problem.message)
     return values

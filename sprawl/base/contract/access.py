@@ -104,10 +104,10 @@ class CallerRights(Struct):
     create_topics: Annotated[bool, "True if the caller may create topics, even if only under certain names."]
     write_topics: Annotated[bool, "True if the caller may write to at least one topic."]
     sees_all_topics: Annotated[
-        bool, "False if topic and schema listings may omit entries that the caller is not authorized to see."
+        bool, "True if the caller is authorized to see all topics and schemas. If false, listings may be incomplete."
     ]
     sees_all_groups: Annotated[
-        bool, "False if group listings may omit entries that the caller is not authorized to see."
+        bool, "True if the caller is authorized to see all groups. If false, listings may be incomplete."
     ]
     topic: Omittable[_Allowed] = UNSET
     group: Omittable[_Allowed] = UNSET

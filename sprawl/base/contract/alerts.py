@@ -23,7 +23,11 @@ class Alert(Diagnosis, frozen=True, kw_only=True):
         str, "The evidence for the alert. Brokers of version 0.3.0 or older put the whole message here."
     ] = ""
     node: Annotated[int, "Broker on which the alert fires."]
-    subject: Annotated[str, "The subject, as used in silences: `node`, `cluster`, or for example a group and a topic."]
+    subject: Annotated[
+        str,
+        "What the alert applies to, as specified in silences: `node`, `cluster`, or a resource such as a group and a "
+        "topic.",
+    ]
     for_seconds: Annotated[float, "Time for which the condition has held."] = 0.0
     value: int | float
     text: Annotated[str, "Headline, evidence and action in one line."]

@@ -85,9 +85,9 @@ class BalancerState(Struct):
     nodes: list[BalancedNode] = field(default_factory=list)
     plan: WaitingPlan | None = None
     size: SizeAdvice | None = None
-    pinned: Annotated[list[str], "Topics whose leaders move only with approval in mode `leaders`."] = field(
-        default_factory=list
-    )
+    pinned: Annotated[
+        list[str], "Topics whose leaders are not moved automatically in mode `leaders`. Moving them requires approval."
+    ] = field(default_factory=list)
 
 
 class PlanApproval(Struct):

@@ -63,7 +63,10 @@ class ResetPartition(Struct, frozen=True):
 class BucketChange(Struct, frozen=True):
     url: str
     done: Annotated[bool, "False for a plan."]
-    partitions: Annotated[list[ResetPartition], "Present only when the primary region's bucket is reset."] = []
+    partitions: Annotated[
+        list[ResetPartition],
+        "Partitions that the reset affects. Present only when the primary region's bucket is reset.",
+    ] = []
     warnings: list[str] = []
 
 

@@ -82,7 +82,10 @@ class ReturnedLetter(Struct, kw_only=True):
     id: Annotated[str, "The dead letter: TOPIC-PARTITION@OFFSET."]
     origin: Annotated[str, "The original record: TOPIC-PARTITION@OFFSET."] = field(name="from")
     into: Annotated[str | None, "Topic of the original."]
-    why: Annotated[Omittable[str], "Never sent over HTTP, because the reason may quote masked fields."] = UNSET
+    why: Annotated[
+        Omittable[str],
+        "Reason why the record became a dead letter. Never sent over HTTP, because the reason may quote masked fields.",
+    ] = UNSET
     problem: Annotated[str | None, "Reason why the dead letter was not redriven; null if it was."]
 
 

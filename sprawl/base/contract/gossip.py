@@ -10,10 +10,10 @@ from sprawl.base.contract.calls import NodeCall, NoQuery
 
 
 class GossipFinding(Struct):
-    time: Annotated[int, "When the first broker detected it, in milliseconds since 1970."]
+    time: Annotated[int, "Time at which a broker first detected the membership event, in milliseconds since 1970."]
     node: Annotated[int, "The broker that the finding is about."]
     finding: Annotated[str, "`joined`, `suspected`, `cleared`, `died`, `left`, `changed` or `conflict`."]
-    seen_by: Annotated[list[int], "The brokers that detected it, in order of detection."]
+    seen_by: Annotated[list[int], "The brokers that detected the membership event, in order of detection."]
     life: Annotated[str, "SWIM incarnation number, which changes when the broker restarts or refutes a suspicion."]
 
 

@@ -76,7 +76,7 @@ class LoadRise(Struct, kw_only=True):
         HotspotReason | None,
         "The pattern in the traffic history that supports the forecast; null if the hotspot has begun.",
     ]
-    usual: Annotated[float, "Mean traffic per second in the hour before."]
+    usual: Annotated[float, "Mean traffic per second in the preceding hour."]
     peak: Annotated[float, "Predicted traffic per second, or the current traffic if the hotspot has begun."]
 
 
@@ -152,7 +152,9 @@ class Hotspot(CourseOfPartition):
         float | None,
         "The partition's share of its topic's traffic. Present only if the topic is skewed toward this partition.",
     ] = None
-    cause: Annotated[HotspotCause | None, "Null if the partition was not sampled; see `no_cause`."] = None
+    cause: Annotated[
+        HotspotCause | None, "Cause of the hotspot. Null if the partition was not sampled; `no_cause` has the reason."
+    ] = None
     no_cause: str = ""
     diagnosis: Annotated[Diagnosis | None, "Headline, evidence and action; null from brokers before 0.7.0."] = None
     leader_load: Annotated[float | None, "The leader's load in the last ten seconds. Null if unknown."] = None
@@ -161,7 +163,10 @@ class Hotspot(CourseOfPartition):
         "The partition's share of its leader's load. Null if the share is unknown, or the partition is not among the "
         "leader's ten busiest.",
     ] = None
-    fills_leader: Annotated[bool, "True for the largest partitions of a leader with at least 80% load."] = False
+    fills_leader: Annotated[
+        bool,
+        "True if the leader has at least 80% load, and this partition is among the largest contributors to that load.",
+    ] = False
 
 
 class BusyBroker(Struct):
@@ -175,7 +180,7 @@ class BusyBroker(Struct):
 class EndedWarning(Struct):
     topic: str
     partition: int
-    due: Annotated[int, "Time for which the hotspot was expected, in milliseconds since 1970."]
+    due: Annotated[int, "Time at which the hotspot was predicted to occur, in milliseconds since 1970."]
     why: Annotated[
         Literal["passed", "withdrawn"],
         "Why the warning ended: the predicted time has passed, or a newer forecast no longer predicts the hotspot.",
@@ -200,9 +205,9 @@ class ClusterHotspots(Struct):
         "forecast.",
     ] = None
     hotspots: Annotated[list[Hotspot], "At most ten, the most severe first."] = field(default_factory=list)
-    busiest: Annotated[CourseOfPartition | None, "The partition with the most bytes. Null if there is no forecast."] = (
-        None
-    )
+    busiest: Annotated[
+        CourseOfPartition | None, "The partition with the highest throughput in bytes. Null if there is no forecast."
+    ] = None
     record: HotspotRecord | None = None
     note: Annotated[str, "The setting `sprawl.forecast.note`."] = ""
     heat: Annotated[list[CourseOfPartition], "Bytes of up to 12 partitions: hotspots, then the busiest."] = field(

@@ -27,7 +27,7 @@ class LinkSummary(LinkName, frozen=True):
     source_id: _SourceId
     topics: Annotated[int, "Number of topics that belong to the link."]
     stopped: Annotated[int, "Number of the link's topics that have stopped mirroring."]
-    left_out: Annotated[int, "Number of topics at the source that match, but cannot be mirrored."]
+    left_out: Annotated[int, "Number of source topics that the link selects, but cannot mirror."]
     problem: _Problem
 
 
@@ -94,12 +94,16 @@ class LinkDetails(LinkName, frozen=True, kw_only=True):
     ]
     left_out: list[LeftOutTopic]
     groups: list[LinkGroup]
-    without_login: Annotated[list[str], "Principals of copied ACLs that have no SCRAM password here."]
+    without_login: Annotated[
+        list[str], "Principals that appear in copied ACLs, but have no SCRAM password on this cluster."
+    ]
     findings: Annotated[list[LinkFindingRow] | None, "Findings of the latest `verify`. Null if not verified yet."] = (
         None
     )
     all_compared_at: Annotated[
-        int | None, "End of the last full record comparison; null if there was none, or it found differences."
+        int | None,
+        "Time at which the last full record comparison finished, in milliseconds since 1970. Null if none has "
+        "run, or if the last one found differences.",
     ] = None
     next_step: LinkAdvice
 
@@ -164,9 +168,11 @@ class TopicsToReturn(TopicsToFailOver, frozen=True):
 
 
 class TopicsToPromote(TopicsToFailOver, frozen=True):
-    quiet: Annotated[int, "Required time, in seconds, since a producer last wrote directly to the source.", Spec(0)] = (
-        60
-    )
+    quiet: Annotated[
+        int,
+        "Minimum number of seconds that must have passed since a producer last wrote directly to the source cluster.",
+        Spec(0),
+    ] = 60
     force: Annotated[
         bool,
         "If true, abort open transactions, and proceed despite stale topics, producer ID conflicts and issues "
@@ -186,7 +192,9 @@ class TopicsToVerify(Struct, frozen=True, omit_defaults=True):
     topics: Annotated[list[str], "Empty or absent: everything that the source has."] = []
     accept_gaps: Annotated[bool, "If true, stop reporting records that expired before they were copied."] = False
     accept: Annotated[
-        list[str], "Subjects of the issues to accept, where `*` matches any text. Not all issues can be accepted."
+        list[str],
+        "Issues to accept, each identified by the `subject` that `verify` reports; `*` matches any text. Not all "
+        "issues can be accepted.",
     ] = []
 
 

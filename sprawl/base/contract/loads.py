@@ -63,19 +63,28 @@ class LoadCause(Struct, kw_only=True):
     cause: Annotated[str, "The evidence."]
     step: Annotated[str, "The fix, without its command."]
     command: str | None = None
-    value: Annotated[int | None, "The recommended quota in bytes/s, `linger.ms`, or number of partitions."] = None
+    value: Annotated[
+        int | None,
+        "The recommended value. Depending on `kind`, it is a quota in bytes/s, a `linger.ms` value, or a number of "
+        "partitions.",
+    ] = None
     client_ids: Annotated[tuple[str, ...], "Up to ten responsible clients."] = ()
 
 
 class TopicShare(Struct):
     topic: str
-    share: Annotated[float, "Fraction of the broker's load, as leader and follower."]
+    share: Annotated[
+        float, "Fraction of the broker's load that this topic causes, including both leader and follower replicas."
+    ]
 
 
 class PartitionShare(Struct):
     topic: str
     partition: int
-    share: Annotated[float, "Fraction of the broker's load, for serving producers, consumers and followers."]
+    share: Annotated[
+        float,
+        "Fraction of the broker's load that comes from serving this partition to producers, consumers and followers.",
+    ]
     bytes_per_second: Annotated[float, "In and out."]
     batches_per_second: Annotated[float, "Produced batches plus consumer reads."]
 
@@ -134,9 +143,9 @@ class NodeLoad(Struct, kw_only=True):
             "queued before being read."
         ),
     ] = None
-    produce_p99_ms: Annotated[float | None, "p99 of the Produce latency. Latencies are null without such requests."] = (
-        None
-    )
+    produce_p99_ms: Annotated[
+        float | None, "p99 of the Produce latency. Each latency field is null if there were no requests of its type."
+    ] = None
     commit_p99_ms: Annotated[float | None, "p99 of the OffsetCommit latency."] = None
     loop_lag_ms: Annotated[float | None, "Longest event loop delay, which also delays the reading of requests."] = None
     clients: Annotated[list[ClientLoad], "The ten most expensive producers, in order."] = field(default_factory=list)
@@ -150,7 +159,7 @@ class NodeLoad(Struct, kw_only=True):
         (
             "The broker's load: its traffic as a fraction of the highest throughput that meets the latency target "
             "`within_ms`. 1 or more means overloaded, and the maximum is 2. Brokers of version 0.3.0 or older report "
-            "null here, in `wait_ms`, and in the next two fields."
+            "null for this field, `wait_ms`, `highest_records_per_second` and `within_ms`."
         ),
     ] = None
     highest_records_per_second: Annotated[
@@ -314,7 +323,7 @@ class ClusterBackup(Struct):
 def rehearsal_text(seconds: float | None) -> str:
     if seconds is None:
         return "No audit of the backup has passed since the brokers started"
-    return f"The last audit of the backup that passed was {max(seconds / 60, 1):.0f} min ago"
+    return f"The last successful audit of the backup was {max(seconds / 60, 1):.0f} min ago"
 
 
 LOAD: Final = NodeCall[NoQuery, NodeLoad | None]("load")

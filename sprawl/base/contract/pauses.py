@@ -43,7 +43,7 @@ class PauseStatus(Struct):
         list[RebalanceMember],
         "Members that still have partitions. During a rebalance, the members that delay the rebalance.",
     ]
-    open_offsets: Annotated[int, "Partitions with an offset in an open transaction."]
+    open_offsets: Annotated[int, "Number of partitions with an offset commit that is pending in an open transaction."]
     uncommitted: Annotated[
         dict[str, list[int]],
         (

@@ -9,7 +9,7 @@ from msgspec import UNSET, Struct
 from sprawl.base.contract.calls import NodeCall, NoQuery
 from sprawl.base.contract.fields import Omittable, Spec
 
-_Limit = Annotated[float | None, "Per second. Null if there is no limit of this kind."]
+_Limit = Annotated[float | None, "The quota, as a rate per second. Null if this quota is not set."]
 _Entity = Annotated[Omittable[str], "`*` stands for all others."]
 
 

@@ -147,7 +147,9 @@ class SearchRequest(Struct):
     since: Annotated[
         Omittable[int], "Skips records older than this time, in milliseconds since 1970.", Spec(0, INT64)
     ] = UNSET
-    contains: Annotated[str, "Text in key, value or a header. Ignores case and JSON escapes.", Spec(maximum=1000)] = ""
+    contains: Annotated[
+        str, "Text to search for in the key, value and headers. Ignores case and JSON escapes.", Spec(maximum=1000)
+    ] = ""
     filter: Annotated[LongText, 'Conditions for fields, such as `value.customer == "ada" && value.total > 100`.'] = ""
     limit: Annotated[int, "Number of records. Default: 50.", Spec(1, MAX_MATCHES)] = 50
 
@@ -186,7 +188,7 @@ class KeyCopy(Struct):
     records: Annotated[
         int | None, "Number of the key's records that are not tombstones. Null if they were not searched."
     ] = None
-    latest: Annotated[int | None, "Timestamp of the key's last record there."] = None
+    latest: Annotated[int | None, "Timestamp of the key's last record in this location."] = None
     tombstone: Annotated[Literal["missing", "written", "present"] | None, "The key's tombstone in this partition."] = (
         None
     )

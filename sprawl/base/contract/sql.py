@@ -38,7 +38,9 @@ class SqlTopic(Struct, kw_only=True):
     left_out: Annotated[int, "Number of older records that were not read."]
     since: Annotated[int | None, "Start of the period that the query covers completely, in milliseconds since 1970."]
     missing_partitions: Annotated[Sequence[int], "Partitions whose leaders do not respond."]
-    held_back: Annotated[int, "Number of offsets after the start of open transactions, which were not read."] = 0
+    held_back: Annotated[
+        int, "Number of offsets that were not read because they follow the start of an open transaction."
+    ] = 0
     may_lack_fields: Annotated[bool, "True if fields are hidden from the caller."]
     invalid: Annotated[int, "Number of records that cannot be read, and are not in the response."]
     may_be_outdated: Annotated[

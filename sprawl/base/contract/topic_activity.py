@@ -75,7 +75,7 @@ class SchemaRefusal(Struct, frozen=True):
         "Why the batch's first invalid record was rejected. The field path is omitted if a field mask applies to the "
         "caller.",
     ]
-    records: Annotated[int, "Number of invalid records in all such batches."]
+    records: Annotated[int, "Total number of invalid records in the rejected batches that this entry covers."]
     latest: Annotated[int, "Milliseconds since 1970."]
     summary: Annotated[str | None, "`reason` without any content of the record; null from a broker before 0.5.0."] = (
         None

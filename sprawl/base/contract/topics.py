@@ -132,7 +132,7 @@ class ActiveTopic(TopicSummary, kw_only=True):
     bytes_in: Annotated[float | None, "Bytes from producers per second, in the last minute."] = None
     records_in: Annotated[float | None, "Records from producers per second, in the last minute."] = None
     memory_bytes: Annotated[int | None, "Newest records in the leaders' memory. Null if not reported."] = None
-    bucket_bytes: Annotated[int | None, "Segments in the object store. Null if a leader did not report them."] = None
+    bucket_bytes: Annotated[int | None, "Bytes in the object store. Null if a leader did not report its size."] = None
     memory_records: Annotated[int | None, "Number of `records` that are in memory. Null if unknown."] = None
     disk_records: Annotated[
         int | None, "Number of `records` that are on disk or in memory. Older ones are only in the object store."
@@ -212,7 +212,9 @@ class TrimmedPartition(Struct):
 
 class StoreUse(Struct):
     unstored_bytes: Annotated[int, "Records of diskless topics that are waiting for the object store."]
-    waiting_ms: Annotated[int, "Time that the oldest of these records has been waiting."]
+    waiting_ms: Annotated[
+        int, "Time that the oldest diskless record has been waiting for the object store, in milliseconds."
+    ]
     journal_objects: Annotated[int, "Diskless journal objects whose records are not in segments yet."]
     writes_per_month: Annotated[
         int, "PUT, COPY and LIST requests per 30 days, at the average rate since the broker started."

@@ -86,7 +86,7 @@ class MarkerRange(Struct, frozen=True):
 
     partition: int
     committed: int
-    until: Annotated[int, "The offset after the last of these records."]
+    until: Annotated[int, "The offset after the last transaction marker in this range."]
 
 
 class SuspectOffsets(Struct, frozen=True):

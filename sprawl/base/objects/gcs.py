@@ -70,8 +70,8 @@ _CONTINUED: Final = "?"
 _NONCURRENT: Final = "noncurrent"
 _SOFT_DELETED: Final = "soft-deleted"
 _CREDENTIALS: Final = (
-    "Set them as for any Google Cloud tool: a service account of the host or pod, GOOGLE_APPLICATION_CREDENTIALS, or "
-    "`gcloud auth application-default login`"
+    "Set the credentials as for any Google Cloud tool: a service account of the host or pod, "
+    "GOOGLE_APPLICATION_CREDENTIALS, or `gcloud auth application-default login`"
 )
 
 

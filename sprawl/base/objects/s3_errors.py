@@ -52,8 +52,8 @@ from sprawl.base.objects.errors import (
 from sprawl.base.runtime.durations import duration_text
 
 CREDENTIALS: Final = (
-    "Set them as for any AWS tool: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (AWS_SESSION_TOKEN with temporary "
-    "ones), or AWS_PROFILE"
+    "Set the credentials as for any AWS tool: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (plus AWS_SESSION_TOKEN "
+    "for temporary credentials), or AWS_PROFILE"
 )
 PUT: Final = "s3:PutObject"
 _UNKNOWN_CREDENTIALS: Final = frozenset(

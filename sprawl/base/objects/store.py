@@ -416,7 +416,8 @@ class ObjectStore:
 
     def _damaged_source(self, key: str, wanted: int, actual: int) -> Corrupt:
         return Corrupt(
-            f"the bytes for {key} have the CRC-32C {actual:08x}, not {wanted:08x}",
+            f"checksum mismatch: the bytes to upload as {key} have the CRC-32C {actual:08x}, but {wanted:08x} was "
+            "expected",
             "They were damaged on this host, so nothing was uploaded. Check the host's disk and memory",
         )
 

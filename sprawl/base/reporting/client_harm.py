@@ -225,7 +225,7 @@ def _condition(key: _HarmKey, counts: _HarmCounts, total: int) -> ActiveConditio
     if key.code in _PRODUCER_REFUSALS:
         return _producer_condition(key, subject, client, total)
     batches = "1 batch" if total == 1 else f"{total:,} batches"
-    cause = f"{key.topic} has rejected {batches} of {client} in 5 minutes with {key.code.name}"
+    cause = f"{key.topic} has rejected {batches} from {client} in 5 minutes with {key.code.name}"
     if counts.may_have_stopped:
         cause += (
             f". After such an error, the default producer of {_STOPS_AT_A_REFUSAL} sends nothing until it is restarted"

@@ -78,7 +78,7 @@ def _resources(load: NodeLoad, attribution: LoadAttribution) -> Iterator[LoadCau
         yield LoadCause(
             kind=LoadCauseKind.NOT_COMPILED,
             share=round(saving, 2),
-            cause="The broker is not compiled, so each batch takes more CPU time",
+            cause="The broker is not compiled and runs as plain Python, so each batch takes more CPU time",
             step="reinstall Sprawl with a C compiler present",
         )
 
@@ -206,7 +206,9 @@ def load_diagnosis(node: int, load: NodeLoad) -> Diagnosis:
         subjects=(Subject.broker(node),),
         headline=f"Broker {node} is {'overloaded' if is_overloaded(load) else 'near its capacity'}",
         cause=". ".join([load_summary(node, load), *evidence_of(causes)]),
-        step=causes[0].step if causes else f"list its producers, because broker {node} is too old to report causes",
+        step=causes[0].step
+        if causes
+        else f"list the broker's producers, because broker {node} runs a version that is too old to report causes",
         command=causes[0].command if causes else "sprawl-admin broker load --clients",
     )
 

@@ -64,7 +64,7 @@ class AvroInput:
             number |= (byte & 0x7F) << 7 * place
             if byte < 0x80:
                 return (number >> 1) ^ -(number & 1)
-        raise SchemaError("a number has more than ten bytes")
+        raise SchemaError("invalid Avro integer: its encoding has more than ten bytes")
 
 
 def write_long(number: int, out: bytearray) -> None:

@@ -161,7 +161,7 @@ class AvroUnion:
     def read(self, source: AvroInput) -> Any:
         number = source.long()
         if not 0 <= number < len(self.branches):
-            raise SchemaError(f"a union of {len(self.branches)} types has no type number {number}")
+            raise SchemaError(f"the union has {len(self.branches)} types, so branch index {number} is out of range")
         branch = self.branches[number]
         value = branch.read(source)
         if branch.name == "null" or self._plain:

@@ -50,7 +50,7 @@ class ProtobufCodec:
         if other not in (None, kind) and (kind is None or (not _fits(kind, data) and _fits(other, data))):
             kind = other
         if kind is None:
-            raise SchemaError(f"its Protobuf schema has no message at {list(indexes)}")
+            raise SchemaError(f"its Protobuf schema has no message at the message indexes {list(indexes)}")
         self._sizes.check(kind, data)
         try:
             return GetMessageClass(kind).FromString(data)

@@ -198,8 +198,8 @@ class ListenerTls:
         if missing and not self._config.ssl_allow_san_changes:
             raise self._error(
                 "ssl.keystore.location",
-                f"the new certificate lacks {', '.join(sorted(missing))}. If this is intended, set "
-                "ssl.allow.san.changes=true.",
+                f"the new certificate lacks {', '.join(sorted(missing))}, which the current one has among its subject "
+                "alternative names. If this is intended, set ssl.allow.san.changes=true.",
             )
         context = self._context_of(stores)
         if self.checks_nodes and (refusal := stores.refusal_by_peer()) and not self._stores.refusal_by_peer():
@@ -241,7 +241,11 @@ class ListenerTls:
         config = self._config
         if config.ssl_keystore_key or config.ssl_keystore_certificate_chain:
             if config.ssl_keystore_location:
-                raise self._error("ssl.keystore.location", "both a key file and a key text are set: remove one.")
+                raise self._error(
+                    "ssl.keystore.location",
+                    "both a key store file and inline PEM (ssl.keystore.key or ssl.keystore.certificate.chain) are "
+                    "set: remove one.",
+                )
             text = f"{config.ssl_keystore_key or ''}\n{config.ssl_keystore_certificate_chain or ''}"
             return self._used("ssl.keystore.key", lambda: read_key_store(text.encode(), config.ssl_key_password))
         if not config.ssl_keystore_location:

@@ -144,8 +144,8 @@ class OpenIdProvider:
         status, claims = await self._ask(url, headers=[("Authorization", f"Bearer {access_token}")])
         if status in (401, 403):
             log.warning(
-                "%s rejected the console with status %d: the user's groups are unknown, so every DENY ACL for a "
-                "group applies",
+                "%s rejected the console's UserInfo request with status %d: the user's groups are unknown, so every "
+                "DENY ACL for a group applies",
                 url,
                 status,
             )

@@ -250,7 +250,10 @@ class PeerConnections:
         nonce = self._runtime.token_bytes(NONCE_BYTES)
         if not await self._encrypted(client, host):
             if not await _offers(client, MECHANISM):
-                raise PeerRefused("not a Sprawl broker, or not its first listener: check the address")
+                raise PeerRefused(
+                    "the remote endpoint is not a Sprawl broker, or is not the broker's first listener: check the "
+                    "address"
+                )
             if self._encryption is not None and not self._encryption.stays_here(host):
                 nonce = nonce[: -len(COULD_ENCRYPT)] + COULD_ENCRYPT
         shown = client.certificate

@@ -105,7 +105,9 @@ def _parse_v1(data: bytes) -> ProxyHeader | None:
     _, family, *fields = line.split(b" ")
     if family == b"UNKNOWN":
         return ProxyHeader(size, None)
-    invalid = ProtocolError(f"the PROXY header needs TCP4 or TCP6, two such addresses and two ports: {line!r}")
+    invalid = ProtocolError(
+        f"the PROXY header needs TCP4 or TCP6, two addresses of that IP version and two ports, but is {line!r}"
+    )
     if len(fields) != 4 or b"%" in line or not all(port.isdigit() and int(port) <= 0xFFFF for port in fields[2:]):
         raise invalid
     try:

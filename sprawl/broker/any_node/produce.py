@@ -361,7 +361,8 @@ def _rows_of(outcome: Any, batches: list[_RoutedBatch]) -> list[PartitionProduce
         if len(rows) == len(batches):
             return rows
         outcome = ApiError(
-            ErrorCode.UNKNOWN_SERVER_ERROR, f"{len(batches)} batches were sent, but the response has {len(rows)}"
+            ErrorCode.UNKNOWN_SERVER_ERROR,
+            f"{len(batches)} batches were sent, but the response has results for {len(rows)}",
         )
     if isinstance(outcome, ApiError):
         return [_refused(batch, int(outcome.code), outcome.message) for batch in batches]

@@ -269,7 +269,9 @@ class _MetricsReader:
             return
         attributes[name] = value
         if len(attributes) > MAX_ATTRIBUTES:
-            raise ProtocolError(f"OTLP: more than {MAX_ATTRIBUTES} attributes of a point or client")
+            raise ProtocolError(
+                f"OTLP: a data point or client has more than {MAX_ATTRIBUTES} attributes, which is the limit"
+            )
 
     def _read_attribute(self, span: Span) -> tuple[str, AttributeValue | None]:
         name = ""

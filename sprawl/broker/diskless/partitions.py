@@ -495,7 +495,7 @@ class DisklessPartitions:
         self._partitions.opened(partition)
         copied = log.log_end_offset - log.local_start_offset
         took = self._runtime.clock.monotonic() - began
-        log_.info("%s: taken over in %.1f s, with %d records from the journal", assigned, took, copied)
+        log_.info("%s: leadership taken over in %.1f s, with %d records from the journal", assigned, took, copied)
 
     async def _open(self, assigned: _Assigned) -> Log:
         """Opens an empty log. Its directory is deleted again if the takeover is given up meanwhile."""

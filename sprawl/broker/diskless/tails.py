@@ -73,7 +73,12 @@ async def seal(store: ObjectStore, journal: str) -> int:
             behind = list_all(store, f"{ROOT}{journal}/", key_of(journal, number))
             await _reject_loss(store, journal, number, [each.key async for each in behind])
             return number
-        log.info("journal %s: object %d was deleted before it was sealed; looking for the end again", journal, number)
+        log.info(
+            "journal %s: object %d was deleted before the journal was sealed; searching for the end of the journal "
+            "again",
+            journal,
+            number,
+        )
 
 
 async def _reject_loss(store: ObjectStore, journal: str, end: int, keys: Iterable[str]) -> None:

@@ -128,8 +128,8 @@ class GroupMembership(Generic[S, C]):
         if len(state.members) >= self.settings.max_size and not known:
             raise ApiError(
                 ErrorCode.GROUP_MAX_SIZE_REACHED,
-                f"group {state.group_id!r} is full: it has {len(state.members)} members, the limit of "
-                f"{self.max_size_name}",
+                f"group {state.group_id!r} is full: it has {len(state.members)} members, and has reached the limit "
+                f"set by {self.max_size_name}",
             )
 
     def must_have(self, member_id: str, instance_id: str | None = None) -> Any:

@@ -301,7 +301,7 @@ class ProduceHandlers(ApiHandlers):
         if header.attributes & TRANSACTIONAL and terms.transactional_id is None:
             raise ApiError(
                 ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
-                f"{partition}: a transactional batch in a request without a transactional ID",
+                f"{partition}: the batch is transactional, but the request has no transactional ID",
             )
         if partition.replica.accepting is None:
             batch = writable(batch)

@@ -180,12 +180,17 @@ def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: T
         if header.is_transactional and any(header_name in (MOVED, REFUSED) for header_name, _ in headers):
             continue  # the copier appends again what was taken before
         if lacks_key:
-            refusals[index] = ApiError(ErrorCode.INVALID_RECORD, "it is compacted, so give every record a key")
+            refusals[index] = ApiError(
+                ErrorCode.INVALID_RECORD, "the target topic is compacted, so give every record a key"
+            )
         elif header.codec_number and end - key_at + len(_FIRST_RECORD) > target.max_decompressed_message_bytes:
-            reason = f"the record has {end - key_at} bytes: raise its max.decompressed.message.bytes"
+            reason = f"the record has {end - key_at} bytes: raise the target topic's max.decompressed.message.bytes"
             refusals[index] = ApiError(ErrorCode.INVALID_RECORD, reason)
         elif not _fits(content[key_at:end], Codec(header.codec_number), target):
-            reason = f"the record has {end - key_at} bytes, but that topic limits batches to {target.max_batch_bytes}"
+            reason = (
+                f"the record has {end - key_at} bytes, but the target topic limits batches to "
+                f"{target.max_batch_bytes} bytes"
+            )
             refusals[index] = ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{reason}: raise its max.message.bytes")
     if refusals:
         first = min(refusals)

@@ -138,7 +138,12 @@ class ReplicaFetcher:
                     channel=CHANNEL,
                 )
             except ClientError as problem:
-                log.debug("leader %d of %d partitions does not respond, retrying: %s", self._leader, len(self), problem)
+                log.debug(
+                    "broker %d, the leader of %d partitions, does not respond, retrying: %s",
+                    self._leader,
+                    len(self),
+                    problem,
+                )
                 answer = None
             if answer is None:
                 requests.forget()
@@ -352,7 +357,8 @@ class ReplicaFetcher:
         if beginning is None or beginning.offset <= partition.log.log_end_offset:
             raise ApiError(
                 ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE,
-                f"records after offset {partition.log.log_end_offset} are in the cloud tier; searching for its end",
+                f"records after offset {partition.log.log_end_offset} are in the cloud tier; looking up the tier's "
+                "end offset",
             )
         log.info(
             "%s: starting at offset %d, because earlier records are in the cloud tier", partition, beginning.offset
@@ -431,8 +437,8 @@ def _append_some(
             # The sender follows another leader by now, and may have truncated records that are still here.
             raise ApiError(
                 ErrorCode.UNKNOWN_LEADER_EPOCH,
-                f"the batch at offset {header.base_offset} is of the later leader epoch "
-                f"{header.partition_leader_epoch}",
+                f"the batch at offset {header.base_offset} has leader epoch {header.partition_leader_epoch}, which is "
+                "newer than the follower's current leader epoch",
             )
         if not found and header.base_offset < end < next_offset and _is_compacted_away(header):
             _append_rest(partition, header)

@@ -26,7 +26,8 @@ LATECOMERS: Final = 30.0
 """Seconds for which a new leader expects them: as long as clients wait for an answer from its predecessor."""
 _MAXIMUM: Final = 1000
 _NEW_LEADER: Final = ApiError(
-    ErrorCode.NOT_ENOUGH_REPLICAS, "the partition has a new leader, and an earlier batch may still be on its way to it"
+    ErrorCode.NOT_ENOUGH_REPLICAS,
+    "the partition has a new leader, and an earlier batch from this producer may still be in flight",
 )
 
 

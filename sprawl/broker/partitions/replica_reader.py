@@ -50,7 +50,9 @@ class ReplicaReader:
             try:
                 found = await self._ask(node_id, partition, offset, max_bytes, committed)
             except (ApiError, ClientError, ProtocolError) as problem:
-                log.info("%s: broker %d does not have offset %d either: %s", partition, node_id, offset, problem)
+                log.info(
+                    "%s: the replica on broker %d could not serve offset %d: %s", partition, node_id, offset, problem
+                )
                 continue
             if found.size:
                 return found

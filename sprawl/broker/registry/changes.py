@@ -175,7 +175,7 @@ class RegistryChanges:
         config = self._state.config(subject)
         parsed, _ = self.parsed(subject, submitted, normalize=False, new=config.get("validateNewSchemas") is not False)
         if config.get("validateFields") and (missing := parsed.missing_types()):
-            message = f"no import or reference has the type {', '.join(missing)}"
+            message = f"no import or reference defines the type {', '.join(missing)}"
             raise refusals.invalid_schema(f"Invalid schema of type {submitted.kind}, details: {message}")
 
     def _made(self, subject: str, submitted: GivenSchema, following: int, *, importing: bool) -> RegisteredSchema:

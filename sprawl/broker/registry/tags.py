@@ -53,7 +53,9 @@ def _read(kind: str, text: str) -> Any:
             return read_avro(text)
         case "JSON":
             return json.loads(text, parse_float=exact_number)
-    raise SchemaError(f"tags of {kind} schemas cannot be read or changed here: write them into the schema's source")
+    raise SchemaError(
+        f"tags of {kind} schemas cannot be read or changed through this API: write them into the schema's source"
+    )
 
 
 def _places(kind: str, schema: Any) -> Iterator[tuple[Place, dict[str, Any]]]:

@@ -206,7 +206,9 @@ def check_queue(group_id: str, name: str, prefix: str, topic: TopicConfig | None
     if topic is None:
         raise _refusal(group_id, name, "does not exist: create it")
     if not topic.errors_deadletterqueue_group_enable:
-        raise _refusal(group_id, name, "does not allow it: set errors.deadletterqueue.group.enable=true on the topic")
+        raise _refusal(
+            group_id, name, "is not enabled for dead letters: set errors.deadletterqueue.group.enable=true on the topic"
+        )
     return topic
 
 

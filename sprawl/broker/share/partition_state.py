@@ -127,7 +127,8 @@ class ShareStates:
         if leader_epoch < state.leader_epoch:
             raise ApiError(
                 ErrorCode.FENCED_LEADER_EPOCH,
-                f"share partition {key} is served by a leader of epoch {state.leader_epoch}, not {leader_epoch}",
+                f"share partition {key} is at leader epoch {state.leader_epoch}, but the request has the older epoch "
+                f"{leader_epoch}",
             )
         return state
 

@@ -156,7 +156,9 @@ class BucketAdmin:
             )
         warnings = []
         if unknown := sum(row.lost_offsets is None for row in rows.values()):
-            warnings.append(f"the loss is unknown for {unknown} partitions, because no leader has reported it")
+            warnings.append(
+                f"the number of lost records is unknown for {unknown} partitions, because no leader has reported it"
+            )
         kept = (find_kept(image, topic_id) for topic_id, _ in self._catalogs.keys())  # noqa: SIM118 - not a mapping
         if deleted := sorted({topic.name for topic in kept if topic is not None}):
             warnings.append(

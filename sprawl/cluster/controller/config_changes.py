@@ -194,7 +194,7 @@ def _check_broker(image: MetadataImage, inherited: BrokerConfig, name: str, want
     if fixed:
         remedy = "Change them in the broker's startup configuration"
         if fixed[0] in TLS_STORES:
-            remedy += f", or for one listener of one broker: listener.name.NAME.{fixed[0]}"
+            remedy += f", or set them dynamically for one listener of one broker: listener.name.NAME.{fixed[0]}"
         raise ApiError(
             ErrorCode.INVALID_REQUEST, f"Cannot update these configs dynamically: [{', '.join(fixed)}]. {remedy}."
         )

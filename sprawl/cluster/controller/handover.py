@@ -77,7 +77,7 @@ class Handovers:
         except (ApiError, ClientError, TimeoutError) as problem:
             reason = str(problem) or repr(problem)
             log.info(
-                "broker %d could not transfer the leadership of %d partitions first: %s",
+                "broker %d could not gracefully transfer the leadership of %d partitions: %s",
                 broker,
                 len(partitions),
                 reason,

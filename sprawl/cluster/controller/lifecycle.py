@@ -233,7 +233,7 @@ class BrokerLifecycle:
         self._confirmed = -math.inf
         self._beat.set()
         if not await set_within(self._may_leave, timeout):
-            log.warning("controlled shutdown not finished within %.1f s; stopping without it", timeout)
+            log.warning("controlled shutdown not finished within %.1f s; stopping anyway", timeout)
 
 
 _REASONS: Final = {

@@ -215,7 +215,8 @@ def _placed(context: DecisionContext, request: WantedTopic, topic_id: UUID) -> l
     if replication_factor < 1:
         raise ApiError(
             ErrorCode.INVALID_REPLICATION_FACTOR,
-            f"default.replication.factor is {replication_factor} on the controller: specify a replication factor.",
+            f"default.replication.factor is {replication_factor} on the controller, but a topic needs at least 1 "
+            "replica: specify a replication factor.",
         )
     _check_limits(context, count)
     return context.placement.propose(topic_id, range(count), replication_factor, list(context.image.brokers.values()))
@@ -322,7 +323,7 @@ def _problem(name: str) -> str:
     if not name:
         return "A topic name cannot be empty."
     if name in (".", ".."):
-        return f"A topic name cannot be {name!r}, because it is also the name of a directory."
+        return f"A topic name cannot be {name!r}, because '.' and '..' are reserved directory names."
     if len(name) > MAX_NAME_LENGTH:
         return f"A topic name cannot be longer than {MAX_NAME_LENGTH} characters; this one has {len(name)}."
     if not _LEGAL.fullmatch(name):

@@ -101,7 +101,7 @@ def encode(digest: Digest) -> bytes:
 def decode(data: Buffer) -> Digest:
     """Raises `ProtocolError`."""
     if len(data) > MAX_DIGEST_BYTES:
-        raise ProtocolError(f"load digest of {len(data)} bytes; the limit is {MAX_DIGEST_BYTES}")
+        raise ProtocolError(f"the load digest is too large: {len(data)} bytes; the limit is {MAX_DIGEST_BYTES}")
     decoded = _Digest.parse(data, _VERSION)
     return Digest(
         cpu=_unpacked(decoded.cpu, 1 / _PARTS, _UNKNOWN_16),

@@ -184,7 +184,10 @@ class _Delta:
     def partition_change(self, record: PartitionChangeRecord) -> None:
         partitions = self._owned_partitions(record.topic_id)
         if not 0 <= record.partition_id < len(partitions):
-            raise DeltaError(f"there is no partition {record.partition_id} of topic {record.topic_id} to change")
+            raise DeltaError(
+                f"cannot change partition {record.partition_id} of topic {record.topic_id}: the partition does not "
+                "exist"
+            )
         before = partitions[record.partition_id]
         led = record.leader != NO_CHANGE
         partitions[record.partition_id] = PartitionImage(  # `replace` takes twice as long, and there may be thousands

@@ -403,7 +403,7 @@ def read_batches(buffer: Buffer) -> Iterator[MetadataBatch]:
 
 def _control_of(record: Record) -> Control:
     if record.key is None or record.value is None or len(record.key) < _KEY.size or len(record.value) < _VERSION.size:
-        raise UnreadableRecordError("a control record without a type or a version")
+        raise UnreadableRecordError("a control record is missing its type or version")
     _, number = _KEY.unpack_from(record.key)
     kind = _CONTROL_TYPES.get(number)
     if kind is None:

@@ -81,7 +81,7 @@ def read_snapshot(data: bytes, of: MetadataSnapshotId, cluster_id: str) -> Snaps
     begun = ended = False
     for batch in read_batches(data):
         if ended or not (begun or batch.controls):
-            raise UnreadableRecordError("records outside of the snapshot's header and footer")
+            raise UnreadableRecordError("the snapshot has records before its header or after its footer")
         records += batch.records
         for control in batch.controls:
             if isinstance(control, VotersRecord):

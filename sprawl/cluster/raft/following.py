@@ -278,7 +278,9 @@ class Follower:
                 log.warning("metadata snapshot: fetch from broker %d failed, retrying: %s", leader_id, problem)
                 await self._pause()
                 return
-            if not len(part.unaligned_records) or part.size > _MAX_SNAPSHOT_BYTES:
+            if part.size > _MAX_SNAPSHOT_BYTES:
+                raise UnreadableRecordError(f"a snapshot of {part.size} bytes; the limit is {_MAX_SNAPSHOT_BYTES}")
+            if not len(part.unaligned_records):
                 raise UnreadableRecordError(f"a snapshot of {part.size} bytes, of which only {len(data)} were received")
             data += part.unaligned_records
             replica.decide(lambda raft, now: raft.leader_heard(leader_id, epoch, 0, now))

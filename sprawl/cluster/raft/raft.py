@@ -217,7 +217,7 @@ class Raft:
         """Steps down if a majority has stopped fetching, because a successor may already be leading."""
         voters, limit = self._voters(), self._timeouts.check_quorum * self._slow_followers.factor(now)
         if not self._hears_majority(now - limit):
-            self._stop_leading(f"no majority of the voters has fetched for {limit:.1f} s", now)
+            self._stop_leading(f"no fetch requests were received from a majority of the voters for {limit:.1f} s", now)
             return
         self._led_at = now
         silent = self.fetching.silent(voters, now - self._timeouts.fetch / 2)

@@ -288,4 +288,4 @@ class Snapshotting:
             return
         self._bytes -= size
         self._since_ms = self._clock.wall_ms()
-        log.info("metadata snapshot at offset %d, epoch %d: %d bytes", image.offset + 1, image.epoch, written)
+        log.info("wrote a metadata snapshot at offset %d, epoch %d: %d bytes", image.offset + 1, image.epoch, written)

@@ -28,7 +28,7 @@ app: Final = CommandSet()
 _CHECKED: Final = {
     True: ("values of the key are still stored", UNHEALTHY),
     None: ("no value of the key was found, but not all copies were searched", PARTIAL),
-    False: ("no value of the key can be read: all copies were searched", 0),
+    False: ("no value of the key remains readable: all copies were searched", 0),
 }
 
 
@@ -77,11 +77,11 @@ def topic_erase(
     if check:
         verdict, code = _CHECKED[erasure.readable]
         if not erasure.copies and not is_base64 and (hint := encoding_hint(key)):
-            click.echo(f"Warning: {topic} has no tombstone of this key either.{hint}", err=True)
+            click.echo(f"Warning: {topic} has neither a value nor a tombstone for this key.{hint}", err=True)
         click.echo(verdict, err=True)
         raise CommandExit(code)
     if erasure.gaps:
-        fail("the key may have further records: repeat the command later.", PARTIAL)
+        fail("the search was incomplete, so the key may have further records: repeat the command later.", PARTIAL)
     if not erasure.copies:
         fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else encoding_hint(key)}", NOT_FOUND)
     done = "the tombstones were written; use --check to see when compaction has removed the values"

@@ -68,7 +68,10 @@ async def erase_key(
     stored, search = await survey.stored()
     gaps = list(search.gaps(topic))
     if search.held_back:
-        gaps.append(f"partitions {', '.join(map(str, search.held_back))} have records after an open transaction")
+        gaps.append(
+            f"partitions {', '.join(map(str, search.held_back))} have records after an open transaction, which cannot "
+            "be read yet"
+        )
     notes = list(_notes(topic, config))
     is_check = step is ErasureStep.CHECK
     in_files = KeyInFiles([], [])
@@ -180,9 +183,9 @@ def _delays_ms(config: TopicConfig) -> dict[str, int]:
 def _notes(topic: str, config: TopicConfig) -> Iterator[str]:
     if config.max_compaction_lag_ms == FOREVER:
         command = f"sprawl-admin config alter topic {topic} --set max.compaction.lag.ms=86400000"
-        yield f"compaction has no time limit: `{command}`"
+        yield f"compaction has no time limit; to set one, run `{command}`"
     if config.sprawl_table_mode != "off" and config.sprawl_table_erase_lag_ms < 0:
         command = f"sprawl-admin config alter topic {topic} --set sprawl.table.erase.lag.ms=86400000"
-        yield f"the table keeps all rows of the key: `{command}`"
+        yield f"the table keeps all rows of the key; to enable erasure in the table, run `{command}`"
     if config.sprawl_deliver_to:
         yield f"delivered records are in {config.sprawl_deliver_to}: erase the key there, too"

@@ -21,7 +21,7 @@ _LATE_SECONDS: Final = 60
     headline="Link {name} is lagging",
     after=60,
     expr=f"sprawl_link_lag_seconds > {_LATE_SECONDS}",
-    summary="Link $link is $value s behind on $instance, in either direction. See sprawl-admin link describe.",
+    summary="Link $link is $value s behind on $instance, in mirroring or write-back. See sprawl-admin link describe.",
 )
 def link_lagging(feature: LinksFeature) -> Conditions:
     """Records of [the source cluster](how-to/from-kafka.md) have not been mirrored for more than a minute, or

@@ -207,7 +207,8 @@ def link_verify(
         list[str] | None,
         Option(
             "--accept",
-            help="Accept the issue with this subject; may be repeated. Not all issues can be accepted.",
+            help="Accept the issue reported for SUBJECT, such as `topic orders`; may be repeated. Not all issues can "
+            "be accepted.",
             metavar="SUBJECT",
         ),
     ] = None,
@@ -394,7 +395,7 @@ def link_promote(
         int,
         Option(
             "--quiet",
-            help="Seconds for which the source must have received no direct writes.",
+            help="Promote only if no producer has written directly to the source for this many seconds.",
             metavar="SECONDS",
             min=0,
         ),

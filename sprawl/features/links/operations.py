@@ -213,7 +213,8 @@ def _loss(parts: Sequence[FollowedPartition]) -> str:
         return f"loses {_lag(parts)} records; the source is still reachable, and `link promote` would lose none"
     seconds = max(part.seconds for part in parts)
     return (
-        f"loses {_lag(parts)} records, plus all that the source accepted in the last {duration_text(seconds)} or more"
+        f"loses {_lag(parts)} records, plus all records that the source accepted during at least the last "
+        f"{duration_text(seconds)}"
     )
 
 

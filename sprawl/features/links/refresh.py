@@ -55,7 +55,11 @@ async def _last_copy(
     if there.error_code:
         return f"this may be the last copy, because the source returned {error_code(there.error_code).name}", True
     if there.topic_id != here.id:
-        return "this deletes the last copy of the former topic's records; `link failover` keeps that copy", False
+        return (
+            "this deletes the last copy of the records from before the topic was re-created at the source; `link "
+            "failover` keeps that copy",
+            False,
+        )
     if linked_topic(image, topic).state is MirrorState.DIVERGED:
         return "this deletes the records that the source has lost; `link failover` keeps them", False
     if topic_settings(image, topic).follows_retention:

@@ -182,10 +182,10 @@ def summary(count: int, size: int | None, settings: LinkSettings) -> str:
     if size is None:
         return f"{topics} of unknown size: the source reports sizes only to users with DESCRIBE on the cluster"
     if settings.start_ms is not None:
-        return f"{topics} with {_bytes(size)}, of which the records from {settings.start} on are copied"
+        return f"{topics} totaling {_bytes(size)}; only records from {settings.start} onward are copied"
     rate = settings.bytes_per_second if settings.bytes_per_second > 0 else _ASSUMED_RATE
     lasts = duration_text(max(size / rate, 1))
-    return f"{topics} with {_bytes(size)}: the copy takes about {lasts} at {_bytes(rate)}/s"
+    return f"{topics} totaling {_bytes(size)}: the copy takes about {lasts} at {_bytes(rate)}/s"
 
 
 def why_no_room(needed: int | None, room: int | None, settings: LinkSettings) -> str:

@@ -103,7 +103,7 @@ class QueriedTopic:
         rows = self.rows
         if rows.without_fields:
             yield (
-                f"NULL in all columns: {_counted(rows.without_fields, 'record')} with neither a JSON object nor a "
+                f"all columns are NULL for {_counted(rows.without_fields, 'record')} with neither a JSON object nor a "
                 "known schema (see kafka.value)"
             )
         if rows.without_key:

@@ -35,8 +35,9 @@ def table_late(feature: TablesFeature) -> Conditions:
 
     - **If the broker lacks CPU time**, write the table on another host. Set `sprawl.table.mode=off` on the topic, and
       run `sprawl-admin table run orders --to s3://bucket/prefix` there.
-    - **After an unclean election, a recovery or a restore**, the table stops if it has records that the topic has lost.
-      To delete those rows and continue, set `unclean.leader.election.enable=true` on the topic.
+    - **After an unclean election, a recovery or a restore**, the table may contain rows whose records the topic has
+      lost. If so, the broker stops writing to the table. To delete those rows and resume writing, set
+      `unclean.leader.election.enable=true` on the topic.
     """
     tables = feature.service
     for topic, (seconds, target) in () if tables is None else tables.lags().items():

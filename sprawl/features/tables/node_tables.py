@@ -54,8 +54,8 @@ batch has one small record. Smaller turns cost more time in all."""
 _AGAIN_AFTER: Final = 600.0
 """Seconds until a table is looked at again that cannot go on by itself."""
 _HOW_TO_GO_ON: Final = (
-    ". The table is no longer updated, because it has rows of these records. To delete the rows and continue, set "
-    "unclean.leader.election.enable=true on the topic"
+    ". The table is no longer updated, because it contains rows for the lost records. To delete the rows and "
+    "continue, set unclean.leader.election.enable=true on the topic"
 )
 
 

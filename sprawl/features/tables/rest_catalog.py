@@ -121,5 +121,9 @@ def _as_of(content: Mapping[str, Any], latest_ms: int) -> Mapping[str, Any]:
 
 def _known(namespace: str) -> str:
     if namespace not in NAMESPACES:
-        raise CatalogError(404, "NoSuchNamespaceException", f"there is no namespace {namespace}: use topics or invalid")
+        raise CatalogError(
+            404,
+            "NoSuchNamespaceException",
+            f"namespace {namespace} does not exist; the available namespaces are 'topics' and 'invalid'",
+        )
     return namespace

@@ -109,7 +109,7 @@ async def write_table(
         raise ClusterRefusedError(str(problem), exit_code_of(problem)) from None
     except LostRecords as problem:
         raise ClusterRefusedError(
-            f"{problem}. The table has rows of these records: use --drop-lost to delete the rows and continue"
+            f"{problem}. The table contains rows for the lost records: use --drop-lost to delete the rows and continue"
         ) from None
     except OSError as problem:
         raise ClusterRefusedError(str(problem)) from None

@@ -149,5 +149,5 @@ def _reason_of(framed: Framed, verdict: SchemaVerdict, inspection: Inspection) -
     except SchemaError as problem:
         return FaultReason("it does not match its schema", str(problem)[:_LONGEST_REASON])
     if verdict.messages is not None and message not in verdict.messages:
-        return FaultReason(f"it is a {message}, whose subject does not have schema {framed.schema}")
+        return FaultReason(f"its message type is {message}, whose subject does not have schema {framed.schema}")
     return None

@@ -133,5 +133,5 @@ def _read_in_a_loop(content: bytes, count: int, of_keys: bool) -> tuple[set[byte
         if at + 1 != end:
             has_headers = True
     if end != len(content):
-        raise ProtocolError("the records do not fill their batch")
+        raise ProtocolError("malformed record batch: the total length of the records does not match the batch length")
     return frames, has_headers

@@ -44,7 +44,7 @@ class SubjectLookup:
     async def _on_plain_json(self, place: TopicPart) -> SchemaVerdict:
         subject, newest = await self._schemas.latest(place, at_present=True)
         if newest.kind != "JSON":
-            return SchemaVerdict(subject, f"it has no schema ID, which a subject in {newest.kind} needs")
+            return SchemaVerdict(subject, f"it has no schema ID, which is required for {newest.kind} subjects")
         return SchemaVerdict(subject, codec=await self._schemas.codec(await self._schemas.newest(subject), subject))
 
     async def _on_id(self, use: SchemaUse, schema: SchemaId) -> SchemaVerdict:

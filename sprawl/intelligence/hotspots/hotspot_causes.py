@@ -83,7 +83,7 @@ def _skew(
             "Reassigning or adding partitions does not help with a single hot key",
             step=f"split the key into {subkeys} subkeys in the producers"
             + (f", and increase {hotspot.topic} to {needed} partitions" if has_few else "")
-            + ", so that several brokers can share it",
+            + ", so that several brokers can share the load",
             command=_add_partitions(hotspot.topic, needed) if has_few else None,
             value=subkeys,
         )

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from sprawl.intelligence.balancer.projection import Outlook
 
 _OFF: Final = "forecasts are disabled: sprawl.forecast.enable=false"
-_TOO_EARLY: Final = "no load is known yet: brokers report it every minute, once there are topics"
+_TOO_EARLY: Final = "no load data yet: brokers report their load every minute, once there are topics"
 
 
 def hottest(outlook: Outlook, image: MetadataImage, maximum: int) -> list[ForeseenPartition]:

@@ -104,7 +104,7 @@ def parse(data: bytes) -> LoadReport:
     import numpy as np
 
     if not data or data[0] != VERSION:
-        raise ValueError(f"load report of version {data[0] if data else 'none'}, only {VERSION} is supported")
+        raise ValueError(f"unsupported load report version {data[0] if data else 'none'}: only {VERSION} is supported")
     if len(data) < _HEAD.size:
         raise ValueError("load report is truncated")
     _, node, minute, cpu, topics, count, lags = _HEAD.unpack_from(data)
@@ -112,7 +112,8 @@ def parse(data: bytes) -> LoadReport:
     begin = entries + _ENTRY_BYTES * count
     if count > MAX_ENTRIES or lags > MAX_LAGS or len(data) != begin + _LAG_BYTES * lags:
         raise ValueError(
-            f"load report of {len(data)} bytes does not match {topics} topics, {count} entries, {lags} lags"
+            f"malformed load report: its length of {len(data)} bytes does not match {topics} topics, {count} entries, "
+            f"{lags} lags"
         )
     topic = np.frombuffer(data, "<u2", count, entries).astype(np.int64)
     packed = np.frombuffer(data, "<u4", count, entries + 2 * count).astype(np.int64)

@@ -193,13 +193,13 @@ def clock_wrong(watch: WatchedNode) -> Conditions:
 @AlertKind("SprawlNodeUnwatched", Level.WARNING, headline="Alerts are not evaluated", expr=None)
 def node_unwatched(watch: WatchedNode) -> Conditions:
     """A broker older than version 0.2.0 evaluates no alerts unless it runs with `--http` or a webhook. Upgrade the
-    broker, or give it `--http` or a webhook. This alert appears only in alert lists. It also appears for ten seconds
-    after such a broker starts with `--http`."""
+    broker, or give it `--http` or a webhook. Even with `--http`, such a broker triggers the alert for ten seconds after
+    startup. The alert is shown when you list active alerts, but sends no notification."""
     return ()  # the broker that lists alerts raises it on behalf of the older one
 
 
 def unwatched_alert(node: int) -> Alert:
-    cause = "the broker is too old to evaluate alerts, so a full disk would go unnoticed"
+    cause = "the broker's version is too old to evaluate alerts, so a full disk would go unnoticed"
     return node_unwatched.kind.alert(node, ActiveCondition(THIS_NODE, 1, cause, "upgrade it, or start it with --http"))
 
 

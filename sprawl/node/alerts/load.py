@@ -23,9 +23,9 @@ _LATE_LOOP_SECONDS: Final = 0.25
     check=DoctorCheck.LOAD,
 )
 class NodeOverloaded:
-    """The broker is [overloaded](monitoring.md#load) for one of three reasons. Its latency exceeds
-    `sprawl.capacity.latency.ms`, its disk is saturated, or it is 90% busy and producers cannot send fewer, larger
-    batches. The alert resolves when the load drops below 80%.
+    """The broker is [overloaded](monitoring.md#load) for one of three reasons: its latency exceeds
+    `sprawl.capacity.latency.ms`; its disk is saturated; or it is 90% busy, and larger batches cannot reduce its load.
+    The alert resolves when the load drops below 80%.
 
     The alert lists every cause, largest first, with a fix such as a quota or a value for `linger.ms`. [Causes and
     fixes](hotspots.md#causes-and-fixes) explains them. To see the partitions, keys and clients behind the load, run:

@@ -45,7 +45,7 @@ def leaderless(watch: WatchedNode) -> Conditions:
     if not (partitions := watch.cluster.leaderless()):
         return
     homes = [broker for broker in watch.cluster.lost() if any(broker in part.replicas for part in partitions)]
-    step = "check the logs of their brokers, which cannot open the replicas"
+    step = "check the logs of the brokers that host these partitions: they cannot open the replicas"
     if homes:
         step = f"start {one_of(homes)}, or restart it if it hangs"
     cause = f"clients cannot produce to or consume from {counted(len(partitions), 'partition')} without a leader"

@@ -31,8 +31,8 @@ def dead_letters_lost(watch: WatchedNode) -> Conditions:
     headline="Share group {name} is blocked by a key in {part}",
     after=60,
     expr='sprawl_sharegroup_waiting_records{reason="key"} >= 9000',
-    summary="Share group $consumergroup has $value records of $topic-$partition that are waiting for their keys. "
-    "Run sprawl-admin share deliveries $consumergroup --waiting.",
+    summary="Share group $consumergroup has $value records of $topic-$partition that are blocked by earlier "
+    "records with the same key. Run sprawl-admin share deliveries $consumergroup --waiting.",
 )
 def share_group_stuck(watch: WatchedNode) -> Conditions:
     """9,000 records of a partition are waiting for earlier records with the same key. One key is stuck, or receives

@@ -66,7 +66,8 @@ class NodeLoadMetrics:
         )
         registry.gauge(
             "sprawl_node_full_ratio",
-            "Broker traffic as a fraction of the maximum throughput within sprawl.capacity.latency.ms.",
+            "Broker traffic as a fraction of the maximum throughput at which latency stays within "
+            "sprawl.capacity.latency.ms.",
             lambda: self.latest.full,
         )
         registry.gauge(

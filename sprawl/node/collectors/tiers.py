@@ -130,7 +130,7 @@ def _measure_journal(registry: Registry, tiering: TierService) -> None:
     for name, text, value in (
         (
             "unstored_bytes",
-            "Records of diskless topics that are waiting for the object store.",
+            "Bytes of diskless topic records that are waiting to be written to the object store.",
             read(lambda now: now.writer.unstored_bytes),
         ),
         (

@@ -97,10 +97,10 @@ class KeyPromises:
         for delay_topic in delay_topics_of(image, topic.name):
             cancels = topic_settings(image, delay_topic.name).in_force(None).compacts  # it has its own policy
             if (cancels or is_read_in_order) and (waiting := await self._waiting(delay_topic)):
-                harm = "could not be replaced or canceled" if cancels else "would not keep the order of their keys"
+                harm = "could not be replaced or canceled" if cancels else "would lose their per-key ordering"
                 return (
-                    f"Pending records in {delay_topic.name} {harm}, and that topic has {waiting}. Stop its producers "
-                    "until no records are pending, or deliver the records with `sprawl-admin topic due "
+                    f"Pending records in {delay_topic.name} {harm}, and that topic has {waiting} pending. Stop its "
+                    "producers until no records are pending, or deliver the records with `sprawl-admin topic due "
                     f"{delay_topic.name} --now`."
                 )
         return ""
@@ -154,7 +154,10 @@ class KeyPromises:
         answers = await asyncio.gather(*(self._calls.ask_node(node, WAITING_COUNT, query) for node in leaders))
         counts = {index: count for answer in answers for index, count in answer if count is not None}
         if len(counts) < len(delay_topic.partitions):
-            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"not all partitions of {delay_topic.name} are counted yet")
+            raise ApiError(
+                ErrorCode.LEADER_NOT_AVAILABLE,
+                f"pending records have not been counted yet in some partitions of {delay_topic.name}",
+            )
         return sum(counts.values())
 
 

@@ -84,7 +84,7 @@ class ConnectorRoutes(HttpRoutes):
         try:
             found = registry_settings({"schema.registry.url": url})
         except SchemaError:
-            raise Problem(501, "sprawl.connect.url is not a valid URL, such as http://127.0.0.1:8083") from None
+            raise Problem(501, "sprawl.connect.url is not a valid URL: use the form http://127.0.0.1:8083") from None
         if found is None:
             raise Problem(501, "set sprawl.connect.url to the address of Kafka Connect, such as http://127.0.0.1:8083")
         return found

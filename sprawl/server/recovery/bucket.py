@@ -76,7 +76,10 @@ class SurvivingBucket:
         await reject_other_cluster(store, cluster_id)
         marker = await read_marker(store) or Marker(cluster_id, 0)
         if binding is not None and marker.bucket_id not in ("", binding.id):
-            raise ForeignBucket(f"{store.url} is bucket {marker.bucket_id}, but the survivors' bucket is {binding.id}")
+            raise ForeignBucket(
+                f"wrong bucket: {store.url} has bucket ID {marker.bucket_id}, but the surviving brokers expect "
+                f"{binding.id}"
+            )
         backup, listed = await list_backed(store, await read_backup(store, cluster_id))
         return cls(store, marker, await read_restorable(store, backup, listed, deep=False), set(listed))
 

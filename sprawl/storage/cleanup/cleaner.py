@@ -268,7 +268,7 @@ class Cleaner:
         self._failures.pop(log, None)
         self.counters.runs += 1
         self.counters.bytes_freed += max(before - log.size_bytes, 0)
-        log_.info("%s: compacted up to offset %d: %d bytes instead of %d", log, until, log.size_bytes, before)
+        log_.info("%s: compacted up to offset %d: the log is now %d bytes (was %d)", log, until, log.size_bytes, before)
         return True
 
     async def _keys(self, work: Due) -> tuple[KeyMap, int]:

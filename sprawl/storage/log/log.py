@@ -348,7 +348,7 @@ class Log:
             if header.max_timestamp < header.base_timestamp:
                 header.max_timestamp = newest_timestamp(buffer, pos, header)
             if header.partition_leader_epoch < epoch:
-                reason = f"a batch of leader epoch {header.partition_leader_epoch} cannot follow one of {epoch}"
+                reason = f"a batch of leader epoch {header.partition_leader_epoch} cannot follow one of epoch {epoch}"
                 raise ValueError(f"{self}: {reason}")
             if header.base_offset != due and not (gap and header.base_offset > due):
                 raise ValueError(

@@ -176,7 +176,8 @@ class LogReader:
             if offset < log.local_start_offset:
                 raise ApiError(
                     ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE,
-                    f"{log} has only offsets from {log.local_start_offset} on this disk; {offset} is in the cloud tier",
+                    f"the local log of {log} starts at offset {log.local_start_offset}; offset {offset} is in the "
+                    "cloud tier",
                 )
             return
         if log.damaged is not None and offset > log.log_end_offset:

@@ -293,7 +293,7 @@ class Truncation:
         await self._index.flush()
         if self._index.broken:
             raise ApiError(
-                ErrorCode.KAFKA_STORAGE_ERROR, f"{self._log} cannot be truncated while the index cannot be written"
+                ErrorCode.KAFKA_STORAGE_ERROR, f"{self._log} cannot be truncated, because writing the log index failed"
             )
         self._log.reject_if_beyond_use()
 

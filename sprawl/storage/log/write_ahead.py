@@ -507,7 +507,9 @@ class WriteAheadLog:
             if self._has_replayed and self.replay.is_complete:
                 await self._disk.run(self._remove_files)
         except (ApiError, OSError) as error:
-            log_.error("the write-ahead log still has records, so the next start must use this version: %s", error)
+            log_.error(
+                "the write-ahead log still has records, so the next start must use the same Sprawl version: %s", error
+            )
         finally:
             for wal_segment in wal_segments:
                 wal_segment.file.close()

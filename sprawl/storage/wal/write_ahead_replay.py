@@ -89,7 +89,12 @@ class Replay:
         try:
             await self.finish(path)
         except OSError as error:
-            log_.error("%s: its newest records stay in the write-ahead log until it opens: %s", path, error)
+            log_.error(
+                "%s: replay failed, so the partition's newest records stay in the write-ahead log until its log is "
+                "opened: %s",
+                path,
+                error,
+            )
 
     async def finish(self, path: str) -> None:
         """Replays the log in a directory, unless that is already done. Raises `OSError`."""

@@ -173,7 +173,7 @@ def test_the_plan_of_a_failover_tells_the_loss_as_far_as_it_is_known() -> None:
 
     assert "unknown" in note()
     assert "`link promote` would lose none" in note(partition(5, 9))
-    assert note(partition(5, 9, problem="no answer", seconds=70)).startswith("loses 4 records, plus all that")
+    assert note(partition(5, 9, problem="no answer", seconds=70)).startswith("loses 4 records, plus all records")
 
 
 def test_groups_are_told_with_the_side_on_which_they_read() -> None:

@@ -144,7 +144,7 @@ def test_a_setting_of_one_listener_wins_there_and_only_there() -> None:
             },
             "twice",
         ),
-        ({"advertised_listeners": "OTHER://a:1"}, "this listener name is not in listeners"),
+        ({"advertised_listeners": "OTHER://a:1"}, "this listener name is not in the `listeners` setting"),
         ({"listener_security_protocol_map": "A:TELNET"}, "NAME:PROTOCOL"),
     ],
 )

@@ -35,7 +35,7 @@ def test_text_without_a_mark_is_recognised(encoding: str) -> None:
 def test_a_properties_file_may_be_in_latin_1_as_java_has_it() -> None:
     assert decode_text(TEXT.encode("latin-1"), properties=True) == TEXT
     assert decode_text("price=5 €".encode("cp1252"), properties=True) == "price=5 €"
-    with pytest.raises(EncodingError, match="line 2 is not UTF-8, as other lines are"):
+    with pytest.raises(EncodingError, match="line 2 is not UTF-8, although other lines are"):
         decode_text(b"a=\xc3\xa9\nb=\xe9\n", properties=True)
     with pytest.raises(EncodingError, match=r"line 2 is not UTF-8 \(byte 0x81"):
         decode_text(b"a=1\nb=\x81\n", properties=True)

@@ -179,7 +179,7 @@ def test_a_decimal_is_not_rounded() -> None:
         ("string", b"\x04\xff\xff", "not UTF-8"),
         ("string", b"\x02ab", "1 bytes are left over"),
         ("long", b"\xff" * 11, "more than ten bytes"),
-        (["null", "int"], b"\x06", "no type number 3"),
+        (["null", "int"], b"\x06", "branch index 3 is out of range"),
         ({"type": "array", "items": "null"}, b"\x80\x80\x80\x80\x10\x00", "items does not fit into"),
         (
             {"type": "array", "items": {"type": "array", "items": "null"}},

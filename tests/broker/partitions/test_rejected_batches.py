@@ -62,7 +62,7 @@ async def test_a_new_leader_takes_the_first_batches_of_a_producer_in_their_order
     """The client has sent five batches, and the leader was ready for the last of them."""
     now = 0.0
     async with partition(tmp_path, (1, 2), (1, 2), lambda: now) as led:
-        with pytest.raises(ApiError, match="earlier batch may still be on its way") as refusal:
+        with pytest.raises(ApiError, match="earlier batch from this producer may still be in flight") as refusal:
             send(led, producer_id=7, producer_epoch=0, base_sequence=4)
         assert refusal.value.code is ErrorCode.NOT_ENOUGH_REPLICAS
         for sequence in range(5):

@@ -183,7 +183,7 @@ async def test_records_without_fields_are_counted(value: bytes, mode: str, tmp_p
     await written([b'{"n": 1}', value, None], tmp_path, topic=topic)
     rows, report = await answer("SELECT sum(n) FROM orders", topic, Author(sprawl_table_mode=mode), tmp_path)
     assert (rows, report.rows.without_fields) == ([[1]], 1)
-    assert "NULL in all columns: 1 record" in report.summary()
+    assert "all columns are NULL for 1 record" in report.summary()
 
 
 async def test_records_that_a_table_has_set_aside_are_counted(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from tests.server.api.test_verdicts import deny
 async def test_forecast_api_is_empty_before_first_load_report(tmp_path: Path) -> None:
     async with asked(tmp_path) as api:
         told = await api.get("/v1/forecast?limit=5")
-        assert "no load is known yet" in told.pop("why")
+        assert "no load data yet" in told.pop("why")
         assert told == {"at": None, "foreseen_by": None, "minutes": [], "errors": {}, "partitions": []}
         assert (await api.ask("GET", "/v1/forecast?limit=0"))[0] == 400
 

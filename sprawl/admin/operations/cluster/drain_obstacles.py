@@ -66,7 +66,7 @@ def obstacle(left: Sequence[Placed], broker: int, others: Collection[int], disks
             )
             reason = (
                 f"{name} has {size / _MB:,.0f} MB, and the disk of {_named(free)} has no room for it ({SPARE:.0%} of "
-                "each disk is kept free): free or add disk space there, or add a broker"
+                "each disk is kept free): free up or add disk space, or add a broker"
             )
         stuck = stuck or reason
     return stuck

@@ -148,7 +148,8 @@ class FilePlan:
             case PartitionsStep(present=present, wanted=wanted):
                 if wanted < present:
                     reason = (
-                        f"{name} has {present} partitions, and the partition count cannot be reduced: declare {present}"
+                        f"{name} has {present} partitions, and the partition count cannot be reduced: declare "
+                        f"{present} partitions in the file"
                     )
                     raise ClusterRefusedError(reason, CONFLICT)
                 await add_partitions(cluster, name, wanted, only_check=only_check)
@@ -189,7 +190,12 @@ class FilePlan:
                 counts = str(step.present or "mixed"), str(step.wanted)
                 if step.deletes_copies and not self._prune:
                     return [
-                        change("keep", "replicas", *counts, "more replicas than in the files; --prune removes them")
+                        change(
+                            "keep",
+                            "replicas",
+                            *counts,
+                            "more replicas than in the files; --prune removes the extra replicas",
+                        )
                     ]
                 note = "replicas are deleted" if step.deletes_copies else _MOVES_SHOWN
                 return [change("alter", "replicas", *counts, note)]

@@ -71,7 +71,7 @@ class StrimziResources:
         labels = ", ".join(f"{label} ({place})" for label, place in self._labels.items()) or "none"
         if self._cluster is not None and self._cluster not in self._labels:
             raise ClusterRefusedError(
-                f"no resource is for the cluster {self._cluster}; the labels are: {labels}", USAGE
+                f"no resource is labeled for the cluster {self._cluster}; the labels are: {labels}", USAGE
             )
         for name in self._idle_users:
             for user in () if f"User:{name}" in self._files.users else _user_names(name):

@@ -55,9 +55,9 @@ def check_leaders(facts: Facts) -> Iterator[Finding]:
     homes = {broker for place in offline for broker in place.replicas}
     step = f"the replicas cannot be opened: check the log of {brokers_named(homes)}"
     if facts.controller == NO_CONTROLLER:
-        step = f"restore the controller first; if no leader is elected then, read the log of {brokers_named(homes)}"
+        step = f"restore the controller first; if there is still no leader, read the log of {brokers_named(homes)}"
     recovery = bring_back(facts, homes & facts.away) if homes & facts.away else Recovery(step)
-    cause = f"clients cannot produce to or consume from {partitions_counted(offline)} without a leader"
+    cause = f"clients cannot produce to or consume from {partitions_counted(offline)} until a leader is elected"
     yield LEADERLESS.about(partitions_of(offline), cause, recovery.step, caused_by=recovery.caused_by)
 
 
@@ -96,7 +96,7 @@ def check_damage(facts: Facts) -> Iterator[Finding]:
             step = f"wait for the repair from another replica; if it does not happen, read the log of {leader}"
             yield DAMAGED.about(partitions_of([place]), cause, step)
         else:
-            step = f"to review the loss before you accept it, stop {leader}, and run on its host"
+            step = f"to review the loss before you accept it, stop {leader}, and run this command on its host"
             command = f"sprawl accept-loss --data-dir {shlex.quote(_directory(facts, place))}"
             yield DAMAGED.about(partitions_of([place]), f"{cause}. It has no other replica", step, command)
 

@@ -195,8 +195,8 @@ def _bypassed_acls(facts: Facts) -> Iterator[Finding]:
     targets = delay_targets(facts.settings)
     for name, principal in bypassed_denials(targets, facts.topic_acls, facts.access):
         cause = (
-            f"an ACL denies {principal} writes to {targets[name]}, but this delay topic delivers that principal's "
-            "records there"
+            f"an ACL denies {principal} writes to {targets[name]}, but the principal can bypass the ACL by writing to "
+            "this delay topic"
         )
         command = f"sprawl-admin acl create {shlex.quote(principal)} write --topic {name} --deny"
         yield ACL_BYPASSED.about([Subject.topic(name)], cause, command=command)

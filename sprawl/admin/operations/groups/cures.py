@@ -130,7 +130,8 @@ class _CurePlanner:
         effects = [
             "no record is skipped, repeated or reordered",
             f"the group's offsets in {topic} no longer expire",
-            f"the group's unread records and tombstones stay until a partition has {limit:,} bytes ({WAIT_BYTES})",
+            f"the group's unread records and tombstones are kept until a partition reaches {limit:,} bytes "
+            f"({WAIT_BYTES})",
         ]
         obstacle = None
         try:
@@ -163,7 +164,10 @@ class _CurePlanner:
         if max_unread <= limit:
             return None
         words = ["sprawl-admin", "config", "alter", "topic", topic, "--set", f"{WAIT_BYTES}={2 * max_unread}"]
-        return f"a partition has about {max_unread:,} unread bytes, so raise the limit first: {shlex.join(words)}"
+        return (
+            f"a partition has about {max_unread:,} unread bytes, more than retention would keep for the group, so "
+            f"raise the limit first: {shlex.join(words)}"
+        )
 
     async def resume(self) -> _Planned:
         starts = await offsets_at(self._cluster, self._commits, EARLIEST)
@@ -187,7 +191,7 @@ class _CurePlanner:
                 repeated = offset - last - 1
                 rows.append(CuredPartition(*part, offset, target, target - first, repeated, last + 1 - target))
         if not rows:
-            raise _no_effect(f"these records were deleted, or {self._group} has not reached them yet")
+            raise _no_effect(f"the skipped records were deleted, or {self._group} has not reached them yet")
         return self._seek("back to the skipped records", rows)
 
     def _seek(self, aim: str, rows: list[CuredPartition]) -> _Planned:

@@ -51,7 +51,10 @@ async def skip_records(
         raise ClusterRefusedError(f"{place} has several partitions: specify one, such as {parts[0][0]}:0", USAGE)
     (part,) = parts
     if letters == part[0]:
-        raise ClusterRefusedError(f"{group} would read the copies in {letters} again: choose another topic", USAGE)
+        raise ClusterRefusedError(
+            f"{group} would consume the skipped records again if they were copied to {letters}: choose another topic",
+            USAGE,
+        )
     if letters is not None:
         await leaders_of(cluster, [letters])  # refuses a topic that does not exist
     records = await _next_records(cluster, group, part, count if offset is None else MAX_SKIPPED)

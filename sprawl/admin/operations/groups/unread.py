@@ -76,11 +76,11 @@ class TopicReaders:
         stricter = [key for key in changes if key in present and _deletes_sooner(key, present, wanted)]
         if not stricter:
             return []
-        warnings = await self._warnings(topic, f", which may be deleted sooner with this {' and '.join(stricter)}")
+        warnings = await self._warnings(topic, f", which may be deleted sooner with the new {' and '.join(stricter)}")
         if _AGE in stricter and warnings:
             oldest_ms = max(self._cluster.now_ms() - int(wanted[_AGE]), 0)
             kept = await offsets_at(self._cluster, await leaders_of(self._cluster, [topic]), oldest_ms)
-            effect = f" that are older than this {_AGE}, and may be deleted immediately"
+            effect = f" that are older than the new {_AGE}, and may be deleted immediately"
             too_old = await self._warnings(
                 topic, effect, lambda part: inf if kept.get(part, 0) < 0 else kept.get(part, 0)
             )

@@ -35,7 +35,10 @@ class KeyElsewhere:
                 "partitions"
             )
         if has_tombstones:
-            return partitions and f"the key has values in partitions {partitions}, which get a tombstone"
+            return (
+                partitions
+                and f"the key has values in partitions {partitions}, so a tombstone is written to each of them"
+            )
         return partitions and (
             f"partitions {partitions} have earlier records of a key that now maps to a different partition. Consumers "
             "may read the key out of order, and compaction keeps a value in each partition: choose the partition "

@@ -115,7 +115,9 @@ class TableRecords:
         if others := row.pop(_OTHERS, ""):
             row |= _object(others, _OTHERS)
         if row.get(_VALUE) and any(cell for title, cell in row.items() if title.startswith(_FIELD)):
-            raise LineError(f"has both a {_VALUE} and fields {_FIELD}NAME: leave one of them empty")
+            raise LineError(
+                f"has data in both the '{_VALUE}' column and the '{_FIELD}NAME' columns: leave one or the other empty"
+            )
         exact = row.pop(_EXACT, "")
         if not exact and not self._has_named_comma:
             self._warn_of_comma(row)

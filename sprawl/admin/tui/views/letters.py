@@ -24,7 +24,7 @@ _LAST: Final = 200
 """Number of letters per partition."""
 _NAMED: Final = 20
 _ALL: Final = "all"
-_WHICH: Final = "Records to redrive: PARTITION@OFFSET, filter words as for /, or all"
+_WHICH: Final = "Records to redrive: PARTITION@OFFSET, search words (as in the / filter), or 'all'"
 
 
 class LettersView(View):

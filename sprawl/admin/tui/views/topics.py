@@ -163,7 +163,7 @@ async def _set_replicas(access: ClusterAccess, row: Row, answer: str) -> Plan:
         raise ClusterRefusedError(f"{row.key} already has replication factor {count}.", CONFLICT)
     return Plan(
         f"Change the replication factor of {row.key}?",
-        [f"{len(moving)} partitions are reassigned to {count} replicas. New replicas are copied first."],
+        [f"{len(moving)} partitions will be reassigned to have {count} replicas each. New replicas are copied first."],
         f"topic alter {row.key} --replicas {count}",
         lambda access: set_replicas(access.session, row.key, count, execute=True),
         f"Started the reassignment of {row.key}.",
@@ -196,7 +196,7 @@ class ConfigsView(View):
 
     name = "configs"
     interval = 5.0
-    empty = "All settings have their default values. Press a to list them."
+    empty = "All settings have their default values. Press 'a' to list them."
     columns = header("NAME", "VALUE", "DEFAULT", "SOURCE")
 
     def __init__(self, kind: str, name: str, *, everything: bool = False) -> None:

@@ -90,7 +90,8 @@ class ClassicMembers:
             return read_subscription(request.strategies[0].metadata)
         except ProtocolError as problem:
             raise ApiError(
-                ErrorCode.INCONSISTENT_GROUP_PROTOCOL, f"the metadata of {names[0]!r} is not a subscription: {problem}"
+                ErrorCode.INCONSISTENT_GROUP_PROTOCOL,
+                f"the metadata of assignor {names[0]!r} is not a valid consumer subscription: {problem}",
             ) from None
 
     def sync(self, request: SyncRequest, now: Instant, image: MetadataImage) -> SyncAnswer:

@@ -437,7 +437,10 @@ class GroupCoordinatorShard:
             if deleted is not None and deleted.returning:  # other nodes may serve the topic already
                 raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, f"topic {deleted.name} is being undeleted")
         if held & self._image().topics_by_id.keys():
-            raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "an open transaction has offsets of a renamed topic")
+            raise ApiError(
+                ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+                "the group's offsets are not available yet, because an open transaction has offsets of a renamed topic",
+            )
         if not held and group_id in self._shard.groups and self._in_line_at == self._image().maps_version:
             self._in_line.add(group_id)
 

@@ -321,9 +321,9 @@ class TopicCase:
             return None
         suspects = self._suspects(VerdictKind.PAUSED, self.behind)
         cause = (
-            f"has members, but makes no progress in {self.topic}. Possible causes: they are paused, wait for another "
+            f"has members, but makes no progress in {self.topic}. Possible causes: the consumers are paused, "
+            f"wait for another system, no longer commit, or hang at a record among {self._ranges(suspects)}"
         )
-        cause += f"system, no longer commit, or hang at a record among {self._ranges(suspects)}"
         step = f"check the consumers' logs, or raise the group's {MAX_DELAY} if the pause is intended"
         return VerdictCause(VerdictKind.PAUSED, cause, step, self.command("describe", "--members"), True, suspects)
 
@@ -631,12 +631,11 @@ class TopicCase:
         busy = {owner.id: owner for part in behind if (owner := owners.get(part.lag.partition))}
         if not self.facts.is_share and busy and busy.keys() < {owner.id for owner in owners.values()}:
             slow = next(iter(busy.values()))
-            others = f" and {len(busy) - 1} more" if len(busy) > 1 else ""
+            others = f"and at {len(busy) - 1} more, " if len(busy) > 1 else ""
             cause = (
-                f"is lagging at {slow}{others}, which is assigned {len(slow.assigned[self.topic])} of {count} "
-                "partitions, "
+                f"is lagging at {slow}, which is assigned {len(slow.assigned[self.topic])} of {count} partitions, "
+                f"{others}while other members keep up"
             )
-            cause += "while other members keep up"
             step = "check that member's host, and assign the same number of partitions to all members"
             return VerdictCause(VerdictKind.SLOW_MEMBER, cause, step, self.command("describe", "--members"))
         if self.members and (self.facts.is_share or len(self.members) < min(count, len(behind))):

@@ -107,7 +107,10 @@ def _read_subtopology(sent: Subtopology) -> StreamsSubtopology:
 def _at(names: Sequence[str], places: Iterable[int]) -> list[str]:
     wanted = list(places)
     if not all(0 <= place < len(names) for place in wanted):
-        raise invalid_topology(f"a copartition group refers to source topics {wanted}, but there are only {len(names)}")
+        raise invalid_topology(
+            f"a copartition group refers to source topics at indexes {wanted}, but there are only {len(names)} source "
+            "topics"
+        )
     return [names[place] for place in wanted]
 
 

@@ -123,7 +123,7 @@ def check_age(complete: Completeness | None, now_ms: int) -> list[TierFinding]:
     """Finds an overdue backup. An unknown age is no finding, because older versions and second regions record none."""
     if complete is None or not 0 <= OVERDUE_FACTOR * complete.target_ms < now_ms - complete.until_ms:
         return []
-    cause = f"a restore may lose the last {duration_text((now_ms - complete.until_ms) / 1000)}"
+    cause = f"a restore may lose the last {duration_text((now_ms - complete.until_ms) / 1000)} of data"
     return [TierFinding(kind=Trouble.TOO_OLD, level=Level.WARNING, object=BACKUP, cause=cause)]
 
 

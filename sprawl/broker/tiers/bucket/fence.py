@@ -342,7 +342,10 @@ class BucketFence:
     def _report_lost_marker(self) -> None:
         self.marker_lost_at = self._clock.monotonic()
         log.error(
-            "%s in %s was deleted, and has been written again. Check for a lifecycle rule", MARKER, self.store.url
+            "%s in %s was deleted, and has been written again. Check for a lifecycle rule that deletes objects under "
+            "this prefix",
+            MARKER,
+            self.store.url,
         )
 
     async def _check_directory(self) -> None:

@@ -77,4 +77,6 @@ class Condensing:
         packed = await self._runtime.in_thread(lambda: [(KEY, each.pack()) for each in split(token, as_of, parts)])
         await self._records.append(owned.index, packed, owned.leader_epoch)
         await self._records.trim(owned.index, as_of)
-        log.info("__sprawl_tier-%d: replaced %d records with a snapshot of %d", owned.index, length, len(packed))
+        log.info(
+            "__sprawl_tier-%d: replaced %d records with a snapshot of %d records", owned.index, length, len(packed)
+        )

@@ -110,7 +110,9 @@ async def read_page(store: ObjectStore, key: TopicIdPartition, page: TierSegment
                 f"{page.base_offset} and {page.end_offset} is unreadable too",
                 "Restore the page from a copy of the bucket",
             ) from problem
-        log.warning("%s cannot be read, so its manifests were read instead: %s", name, problem)
+        log.warning(
+            "catalog page %s cannot be read, so the manifests of its segments were read instead: %s", name, problem
+        )
         return segments
 
 

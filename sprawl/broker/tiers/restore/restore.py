@@ -302,7 +302,9 @@ def _lost_behind(traces: _Traces, end: int) -> Iterable[Loss]:
         why = "is in no journal" if traces.diskless else "was not uploaded yet"
         yield Loss(end, traces.committed, why, expected=not traces.diskless)
     elif not traces.diskless and (traces.extent is None or end > traces.committed):
-        yield Loss(end, UNKNOWN, "the backup does not record how many records followed")
+        yield Loss(
+            end, UNKNOWN, "the backup does not record the log end offset, so the number of lost records is unknown"
+        )
 
 
 def _undecided(left: LeftRecords, start: int) -> Iterable[Loss]:

@@ -36,7 +36,9 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
             yield from needs(topic, name, Capability.OWN_TOPIC_SETTINGS)
         if name in SWITCHES and value:
             if topic.name in STATE_TOPICS:
-                yield RuleViolation(name, f"{name}: the records of {topic.name} do not use schemas.")
+                yield RuleViolation(
+                    name, f"{name} cannot be enabled, because the records of {topic.name} do not use schemas."
+                )
             yield from needs(topic, name, Capability.SCHEMA_VALIDATION, ErrorCode.INVALID_CONFIG)
     if topic.own.protection:
         yield from needs(topic, PROTECTION, Capability.DELETE_PROTECTION, ErrorCode.INVALID_CONFIG)

@@ -76,9 +76,9 @@ def _why_no_target(topic: JudgedTopic, target: str) -> str:
     if target not in topic.image.topics:
         return f"{DELIVER_TO}={target}: the topic does not exist. Create it first."
     if target in INTERNAL_TOPICS:
-        return f"{DELIVER_TO}={target}: only brokers may write to this topic."
+        return f"{DELIVER_TO}={target}: the target is an internal topic, and only brokers may write to it."
     if following := topic_settings(topic.image, target).delivers_to:
-        return f"{DELIVER_TO}={target}: this is a delay topic itself. Deliver to {following} instead."
+        return f"{DELIVER_TO}={target}: the target is a delay topic itself. Deliver to {following} instead."
     if delaying := next(delay_topics_of(topic.image, topic.name), None):
         return f"{topic.name} cannot be a delay topic, because {delaying.name} delivers to it."
     return ""

@@ -74,6 +74,6 @@ def _above(config: TopicConfig, name: str, limit_name: str, limit: int) -> Itera
         yield RuleViolation(
             (name, value, limit),
             f"{name} ({shown}) must not exceed {limit_name} ({limit}). Change either one, or set {name}={derived} to "
-            "use the same value as the other.",
+            "inherit that limit.",
             adjustment={name: str(derived)},
         )

@@ -165,12 +165,12 @@ class PromotingLeader:
         if rate:
             raise _NotReadyError(
                 f"the source received {rate:.3g} records/s directly in the last {quiet} s: move or stop their "
-                "producers, or use --quiet"
+                "producers, or lower --quiet SECONDS"
             )
         if direct is None:
             newest = await partition.whole_log.max_timestamp_offset()
             if newest is not None and newest[1] > self._clock.wall_ms() - quiet * 1000:
                 raise _NotReadyError(
-                    f"a producer may still write to the source, because the newest record there is less than {quiet} "
-                    "s old. Wait, or use --quiet"
+                    "a producer may still write to the source, because the source's newest record is less than "
+                    f"{quiet} s old. Wait, or lower --quiet SECONDS"
                 )

@@ -54,5 +54,8 @@ def _missing(written: WrittenPartition) -> str:
         return written.stopped
     end = written.partition.log.log_end_offset
     lag = "an unknown number of" if written.end is None else end - written.end
-    why = written.problem or "it accepts records more slowly than producers write them: wait, or pause the producers"
+    why = (
+        written.problem
+        or "that cluster accepts records more slowly than producers write them: wait, or pause the producers"
+    )
     return f"{lag} records are still missing at the former source: {why}"

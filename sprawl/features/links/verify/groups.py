@@ -128,9 +128,7 @@ def _positions(compared: ComparedGroup) -> Iterator[LinkFinding]:
     if compared.setbacks and not compared.group.has_members:
         former = some_names([f"{at.topic}-{at.partition} from {offset}" for at, offset in compared.setbacks.items()])
         text = f"was rewound here to the source's offsets, and would read records again: {former}"
-        remedy = (
-            f"if it consumes from this cluster, stop its consumers at the source, and set its offsets with `{seek}`"
-        )
+        remedy = f"if the group has moved here, stop its consumers at the source, and set its offsets with `{seek}`"
         yield _finding(FindingKind.GROUP_DIFFERS, compared, list(compared.setbacks), text, remedy)
     if ahead:
         text = f"has read further here than at the source: {_offsets(compared, ahead)}"

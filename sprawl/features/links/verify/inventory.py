@@ -442,7 +442,7 @@ class SourceInventory:
             described = None  # managed services may close the connection
         if not described or isinstance(described, ErrorCode):
             text = f"not compared, because the source did not report them; they include {TRANSACTION_TIMEOUT}"
-            remedy = "grant the link's user DESCRIBE_CONFIGS on the cluster"
+            remedy = "grant the link's user DESCRIBE_CONFIGS on the source cluster"
             return [
                 LinkFinding.of(FindingKind.UNCHECKED, _BROKERS, text, remedy, aspect=LinkAspect.SETTINGS).acceptable("")
             ]

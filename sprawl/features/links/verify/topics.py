@@ -33,8 +33,8 @@ _REMEDIES: Final = {
     MirrorState.SOURCE_GONE: (
         f"if the topic still exists at the source, grant READ on it to the link's user. Otherwise {_KEEP}"
     ),
-    MirrorState.RECREATED: f"{_KEEP}, and `link refresh` deletes it and copies the new topic",
-    MirrorState.DIVERGED: f"{_KEEP}, and `link refresh` deletes it and copies the source's records",
+    MirrorState.RECREATED: f"{_KEEP}, whereas `link refresh` deletes it and copies the new topic",
+    MirrorState.DIVERGED: f"{_KEEP}, whereas `link refresh` deletes it and copies the source's records",
 }
 
 
@@ -281,7 +281,7 @@ class TopicComparison:
             FindingKind.RECORDS_MISSING,
             topic,
             text,
-            "remove the topic's own retention, then copy the missing records with `link refresh`",
+            "remove the topic's retention override, then copy the missing records with `link refresh`",
         )
         return finding.acceptable("older", MoveStep.PROMOTE, MoveStep.DELETE)
 
@@ -296,7 +296,9 @@ def _stopped(name: str, topic: LinkedTopic) -> LinkFinding:
 
 def hidden_topic(name: str) -> LinkFinding:
     text = "is not copied, because the link's user is not authorized to describe it"
-    return _finding(FindingKind.TOPIC_NOT_COPIED, name, text, f"grant READ and DESCRIBE_CONFIGS there, or {_EXCLUDE}")
+    return _finding(
+        FindingKind.TOPIC_NOT_COPIED, name, text, f"grant READ and DESCRIBE_CONFIGS at the source, or {_EXCLUDE}"
+    )
 
 
 def way_back_findings(written_back: Sequence[WrittenBackPartition]) -> list[LinkFinding]:

@@ -410,8 +410,9 @@ class TableWriter:
     def _record_rest(self, rest: Mapping[str, int]) -> None:
         for name in rest.keys() - self.rest.keys():
             reason = (
-                f"{rest[name]} values of {name} do not fit its column, and are in the column rest. To keep all values "
-                f"in one column, set sprawl.table.columns='{name} string' (or another suitable type) on the topic"
+                f"{rest[name]} values of {name} do not fit its column, and are in the `rest` column. To keep all "
+                f"values in one column, set sprawl.table.columns='{name} string' (or another suitable type) on the "
+                "topic"
             )
             log.warning("table of %s: %s", self._reader.topic, reason)
             self._record_event("table-rest", self._reader.topic, reason)
