@@ -15,8 +15,8 @@ SOURCES: Final = {
 }
 REASONS: Final = {
     HotspotReason.HOURLY: "as in each of the last three hours",
-    HotspotReason.YESTERDAY: "as yesterday at this time",
-    HotspotReason.LAST_WEEK: "as a week ago at this time",
+    HotspotReason.YESTERDAY: "like yesterday at this time",
+    HotspotReason.LAST_WEEK: "like last week at this time",
     HotspotReason.RISING: "its traffic is rising",
     HotspotReason.UNSTEADY: "its traffic has varied this much before",
 }

@@ -208,7 +208,7 @@ def load_diagnosis(node: int, load: NodeLoad) -> Diagnosis:
         cause=". ".join([load_summary(node, load), *evidence_of(causes)]),
         step=causes[0].step
         if causes
-        else f"list the broker's producers, because broker {node} runs a version that is too old to report causes",
+        else f"list the producers of broker {node}, whose version is too old to report the causes of load",
         command=causes[0].command if causes else "sprawl-admin broker load --clients",
     )
 

@@ -91,7 +91,7 @@ def _require_delay_header(content: bytes, headers_at: int, end: int) -> None:
         return
     names = [name for name, _ in read_record_headers(memoryview(content), headers_at, end)[0]]
     if not {AT, AFTER, MOVED}.intersection(names):
-        others = f" (it has {', '.join(names)[:200]!r})" if names else ""
+        others = f" (headers found: {', '.join(names)[:200]!r})" if names else ""
         raise WrongDelayError(
             f"it has no header with its due time{others}: add {AT} with milliseconds since 1970, or {AFTER} with "
             f"milliseconds from now. The header is optional only if the topic's {DELIVER_AFTER} is above 0"

@@ -134,7 +134,9 @@ class JsonDocument:
         elif address:
             other = self._others(address)
             if other is None:
-                raise SchemaError(f"$ref {reference}: register the schema, and list it in `references` as {address}")
+                raise SchemaError(
+                    f"$ref {reference} is unresolved: register its schema, and list it in `references` as {address}"
+                )
             document, target = other, other.root
         if fragment and not fragment.startswith("/"):
             if f"#{fragment}" not in document._named:

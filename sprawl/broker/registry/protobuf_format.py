@@ -40,7 +40,7 @@ _TOLD: Final = {
     "REQUIRED_FIELD_ADDED": "The field at path '{path}' is required by the %s schema, but missing in the %s schema",
     "REQUIRED_FIELD_REMOVED": "The %s schema is missing the required field at path '{path}' in the %s schema",
     "ONEOF_FIELD_REMOVED": "The %s schema is missing the field of a oneof at path '{path}' in the %s schema",
-    "MULTIPLE_FIELDS_MOVED_TO_ONEOF": "Fields of the oneof at path '{path}' in the %s schema were independent in the "
+    "MULTIPLE_FIELDS_MOVED_TO_ONEOF": "Fields of the oneof at path '{path}' in the %s schema are in no oneof in the "
     "%s schema",
     "FIELD_MOVED_TO_EXISTING_ONEOF": "A field of the oneof at path '{path}' in the %s schema is outside it in the %s "
     "schema",

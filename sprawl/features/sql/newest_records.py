@@ -88,7 +88,7 @@ class KeyVersions:
                 problem = str(failure) if is_undecided(failure) else problem
         identities = KeyIdentities(known)
         if identities.has_unmatched_fields:
-            problem = "the versions of their schema have different fields without defaults"
+            problem = "some versions of the key schema lack fields that have no default"
         self._connection.register("identities", self._identities(identities, namings))
         places = self._connection.sql(_NEWEST).to_arrow_table()
         [(without_key,)] = self._connection.execute("SELECT count(*) FROM keys WHERE k IS NULL").fetchall()

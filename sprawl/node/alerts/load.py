@@ -63,7 +63,7 @@ class NodeOverloaded:
 )
 def loop_late(watch: WatchedNode) -> Conditions:
     """The broker reads requests more than 250 ms late. Usually it is [overloaded](#sprawlnodeoverloaded). Otherwise,
-    its disk blocks or its host is swapping."""
+    the broker is blocked on disk I/O, or its host is swapping."""
     late = watch.loop_use().longest_lag
     if late is not None and late > _LATE_LOOP_SECONDS:
         cause = f"the event loop runs {late * 1000:.0f} ms late"

@@ -125,7 +125,7 @@ def _measure_journal(registry: Registry, tiering: TierService) -> None:
         """The node begins to lead diskless partitions after its metrics are registered."""
         return lambda: 0.0 if tiering.diskless is None else value(tiering.diskless)
 
-    puts = "Objects written with new records of diskless topics."
+    puts = "Journal objects uploaded for diskless topics."
     registry.counter("sprawl_journal_puts_total", puts, read(lambda now: now.puts))
     for name, text, value in (
         (

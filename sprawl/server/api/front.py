@@ -69,7 +69,10 @@ class HttpFront:
             if self._local and (name := misdirected_host(received.headers, self._names)):
                 raise Problem(421, _why_misdirected(name))
             if service.changes and request.method not in SAFE and (site := foreign_site(request.headers, self._names)):
-                raise Problem(403, f"cross-site request from {site} rejected: it may not change {service.changes}")
+                raise Problem(
+                    403,
+                    f"cross-site request from {site} rejected: other sites are not allowed to change {service.changes}",
+                )
             _check_url(request)
             return await service.respond(request)
         except Problem as problem:

@@ -89,7 +89,7 @@ def _transactions(compared: ComparedGroup) -> Iterator[LinkFinding]:
         remedy = "before you move the group back, reset its offsets at the source to where they were when it migrated"
         yield _finding(FindingKind.WAY_BACK_BROKEN, compared, skipping, text, remedy)
     else:
-        text = "commits offsets in transactions here, so neither its output nor its offsets reach the source"
+        text = "commits offsets in transactions, whose records and offsets are not written back to the source"
         remedy = (
             "if the application moves back, delete its local state, because it will reprocess all input since the "
             "migration"
