@@ -53,6 +53,7 @@ class WindowSize:
         self._heavy_requests = 0
         self._unqueued = inf
         """Commit time of heavy requests without a queue."""
+        self._unqueued_at = -inf
         self._light_idle = 0.0
         """Commit time of light requests without heavy writers; 0 until it is observed."""
         self._light_recent = 0.0
@@ -83,8 +84,10 @@ class WindowSize:
         if now - self._changed_at < _INTERVAL_SECONDS:
             return
         mean = self._heavy_seconds / self._heavy_requests
-        if mean < self._unqueued or self.limit == HEAVY_BYTES or not self.has_overlapped:
-            self._unqueued = mean
+        # Even a lone request can queue behind the imports of other leaders, so a recent minimum is kept.
+        is_outdated = now - self._unqueued_at >= MEMORY_SECONDS
+        if mean < self._unqueued or (is_outdated and (self.limit == HEAVY_BYTES or not self.has_overlapped)):
+            self._unqueued, self._unqueued_at = mean, now
         if is_delaying and mean > _QUEUE_FACTOR * self._unqueued:
             self.limit = max(int(self.limit * _DECREASE), HEAVY_BYTES)
         elif self.was_full:

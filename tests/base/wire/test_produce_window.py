@@ -7,7 +7,7 @@ import pytest
 
 from sprawl.base.wire.admission import ConnectionLimits
 from sprawl.base.wire.produce_turns import ProduceTurns
-from sprawl.base.wire.produce_window import LIGHT_DELAYED, MEMORY_SECONDS, NO_LIGHT_PRODUCERS
+from sprawl.base.wire.produce_window import HEAVY_BYTES, LIGHT_DELAYED, MEMORY_SECONDS, NO_LIGHT_PRODUCERS, WindowSize
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
@@ -98,6 +98,30 @@ def test_quiet_producer_stays_fast_and_imports_share_the_throughput(latency, imp
         await broker.measure()
         assert median(quiet.latencies) < 5 * idle
         assert all(client.throughput > 0.75 * BANDWIDTH / imports for client in heavy)
+
+    simulated(story)
+
+
+def test_queue_of_other_leaders_does_not_enlarge_the_window():
+    size, now = WindowSize(), 0.0
+    for commit_seconds in [0.05] + [0.15] * 15:
+        size.was_full = True
+        size.record_heavy(now, now + commit_seconds, is_delaying=True)
+        now += commit_seconds
+    assert size.limit == HEAVY_BYTES
+
+
+def test_import_regains_its_throughput_after_a_distant_follower_joins():
+    async def story():
+        broker = Broker(0.004)
+        broker.client("quiet", 200, 1, pause=0.05)
+        await broker.measure()
+        heavy = broker.client("import", REQUEST, 30)
+        await broker.measure()
+        broker.latency = 0.06
+        await asyncio.sleep(MEMORY_SECONDS)
+        await broker.measure()
+        assert heavy.throughput > 0.75 * BANDWIDTH
 
     simulated(story)
 
