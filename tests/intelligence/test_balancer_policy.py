@@ -85,6 +85,20 @@ def test_an_overloaded_broker_is_relieved_to_70_percent(current) -> None:
     assert 60 < 5.25 * (20 - len(moves)) <= 70
 
 
+@pytest.mark.parametrize(
+    ("replicas", "loads"),
+    [
+        pytest.param([[0, 1]] * 2 + [[1, 2]] * 20, [58.0] * 2 + [2.0] * 20, id="target"),
+        pytest.param([[0, 2]] * 2 + [[1, 2]] * 20, [55.0] * 2 + [4.0] * 20, id="bystander"),
+    ],
+)
+def test_one_overload_does_not_move_the_small_leaders_of_other_brokers(replicas, loads) -> None:
+    on = cluster(replicas)
+    resource = NodeResource(expected(loads), np.array([2.0, 2.0, *loads[2:]]), on.capacity, follower=0.0)
+    moves = BalancingPolicy(MINUTES, 300, CALM).plan(0.0, on, {Goal.NETWORK: resource}).moves
+    assert [move.source for move in moves] == [0]
+
+
 def test_a_leader_moves_before_the_peak_that_is_expected_in_half_an_hour() -> None:
     now, peak = [20.0, 20, 5, 5], [75.0, 60, 5, 5]
     on = cluster(BUSY_NODE_0)

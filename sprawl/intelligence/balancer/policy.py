@@ -45,7 +45,7 @@ _MIN_PLAN_RELIEF: Final = 0.05
 _MIN_MOVE_RELIEF: Final = 0.01
 """Fraction of the source's capacity that each move must free."""
 _MIN_RELATIVE_RELIEF: Final = 0.25
-"""Minimum relief of a move, relative to the plan's largest move from the same broker."""
+"""Minimum relief of a move, relative to the plan's largest move from or to the same broker."""
 _LEADER_GAIN: Final = 0.003
 """Minimum gain in pressure (`projection`) for which a leader moves. A broker at a tenth of its capacity above the
 limit, at one horizon, counts 0.1."""
@@ -220,7 +220,10 @@ class BalancingPolicy:
         """Makes the move with the greatest relief. Returns False if no move gains enough without worsening
         earlier goals."""
         projection = draft.projections[goal]
-        pressure = projection.pressure()
+        # The lower target for leader moves applies only to brokers that exceed the limit, or did before this plan.
+        needs_relief = projection.pressure(MoveKind.REPLICA) > _LEADER_GAIN
+        needs_relief[[move.source for move in draft.moves if move.goal is goal]] = True
+        pressure = projection.pressure() * needs_relief
         pressure[list(draft.excluded)] = 0.0
         best: tuple[float, Candidates, int, int] | None = None
         for source in np.argsort(-pressure)[:_SOURCES]:
@@ -240,7 +243,8 @@ class BalancingPolicy:
         one = found.only(first)
         target = int(one.targets[0])
         move = PlannedMove(found.what, int(one.partitions[0]), source, target, goal)
-        draft.largest_relief[source] = max(draft.largest_relief.get(source, 0.0), projection.relief(source, one)[0])
+        for broker in (source, target):
+            draft.largest_relief[broker] = max(draft.largest_relief.get(broker, 0.0), projection.relief(source, one)[0])
         draft.make(replace(move, copied=_size(draft, one)), one)
         return True
 
@@ -299,7 +303,7 @@ class _PlanDraft:
     """Brokers from which nothing moves, whatever the goal."""
     moves: list[PlannedMove] = field(default_factory=list)
     largest_relief: dict[int, float] = field(default_factory=dict)
-    """The most that one move has freed, by source."""
+    """The most load that one move has shifted from or to each broker."""
 
     def is_worthwhile(self, goal: Goal, source: int, moves: Candidates) -> Mask:
         minimum = max(_MIN_MOVE_RELIEF, _MIN_RELATIVE_RELIEF * self.largest_relief.get(source, 0.0))
