@@ -44,7 +44,8 @@ def test_an_address_that_bash_has_split_selects_the_cluster(line, monkeypatch):
     assert complete("bash", "", COMP_WORDS=line, COMP_CWORD=str(len(line.split()) - 1)) == (0, "127.0.0.1:9192\n")
 
 
-def test_a_line_that_would_be_rejected_completes_without_an_error():
+def test_a_line_that_would_be_rejected_completes_without_an_error(monkeypatch):
+    monkeypatch.setattr(completion, "_names", lambda work, incomplete: [])  # a broker may run on the default port
     assert complete("fish", "sprawl-admin topic alter orders --config a=b '") == (1, "")
     assert complete("fish", "sprawl-admin topic create a -p 1 -p 2 --rep")[1].startswith("--replicas\t")
 
