@@ -83,7 +83,7 @@ def test_a_user_logs_in_and_sees_only_what_acls_allow(page: Browser, node: str, 
     log_in(page, node, "guest", "wrong")
     page.shows("wrong user name or password")
     log_in(page, node, "guest", GUEST)
-    page.shows("User:guest on node 1")
+    page.shows("User:guest on broker 1")
     page.go("#/topics")
     page.shows("No visible topics")
     page.go("#/topics/secret-plans")
@@ -95,7 +95,7 @@ def test_a_user_logs_in_and_sees_only_what_acls_allow(page: Browser, node: str, 
 
 def test_a_topic_from_its_making_to_its_end(page: Browser, node: str, ask: Ask) -> None:
     log_in(page, node, "admin", PASSWORD)
-    page.shows("Healthy", "User:admin on node 1")
+    page.shows("Healthy", "User:admin on broker 1")
     page.problems()
     page.go("#/topics")
     page.click("button", "Create a topic")
@@ -136,7 +136,7 @@ def test_delayed_records_are_shown_and_delivered_at_once(page: Browser, node: st
     ask("POST", "/v1/topics", {"name": "mails.later", "configs": configs})
     ask("POST", "/v1/topics/mails.later/records", {"records": [{"value": "tomorrow"}]})
     log_in(page, node, "admin", PASSWORD)
-    page.shows("User:admin on node 1")
+    page.shows("User:admin on broker 1")
     page.go("#/topics/mails.later/due")
     page.shows("Delivers to", "delayed", "1 record is waiting")
     page.click("button", "Deliver now")
@@ -165,7 +165,7 @@ def test_a_dead_letter_shows_its_original_and_goes_back(page: Browser, node: str
     headers = [{"name": f"__dlq.errors.{name}", "value": value} for name, value in origin.items()]
     ask("POST", "/v1/topics/dlq.bills/records", {"records": [{"value": None, "headers": headers}]})
     log_in(page, node, "admin", PASSWORD)
-    page.shows("User:admin on node 1")
+    page.shows("User:admin on broker 1")
     page.problems()  # the login began with a refusal
     page.go("#/topics/dlq.bills")
     page.shows("bills-0@0: <img")
@@ -182,7 +182,7 @@ def test_a_dead_letter_shows_its_original_and_goes_back(page: Browser, node: str
 
 def test_users_are_added_and_deleted(page: Browser, node: str, ask: Ask) -> None:
     log_in(page, node, "admin", PASSWORD)
-    page.shows("User:admin on node 1")
+    page.shows("User:admin on broker 1")
     page.go("#/acls/users")
     page.click("button", "Add a user")
     page.fill("dialog input", "bob")
@@ -203,7 +203,7 @@ def test_every_view_works_at_a_real_broker(page: Browser, node: str, ask: Ask) -
     rule = {"resource_type": "topic", "resource": "clicks", "pattern": "literal", "host": "*"}
     ask("POST", "/v1/acls", {**rule, "principal": "User:guest", "operation": "read", "permission": "allow"})
     log_in(page, node, "admin", PASSWORD)
-    page.shows("User:admin on node 1")
+    page.shows("User:admin on broker 1")
     page.problems()
     for view, words in (
         ("brokers/1", "authorizer.class.name"),
@@ -249,7 +249,7 @@ def test_an_order_is_found_by_its_customer_and_sent_again(page: Browser, node: s
     ]
     ask("POST", "/v1/topics/shop-orders/records", {"records": orders})
     log_in(page, node, "admin", PASSWORD)
-    page.shows("User:admin on node 1")
+    page.shows("User:admin on broker 1")
     page.problems()
     page.go("#/topics/shop-orders")
     page.fill("[data-search]", 'value.customer == "ada" && value.total > 80')
@@ -282,7 +282,7 @@ def test_a_query_is_written_with_names_of_the_topic_and_passed_on_as_a_link(page
     orders = [{"value": {"json": {"customer": {"name": name}, "total": 4}}} for name in ("ada", "eve", "ada")]
     ask("POST", "/v1/topics/tea-orders/records", {"records": orders})
     log_in(page, node, "admin", PASSWORD)
-    page.shows("User:admin on node 1")
+    page.shows("User:admin on broker 1")
     page.problems()
     page.go("#/topics/tea-orders/sql")
     page.click("button", "By customer.name")
@@ -309,7 +309,7 @@ def test_the_page_for_sql_has_columns_warnings_and_a_stop(page: Browser, node: s
     values = [{"json": {"id": 1234567890123457, "price": 4}}, "no JSON"]
     ask("POST", "/v1/topics/tea-prices/records", {"records": [{"key": "Björn", "value": value} for value in values]})
     log_in(page, node, "admin", PASSWORD)
-    page.shows("User:admin on node 1")
+    page.shows("User:admin on broker 1")
     page.problems()
     page.click(".menu a", "SQL")
     page.click(".query-topics button", "tea-prices")
@@ -341,7 +341,7 @@ def test_the_buttons_of_a_link_lead_through_a_move(page: Browser, node: str, ask
         settings = {"bootstrap.servers": source.bootstrap_servers, "topics.include": "moving"}
         ask("POST", "/v1/links", {"name": "old", "settings": settings, "plan": False})
         log_in(page, node, "admin", PASSWORD)
-        page.shows("User:admin on node 1")
+        page.shows("User:admin on broker 1")
         page.go("#/links/old")
         for words, verb in (("To move producers", "Forward writes"), ("Promote the topics", "Promote")):
             page.shows(words)

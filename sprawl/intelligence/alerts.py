@@ -55,7 +55,7 @@ def size_advised(feature: IntelligenceFeature) -> Conditions:
     broker](how-to/three-nodes.md)."""
     scaling = feature.scaling
     if (advice := scaling.advice) is not None and scaling.nodes < advice.nodes:
-        cause = f"the cluster has {scaling.nodes} brokers: {advice.reason}"
+        cause = f"the cluster has {scaling.nodes} brokers; {advice.reason}"
         step = f"add {counted(advice.nodes - scaling.nodes, 'broker')}"
         yield ActiveCondition(WHOLE_CLUSTER, advice.nodes, cause, step)
 

@@ -83,7 +83,7 @@ def test_keys_without_effect_are_named_in_one_warning_with_reason_and_place() ->
     )
     found = reasons(loaded)
     assert found["log.retenton.ms"] == "unknown; did you mean log.retention.ms?"
-    assert found["retention.ms"] == "a topic setting; its default for all topics is log.retention.ms"
+    assert found["retention.ms"] == "a topic setting; to set its default for all topics, use log.retention.ms"
     assert found["xyzzy"] == "unknown"
 
 

@@ -144,7 +144,7 @@ def test_rule_finds_its_subjects_and_values(name, values, expected):
         ("ClockWrong", clock(None), "clocks disagree"),
         ("CertificateExpiring", {"certificates()": {"SSL": -1}, "limiting_authorities()": {}}, "has expired"),
         ("CertificateExpiring", {"certificates()": {"SSL": 1}, "limiting_authorities()": {"SSL": "CN=A"}}, "CN=A"),
-        ("SizeAdvised", size(3, 4), "Cluster needs 4 brokers: the cluster has 3 brokers: cpu"),
+        ("SizeAdvised", size(3, 4), "Cluster needs 4 brokers: the cluster has 3 brokers; cpu"),
         ("BrokerLost", {"cluster.lost()": (3,)}, "unregister it (`sprawl-admin broker unregister 3`)"),
     ],
 )

@@ -113,7 +113,7 @@ function Frame({ session, again }) {
       <a class="brand" href="#/"><img src=${LOGO} alt="" />Sprawl</a>
       <${Menu} current=${id} />
       <div class="who">
-        <span title=${visible((session.groups ?? []).join(", "))}><bdi>${visible(session.principal)}</bdi><span class="node"> on node ${session.node}</span></span>
+        <span title=${visible((session.groups ?? []).join(", "))}><bdi>${visible(session.principal)}</bdi><span class="node"> on broker ${session.node}</span></span>
         ${session.logged_in
           ? html`<div><button class="small" onClick=${logOut}>Log out</button></div>`
           : session.has_users && html`<div><button class="small" onClick=${() => again(true)}>Log in</button></div>`}

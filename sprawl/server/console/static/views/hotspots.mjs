@@ -62,7 +62,7 @@ const columnsOf = (choose) => [
   { title: "Keys", of: ({ cause, no_cause: reason }) => (cause?.keys.length ? cause.keys.map(keyOf) : reason || "–") },
   { title: "Clients", of: ({ cause }) => (cause?.clients.length ? cause.clients.map(clientOf) : "–") },
   { title: "Impact", of: (row) => (row.fills_leader ? `${percent(row.load_share)} of broker ${row.leader}` : row.diagnosis?.level === "ok" ? "harmless" : "–") },
-  { title: "Caused by", of: ({ cause }) => cause?.made_by ?? "–" },
+  { title: "Cause", of: ({ cause }) => cause?.made_by ?? "–" },
 ];
 
 export function Hotspots() {
