@@ -57,7 +57,8 @@ def balancer_plan(where: NodeTarget, output: OutputOption = None) -> None:
     state = ask(where, "POST", "/v1/balancer/plan", answer=BalancerState)
     plan = NewPlan(state.plan.id, state.held, state.plan.moves) if state.plan else NewPlan(None, state.held, [])
     if not plan.moves:
-        click.echo(f"No moves planned{': ' if plan.held else '.'}{plan.held}", err=True)
+        reason = plan.held or ("brokers have not reported their load yet" if state.worst is None else "")
+        click.echo(f"No moves planned{': ' if reason else '.'}{reason}", err=True)
         if for_people(output):
             return
     show(plan, output, plan.moves, columns=_move_cells)

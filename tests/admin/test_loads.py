@@ -63,3 +63,5 @@ def test_balancer_plan_names_reason_for_no_moves(monkeypatch: pytest.MonkeyPatch
     result = CliRunner().invoke(cli.app, ["balancer", "plan", "-o", "table"])
     assert (result.stdout, result.stderr) == ("", "No moves planned: partitions are under-replicated\n")
     assert json.loads(CliRunner().invoke(cli.app, ["balancer", "plan", "-o", "json"]).stdout)["moves"] == []
+    answer |= {"held": "", "worst": None}
+    assert "have not reported their load yet" in CliRunner().invoke(cli.app, ["balancer", "plan"]).stderr

@@ -64,7 +64,7 @@ async def test_unfinished_and_delayed_records_of_a_group_with_an_order_keep_the_
         assert await refusal_of_growth(api, 2) == ""
         await send(api, (b"a", b"reminder", FAR))
         await waiting(api, 1)
-        assert "Pending records in later would not keep the order" in await refusal_of_growth(api)
+        assert "Pending records in later would lose their per-key ordering" in await refusal_of_growth(api)
 
 
 async def test_a_silent_leader_is_not_taken_for_an_empty_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -87,7 +87,7 @@ def test_a_death_and_a_return_are_told_with_their_leaders() -> None:
         found = await until_told(operator, lambda found: bool(of(found, "leader", f"{TOPIC}-0")))
         (fenced,) = of(found, "fenced", "node 1")
         (elected,) = of(found, "leader", f"{TOPIC}-0")
-        assert fenced["reason"] == "session expired: no heartbeat in time"
+        assert fenced["reason"] == "its process exited, or its session expired"
         assert (elected["before"], elected["after"]) == (1, 2)
         assert elected["reason"] == "leader broker 1: fenced"
         cluster.members[1].start()

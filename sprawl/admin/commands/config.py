@@ -86,7 +86,7 @@ def config_alter(
     if kind is ResourceKind.TOPIC:
         run(where, partial(warn_of_unread, question=lambda readers: readers.before_settings(name, changes)))
     run(where, lambda session: alter_settings(session, kind, name, changes, only_check=dry_run, append=bool(append)))
-    click.echo(f"{kind} {name}: " + ("would be changed" if dry_run else "changed"))
+    click.echo(f"{kind} {name or '(all)'}: " + ("would be changed" if dry_run else "changed"))
     queue = changes.get(DEAD_LETTER_QUEUE)
     if queue and (problem := run(where, lambda session: dead_letter_problem(session, queue))):
         click.echo(f"warning: dead letters for the topic {queue} would be lost: {problem}", err=True)

@@ -73,7 +73,7 @@ async def settings_of(
     wanted = DescribeConfigsResource(resource_type=KINDS[kind], resource_name=name, configuration_keys=keys)
     request = DescribeConfigsRequest(resources=[wanted], include_synonyms=True)
     (result,) = (await cluster.ask(request, DescribeConfigsResponse, _whom(kind, name))).results
-    must_succeed(f"{kind} {name}", result)
+    must_succeed(f"{kind} {name or '(all)'}", result)
     return sorted(result.configs, key=lambda setting: setting.name)
 
 
@@ -107,7 +107,7 @@ async def alter_settings(
     request = IncrementalAlterConfigsRequest(resources=[resource], validate_only=only_check)
     broker = None if anywhere else _whom(kind, name)
     (result,) = (await cluster.ask(request, IncrementalAlterConfigsResponse, broker)).responses
-    must_succeed(f"{kind} {name}", result)
+    must_succeed(f"{kind} {name or '(all)'}", result)
 
 
 async def dead_letter_problem(cluster: ClusterQueries, topic: str) -> str:

@@ -75,7 +75,7 @@ def _of_brokers(step: Step, records: Iterable[MetadataRecord]) -> Iterator[Metad
         if after.incarnation != before.incarnation and not before.fenced:
             yield MetadataEvent("restarted", subject, _why_gone(before, after), more)
         elif after.fenced and not before.fenced:
-            reason = "controlled shutdown" if before.shutting_down else "session expired: no heartbeat in time"
+            reason = "controlled shutdown" if before.shutting_down else "its process exited, or its session expired"
             yield MetadataEvent("fenced", subject, reason, more)
         if before.fenced and not after.fenced:
             yield MetadataEvent("unfenced", subject, "sends heartbeats, and has caught up with the metadata", more)

@@ -131,7 +131,7 @@ def _summary(answer: ClusterHotspots, *, is_measured: bool) -> str:
     if answer.silent_brokers:
         parts.append(f"hotspots may be missing, because {brokers_named(answer.silent_brokers)} did not respond")
     if not parts and answer.at is None and is_measured:
-        parts.append("all brokers have spare capacity")
+        parts.append("all online brokers have spare capacity")
     if not parts or answer.at is None:
         parts.append(answer.summary)
     return "; ".join(parts)

@@ -89,7 +89,7 @@ def test_one_refusal_is_named_if_the_library_then_stops_sending() -> None:
     harm.refused(client(), "photos", ApiError(ErrorCode.MESSAGE_TOO_LARGE, ""), "kafka-python")
     harm.refused(client(), "videos", ApiError(ErrorCode.MESSAGE_TOO_LARGE, ""), "apache-kafka-java")
     (text,) = texts(harm, 0)
-    assert text.startswith("photos has rejected 1 batch of client shop")
+    assert text.startswith("photos has rejected 1 batch from client shop")
     assert "sends nothing until it is restarted" in text
     assert not texts(harm, 301)
 

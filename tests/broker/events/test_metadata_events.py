@@ -51,7 +51,7 @@ def test_a_death_is_told_with_the_leaders_that_it_made() -> None:
     image = placed(*[at([1, 2, 3], 1, [1, 2, 3])] * 2, at([1, 3, 2], 1, [1, 2, 3]), at([2, 1, 3], 2, [1, 2, 3]))
     found, _ = told(image, brokers.fence(image, 1, rules_of))
     assert kinds(found) == [("fenced", "node 1"), ("leader", "2 partitions"), ("leader", "t-2")]
-    assert found[0].reason == "session expired: no heartbeat in time"
+    assert found[0].reason == "its process exited, or its session expired"
     assert found[1].reason == "leader broker 1: fenced"
     assert dict(found[1].more) == {"before": 1, "after": 2, "partitions": {"t": [0, 1]}}
     assert (found[2].more["before"], found[2].more["after"]) == (1, 3)

@@ -195,7 +195,7 @@ def test_a_protobuf_schema_may_lack_an_import_unless_fields_are_checked() -> Non
     registry.ask("PUT", "/config/t", {"validateFields": True})
     status, answer = registry.ask("POST", "/subjects/t/versions", broken)
     assert status == 422
-    assert "no import or reference has the type a.b.Part, c.d.Other" in answer["message"]
+    assert "no import or reference defines the type a.b.Part, c.d.Other" in answer["message"]
 
 
 def test_records_are_spelled_as_other_registries_read_them() -> None:

@@ -159,7 +159,7 @@ async def test_subjects_may_have_the_names_of_records(tmp_path: Path, setting: s
         assert not await shop.refusal(framed(avro), framed(await shop.register(f"{prefix}Order", JSON, "JSON"), b"{}"))
         protobuf = await shop.register(f"{prefix}shop.Refund", PROTOBUF, "PROTOBUF")
         assert not await shop.refusal(framed(protobuf, b"\2\2"))
-        assert "it is a shop.Order" in await shop.refusal(framed(protobuf, b"\0"))
+        assert "its message type is shop.Order" in await shop.refusal(framed(protobuf, b"\0"))
 
 
 @pytest.mark.parametrize(

@@ -195,5 +195,5 @@ async def test_a_leader_that_gave_way_before_it_wrote_follows_one_of_an_older_ep
         assert log.epochs.entries == ((2, 0), (4, 6))
         log.tail.clear()
         assert await offsets(log) == list(range(7))
-        with pytest.raises(ValueError, match="a batch of leader epoch 3 cannot follow one of 4"):
+        with pytest.raises(ValueError, match="a batch of leader epoch 3 cannot follow one of epoch 4"):
             replicate(log, (7, 1, 3))
