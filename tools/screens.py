@@ -49,7 +49,7 @@ def main() -> None:
     parser.add_argument("--review", action="store_true", help="write contact sheets of all screens")
     parser.add_argument("--topic", default="orders")
     parser.add_argument("--group", default="fraud-check")
-    parser.add_argument("--warm-up", type=float, default=120, help="seconds in which charts collect data")
+    parser.add_argument("--warm-up", type=float, default=215, help="seconds to collect data for charts and diagnoses")
     parser.add_argument("into", type=Path)
     options = parser.parse_args()
     options.into.mkdir(parents=True, exist_ok=True)
@@ -64,11 +64,11 @@ def main() -> None:
     else:
         with _consumers(options.bootstrap_server):
             sheets = asyncio.run(_manual(app, options.warm_up))
+            with browser() as page:
+                _console_picture(page, options.bootstrap_server, options.into / "demo.png")
     with browser() as page:
         for name, pictures in sheets.items():
             save(page, pictures, options.into / f"{name}.png", 2940 if options.review else 1488)
-        if not options.review:
-            _console_picture(page, options.bootstrap_server, options.into / "demo.png")
 
 
 def _console_picture(page: Browser, bootstrap: str, path: Path) -> None:
