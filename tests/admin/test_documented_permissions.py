@@ -113,7 +113,7 @@ MINIMA = {
     ),
     "erase": Minimum(
         "erasure.md",
-        "also WRITE with `--yes`",
+        "plus WRITE if you pass `--yes`",
         ("read,describe-configs,write --topic {name}",),
         ("topic erase {name} --key k --yes --http",),
         COMPACTED,
