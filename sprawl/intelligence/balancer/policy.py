@@ -243,8 +243,9 @@ class BalancingPolicy:
         one = found.only(first)
         target = int(one.targets[0])
         move = PlannedMove(found.what, int(one.partitions[0]), source, target, goal)
+        relief = projection.relief(source, one)[0]
         for broker in (source, target):
-            draft.largest_relief[broker] = max(draft.largest_relief.get(broker, 0.0), projection.relief(source, one)[0])
+            draft.largest_relief[broker] = max(draft.largest_relief.get(broker, 0.0), relief)
         draft.make(replace(move, copied=_size(draft, one)), one)
         return True
 

@@ -43,7 +43,7 @@ _MIN_DEVIATION: Final = 0.015
 _OVERLOADED: Final = 0.98
 _RELIEVED: Final = 0.7
 """Target load for leader moves at a horizon with an overloaded broker. The load that remains on such a broker can be
-about 25 points higher than predicted, which must not require a second plan."""
+about 25 points higher than predicted, so the headroom avoids a second plan."""
 _SATURATING: Final = (0.9, 1.0)
 """Work of a broker at which it starts to run short of time for fetch rounds, and at which it is saturated."""
 _MARGIN_PACE: Final = 0.05

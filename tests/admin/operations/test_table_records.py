@@ -79,7 +79,7 @@ def test_a_table_without_a_column_for_values_has_their_fields() -> None:
         ("value,time\n1,31/01/2026\n", "YYYY-MM-DD"),
         ('value,record\n1,"{""value"": ""cut"\n', "not a JSON object"),
         ("value,partition\n1,x\n", "must be a 64-bit integer"),
-        ("value,value.a\n1,2\n", "both the 'value' column and"),
+        ("value,value.a\n1,2\n", "both the 'value' column and the 'value.NAME' columns"),
         ("key,,value\n1,2,3\n", "column 2, which has no header"),
         ("value,timestamp\n1,1790000000\n", "would be in 1970"),
         ("value,time\n1,46053\n", "would be in 1970"),
