@@ -228,6 +228,13 @@ class BrokerConfig(
         "build larger batches.",
         dynamic=True,
     )
+    sprawl_produce_window_enable: bool = setting(
+        BOOLEAN,
+        True,
+        "Limits the unacknowledged bytes of bulk producers while low-throughput producers are active, so that an "
+        "import does not delay them.",
+        dynamic=True,
+    )
     connections_max_idle_ms: int = setting(
         LONG,
         600_000,

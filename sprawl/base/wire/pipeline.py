@@ -28,7 +28,7 @@ from sprawl.base.wire.dispatch import (
 from sprawl.base.wire.memory import RequestMemory
 from sprawl.base.wire.pacing import ProducerPace, pauses_silently
 from sprawl.base.wire.produce_turns import ProduceTurns
-from sprawl.base.wire.produce_window import WindowWriter
+from sprawl.base.wire.produce_window import WindowShare, WindowWriter
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.framing import api_key_of
@@ -57,6 +57,7 @@ class Pipeline:
         "_now",
         "_pace",
         "_sends_soon",
+        "_share",
         "_turns",
         "_waiting_since",
         "_writer",
@@ -81,6 +82,8 @@ class Pipeline:
         self._now = now
         self._pace: ProducerPace | None = None
         self._writer: WindowWriter | None = None
+        self._share: WindowShare | None = None
+        """The share of the produce window for the next request, while that request waits for a produce turn."""
         self._sends_soon = False
         self._has_backlog = False
         """True if the last read has left requests in the socket."""
@@ -105,6 +108,9 @@ class Pipeline:
         for frame in self.received:
             self._memory.give_back(len(frame))
         self.received.clear()
+        if self._writer is not None:
+            self._turns.window.cancel_wait(self._writer)
+        self.awaits_turn = False
 
     def close(self) -> None:
         """Cancels all requests, because the connection is lost."""
@@ -150,29 +156,45 @@ class Pipeline:
     def _take_turn(self) -> None:
         self.awaits_turn = False
         self.start_what_may_start()
+        if self._share is not None and not self.awaits_turn:  # the connection was throttled or closed meanwhile
+            self._turns.window.release(self._share, self._now(), is_sample=False)
+            self._share = None
 
-    def _take_window(self) -> None:
+    def _take_window(self, share: WindowShare) -> None:
+        self._share = share
         self.restart_wait(self._now())
         self._take_turn()
 
     def _start_produce(self, connection: Connection) -> None:
         """Starts the next request, or queues the connection for the produce window."""
-        began, window, context = self._now(), self._turns.window, connection.context
+        began = self._now()
+        window = self._turns.window
+        context = connection.context
         writer = self._writer = self._writer or WindowWriter()
+
+        share = self._share
+        self._share = None
         is_exempt = context.peer is not None or context.waits_for_store or not writer.expects_responses
-        if not is_exempt and not window.admits(writer, len(self.received[0]), began):
-            self.awaits_turn = True
-            window.wait(len(self.received[0]), self._take_window, self._now)
-            return
+        if share is None and not is_exempt:
+            share = window.try_acquire(writer, len(self.received[0]), began)
+            if share is None:
+                self.awaits_turn = True
+                window.wait(writer, len(self.received[0]), self._take_window, self._now)
+                return
+
         overlaps = len(self.received) + len(self.under_way) > 1
         pending = self._start_next(connection)
-        cost = self._now() - began
-        self._turns.spend(cost)
+        ended = self._now()
+        self._turns.spend(ended - began)
+
+        if pending is not None and pending.answer is None and not (context.is_closed or context.waits_for_store):
+            pending.admission = share
+        elif share is not None:
+            window.release(share, ended, is_sample=False)
+
         if pending is None or not isinstance(request := pending.request, ProduceRequest):
             return
         writer.expects_responses = request.acks != 0
-        if pending.answer is None and self._connection is not None and not (is_exempt or context.waits_for_store):
-            pending.admission = window.begin(writer, pending.size, began)
         pace = self._pace
         if pace is None:
             is_silent = pauses_silently(context.software_name, context.software_version)
@@ -182,7 +204,7 @@ class Pipeline:
         for topic in request.topic_data:
             batches += len(topic.partition_data)
         self._turns.pacer.starting(pace, began, began - pending.arrival)
-        pace.count(batches, pending.size, cost, overlaps, self._has_backlog)
+        pace.count(batches, pending.size, ended - began, overlaps, self._has_backlog)
 
     def _start_next(self, connection: Connection) -> Pending | None:
         """Returns None if the request has not started."""
@@ -293,7 +315,7 @@ class Pipeline:
     def _leave_window(self, pending: Pending, *, is_sample: bool) -> None:
         if (admission := pending.admission) is not None:
             pending.admission = None
-            self._turns.window.end(admission, self._now(), is_sample=is_sample)
+            self._turns.window.release(admission, self._now(), is_sample=is_sample)
 
     def _pause_ms(self, context: RequestContext, pending: Pending) -> int:
         """Returns the producer's pause. A relay gets the negated round time instead, which older brokers ignore."""

@@ -35,6 +35,10 @@ class ProduceTurns:
         self.pacer = Pacer()
         self.window = ProduceWindow()
 
+    @property
+    def is_idle(self) -> bool:
+        return self.is_open and not self._waiting
+
     def spend(self, seconds: float) -> None:
         self._spent += seconds
         if self._spent >= BUDGET_SECONDS and self.is_open:

@@ -1,7 +1,12 @@
 """Keeps bulk imports from delaying other producers, by limiting the unacknowledged bytes of heavy writers.
 
 Megabytes that queue in front of the disk or the followers delay every acknowledgment. While a light producer is active,
-all heavy writers of a broker therefore share one window, and their further requests stay in their sockets.
+all heavy writers of a broker therefore share one window, and their further requests stay in their sockets. Three rules
+guarantee progress:
+
+- A request waits only while the window is full.
+- A writer that sends fewer bytes than the busiest one has credit, and does not wait at all.
+- No request waits longer than `MAX_WAIT_SECONDS`.
 
 The window is sized like that of TCP Vegas. It shrinks while light producers are delayed *and* heavy requests take
 clearly longer than they do without a queue. Otherwise it grows, so it adapts to distant followers and fast disks. A
@@ -13,7 +18,6 @@ docs/decisions/0080-produce-window.md explains the constants.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Callable
 from math import inf
 from typing import Final
@@ -22,10 +26,15 @@ HEAVY_BYTES: Final = 256 * 1024
 """A connection with this many unacknowledged bytes is a heavy writer. It is also the smallest window."""
 MEMORY_SECONDS: Final = 10.0
 """Time for which a connection stays heavy, and for which a light producer is protected after its last request."""
+BURST_BYTES: Final = 4 * 1024 * 1024
+"""The largest credit, with which each writer also starts."""
+MAX_WAIT_SECONDS: Final = 2.0
 NO_LIGHT_PRODUCERS: Final = 0
 LIGHT_ON_TIME: Final = 1
 LIGHT_DELAYED: Final = 2
 """The three states that a leader reports to its followers."""
+_IDLE_CREDIT_RATE: Final = 4 * 1024 * 1024
+"""Bytes per second that each writer earns while the window has room."""
 _INTERVAL_SECONDS: Final = 0.1
 _GROWTH: Final = 1.25
 _DECREASE: Final = 0.7
@@ -47,10 +56,10 @@ class WindowSize:
         self.limit = HEAVY_BYTES
         self.was_full = False
         self.has_overlapped = False
-        """True if several heavy requests were in flight at once in this interval."""
+        """True if a request started in this interval that the smallest window would have queued."""
         self._changed_at = -inf
-        self._heavy_seconds = 0.0
-        self._heavy_requests = 0
+        self._heavy_byte_seconds = 0.0
+        self._heavy_bytes = 0
         self._unqueued = inf
         """Commit time of heavy requests without a queue."""
         self._unqueued_at = -inf
@@ -64,7 +73,9 @@ class WindowSize:
 
     @property
     def overdue_seconds(self) -> float:
-        return _OVERDUE_SECONDS if self._unqueued == inf else max(_OVERDUE_SECONDS, _OVERDUE_FACTOR * self._unqueued)
+        if self._unqueued == inf:
+            return _OVERDUE_SECONDS
+        return min(max(_OVERDUE_SECONDS, _OVERDUE_FACTOR * self._unqueued), MAX_WAIT_SECONDS)
 
     def restart(self) -> None:
         """Starts from the smallest window, which drains the queue and shows the commit time without one."""
@@ -76,43 +87,51 @@ class WindowSize:
         if not beside_heavy:  # follows a decrease quickly, so that an outlier does not raise the tolerance
             self._light_idle += (seconds - self._light_idle) / (4 if seconds < self._light_idle else 32)
 
-    def record_heavy(self, began: float, now: float, *, is_delaying: bool) -> None:
+    def record_heavy(self, size: int, began: float, now: float, *, is_delaying: bool) -> None:
+        """Records a commit time, weighted by bytes so that small requests do not set the baseline for large ones."""
         if began < self._changed_at:
             return  # it reflects the previous size
-        self._heavy_seconds += now - began
-        self._heavy_requests += 1
-        if now - self._changed_at < _INTERVAL_SECONDS:
+        self._heavy_byte_seconds += size * (now - began)
+        self._heavy_bytes += size
+        if now - self._changed_at < _INTERVAL_SECONDS or self._heavy_bytes < HEAVY_BYTES:
             return
-        mean = self._heavy_seconds / self._heavy_requests
+
+        mean = self._heavy_byte_seconds / self._heavy_bytes
         # Even a lone request can queue behind the imports of other leaders, so a recent minimum is kept.
         is_outdated = now - self._unqueued_at >= MEMORY_SECONDS
         if mean < self._unqueued or (is_outdated and (self.limit == HEAVY_BYTES or not self.has_overlapped)):
-            self._unqueued, self._unqueued_at = mean, now
+            self._unqueued = mean
+            self._unqueued_at = now
+
         if is_delaying and mean > _QUEUE_FACTOR * self._unqueued:
             self.limit = max(int(self.limit * _DECREASE), HEAVY_BYTES)
         elif self.was_full:
             self.limit = int(self.limit * _GROWTH)
+
         self._changed_at = now
-        self._heavy_seconds, self._heavy_requests = 0.0, 0
+        self._heavy_byte_seconds = 0.0
+        self._heavy_bytes = 0
         self.was_full = self.has_overlapped = False
 
 
 class WindowWriter:
     """One producing connection."""
 
-    __slots__ = ("expects_responses", "heavy_until", "overdue", "unacknowledged")
+    __slots__ = ("expects_responses", "heavy_until", "overdue", "spent", "unacknowledged")
 
     def __init__(self) -> None:
         self.unacknowledged = 0
         self.expects_responses = True
         """False if the last request had acks=0."""
         self.heavy_until = -inf
+        self.spent = 0
+        """The part of the window's fair share that this writer has used or forfeited. The rest is its credit."""
         self.overdue = 0
-        """Requests that wait for something other than the queue, such as a failed follower."""
+        """Number of its requests that wait for something other than the queue, such as a failed follower."""
 
 
 class WindowShare:
-    """One request, from its start to its response."""
+    """One request, from its admission to its response."""
 
     __slots__ = ("began", "is_overdue", "size", "writer")
 
@@ -123,24 +142,48 @@ class WindowShare:
         self.is_overdue = False
 
 
+class _WindowWaiter:
+    __slots__ = ("resume", "since", "size")
+
+    def __init__(self, size: int, since: float, resume: Callable[[WindowShare], None]) -> None:
+        self.size = size
+        self.since = since
+        self.resume = resume
+
+
 class ProduceWindow:
-    """A broker's window. A connection asks `admits` before each produce request, and reports its `begin` and `end`."""
+    """A broker's window. Each produce request gets a share from `try_acquire` or `wait`, and must `release` it."""
 
     def __init__(self) -> None:
+        self.is_enabled: Callable[[], bool] = lambda: True
         self.size = WindowSize()
+        self.delayed_requests = 0
         self._light: dict[WindowWriter, float] = {}
         """The time of each light producer's last response, oldest first."""
         self._heavy_at = -inf
+        """The last time at which a writer had `HEAVY_BYTES` unacknowledged, or had to wait."""
         self._leaders_protect_until = -inf
         self._leaders_delayed_until = -inf
         self._is_protecting = False
         self._admitted: dict[WindowShare, None] = {}
         """The requests that occupy the window, oldest first."""
         self._used = 0
-        self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
-        self._has_turn = False
-        """True while the first waiting connection is resumed."""
+        self._fair_share = BURST_BYTES
+        """Total bytes to which each writer has been entitled so far: the virtual time of fair queuing."""
+        self._accrued_at = 0.0
+        self._committed_at = -inf
+        """The time of the last response to a heavy writer."""
+        self._committed_began = -inf
+        """The start time of the newest heavy request that has a response."""
+        self._waiting: dict[WindowWriter, _WindowWaiter] = {}
+        """In arrival order."""
         self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        return not (self._used or self._admitted or self._waiting)
+
+    # -- light producers ------------------------------------------------------------------------------------
 
     def light_state(self, now: float) -> int:
         """Returns the state of this broker's own light producers."""
@@ -158,90 +201,150 @@ class ProduceWindow:
         if state == LIGHT_DELAYED:
             self._leaders_delayed_until = now + _REPORT_SECONDS
 
-    def admits(self, writer: WindowWriter, size: int, now: float) -> bool:
-        """Returns False if the connection must `wait` with a request of this size."""
-        if writer.unacknowledged + size >= HEAVY_BYTES:
-            writer.heavy_until = now + MEMORY_SECONDS
-            self._light.pop(writer, None)
-        if now >= writer.heavy_until:
-            return True
-        self._heavy_at = now
-        if not self._protects(now) or writer.overdue:
-            return True
-        has_turn, self._has_turn = self._has_turn, False
-        return has_turn or (not self._waiting and self._has_room(size))
-
-    def wait(self, size: int, resume: Callable[[], None], now: Callable[[], float]) -> None:
-        """Calls `resume` once there is room, after the connections that already wait."""
-        self._waiting.append((size, resume))
-        self.size.was_full = True
-        self._watch_for_overdue(now)
-
-    def begin(self, writer: WindowWriter, size: int, now: float) -> WindowShare:
-        admission = WindowShare(writer, size, now)
-        writer.unacknowledged += size
-        if now < writer.heavy_until and self._is_protecting and not writer.overdue:
-            self.size.has_overlapped = self.size.has_overlapped or bool(self._admitted)
-            self._admitted[admission] = None
-            self._used += size
-        return admission
-
-    def end(self, admission: WindowShare, now: float, *, is_sample: bool) -> None:
-        """Frees the request's share of the window. `is_sample` is False if it ended without a commit."""
-        writer = admission.writer
-        writer.unacknowledged -= admission.size
-        if admission.is_overdue:
-            writer.overdue -= 1
-        elif admission in self._admitted:
-            self._release(admission)
-            if is_sample:
-                is_delaying = now < self._leaders_delayed_until or self.light_state(now) == LIGHT_DELAYED
-                self.size.record_heavy(admission.began, now, is_delaying=is_delaying)
-            if self._waiting:
-                asyncio.get_running_loop().call_soon(self._resume_waiting)
-        elif is_sample and now >= writer.heavy_until:
-            if self._light.pop(writer, None) is None:
-                self.light_state(now)  # drops the entries of closed connections
-            self._light[writer] = now
-            self.size.record_light(now - admission.began, beside_heavy=now - self._heavy_at < 1.0)
-
     def _protects(self, now: float) -> bool:
-        protects = now < self._leaders_protect_until or self.light_state(now) != NO_LIGHT_PRODUCERS
+        has_light_producers = now < self._leaders_protect_until or self.light_state(now) != NO_LIGHT_PRODUCERS
+        protects = has_light_producers and self.is_enabled()
         if protects and not self._is_protecting:
             self.size.restart()
         self._is_protecting = protects
         return protects
 
-    def _has_room(self, size: int) -> bool:
-        return not self._used or self._used + size <= self.size.limit
+    # -- requests -------------------------------------------------------------------------------------------
 
-    def _release(self, admission: WindowShare) -> None:
-        del self._admitted[admission]
-        self._used -= admission.size
+    def try_acquire(self, writer: WindowWriter, size: int, now: float) -> WindowShare | None:
+        """Admits a request, or returns None if the connection must `wait`."""
+        if writer.unacknowledged + size >= HEAVY_BYTES:
+            writer.heavy_until = now + MEMORY_SECONDS
+            self._heavy_at = now
+            self._light.pop(writer, None)
 
-    def _resume_waiting(self) -> None:
-        while self._waiting and self._has_room(self._waiting[0][0]):
-            self._resume_next()
+        if self._is_limited(writer, now):
+            self._accrue_credit(now)
+            if self._is_full and not self._is_within_share(writer, size):
+                return None
+        return self._admit(writer, size, now)
 
-    def _resume_next(self) -> None:
-        self._has_turn = True
-        self._waiting.popleft()[1]()
-        self._has_turn = False
+    def wait(
+        self, writer: WindowWriter, size: int, resume: Callable[[WindowShare], None], clock: Callable[[], float]
+    ) -> None:
+        """Queues a connection, and calls `resume` with the share for its request."""
+        self._heavy_at = clock()
+        self._waiting[writer] = _WindowWaiter(size, self._heavy_at, resume)
+        self.delayed_requests += 1
+        self._start_timer(clock)
 
-    def _watch_for_overdue(self, now: Callable[[], float]) -> None:
+    def cancel_wait(self, writer: WindowWriter) -> None:
+        self._waiting.pop(writer, None)
+
+    def release(self, share: WindowShare, now: float, *, is_sample: bool) -> None:
+        """Frees a request's share. `is_sample` is False if the request ended without waiting for a commit."""
+        writer = share.writer
+        writer.unacknowledged -= share.size
+        if is_sample:
+            self._record_commit(share, now)
+
+        if share.is_overdue:
+            writer.overdue -= 1
+        elif share in self._admitted:
+            self._vacate(share, now)
+            self._admit_waiting(now)
+
+    def _record_commit(self, share: WindowShare, now: float) -> None:
+        if now >= share.writer.heavy_until:
+            if self._light.pop(share.writer, None) is None:
+                self.light_state(now)  # drops the entries of closed connections
+            self._light[share.writer] = now
+            self.size.record_light(now - share.began, beside_heavy=now - self._heavy_at < 1.0)
+            return
+
+        self._committed_at = now
+        self._committed_began = max(self._committed_began, share.began)
+        if share in self._admitted:
+            is_delaying = now < self._leaders_delayed_until or self.light_state(now) == LIGHT_DELAYED
+            self.size.was_full = self.size.was_full or self._is_full
+            self.size.record_heavy(share.size, share.began, now, is_delaying=is_delaying)
+
+    # -- sharing --------------------------------------------------------------------------------------------
+
+    @property
+    def _is_full(self) -> bool:
+        """The last request may exceed the limit, because small requests would otherwise starve a large one."""
+        return self._used >= self.size.limit
+
+    def _is_limited(self, writer: WindowWriter, now: float) -> bool:
+        return now < writer.heavy_until and not writer.overdue and self._protects(now)
+
+    def _is_within_share(self, writer: WindowWriter, size: int) -> bool:
+        return writer.spent + size <= self._fair_share and writer.unacknowledged + size <= BURST_BYTES
+
+    def _accrue_credit(self, now: float) -> None:
+        """Credits all writers for the time in which the window had room. Call it before the window's use changes."""
+        if not self._is_full:
+            self._fair_share += int((now - self._accrued_at) * _IDLE_CREDIT_RATE)
+        self._accrued_at = now
+
+    def _admit(self, writer: WindowWriter, size: int, now: float) -> WindowShare:
+        share = WindowShare(writer, size, now)
+        writer.unacknowledged += size
+        if self._is_limited(writer, now):
+            # Whatever one writer gets beyond its credit, all others may send too.
+            writer.spent = max(writer.spent, self._fair_share - BURST_BYTES) + size
+            self._fair_share = max(self._fair_share, writer.spent)
+
+            self.size.has_overlapped = self.size.has_overlapped or self._used >= HEAVY_BYTES
+            self._admitted[share] = None
+            self._used += size
+        return share
+
+    def _vacate(self, share: WindowShare, now: float) -> None:
+        self._accrue_credit(now)
+        del self._admitted[share]
+        self._used -= share.size
+
+    def _admit_waiting(self, now: float) -> None:
+        """Fills the window, starting with the writer that has the fewest bytes in flight."""
+        while self._waiting and not self._is_full:
+            self._resume(min(self._waiting, key=_unacknowledged_bytes), now)
+
+    def _resume(self, writer: WindowWriter, now: float) -> None:
+        waiter = self._waiting.pop(writer)
+        asyncio.get_running_loop().call_soon(waiter.resume, self._admit(writer, waiter.size, now))
+
+    # -- deadlines ------------------------------------------------------------------------------------------
+
+    def _start_timer(self, clock: Callable[[], float]) -> None:
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(_INTERVAL_SECONDS, self._release_overdue, now)
+            self._timer = asyncio.get_running_loop().call_later(_INTERVAL_SECONDS, self._enforce_deadlines, clock)
 
-    def _release_overdue(self, now: Callable[[], float]) -> None:
-        """Exempts connections whose requests are stuck, so that one unavailable partition does not block the others."""
+    def _enforce_deadlines(self, clock: Callable[[], float]) -> None:
+        """Limits the time in the window and in its queue, so that an unavailable partition cannot block the others."""
         self._timer = None
-        limit = now() - self.size.overdue_seconds
-        overdue = [admission for admission in self._admitted if admission.began < limit]
-        for admission in overdue:
-            self._release(admission)
-            admission.is_overdue = True
-            admission.writer.overdue += 1
-        for _ in range(len(self._waiting) if overdue else 0):  # others may get stuck too, so they do that concurrently
-            self._resume_next()
+        now = clock()
+
+        for share in self._overdue_shares(now):
+            self._vacate(share, now)
+            share.is_overdue = True
+            share.writer.overdue += 1
+
+        for writer, waiter in list(self._waiting.items()):
+            is_due = now + _INTERVAL_SECONDS >= waiter.since + MAX_WAIT_SECONDS
+            if is_due or not self._is_limited(writer, now):
+                self._resume(writer, now)
+        self._admit_waiting(now)
+
         if self._waiting:
-            self._watch_for_overdue(now)
+            self._start_timer(clock)
+
+    def _overdue_shares(self, now: float) -> list[WindowShare]:
+        """Returns the requests that much later ones have overtaken, or all old ones if nothing is being committed.
+
+        A request in a long queue that is draining is not overdue, because its writer would fill the queue again.
+        """
+        seconds = self.size.overdue_seconds
+        is_draining = now - self._committed_at < seconds
+        cutoff = (self._committed_began if is_draining else now) - seconds
+        return [share for share in self._admitted if share.began < cutoff]
+
+
+def _unacknowledged_bytes(writer: WindowWriter) -> int:
+    return writer.unacknowledged

@@ -228,6 +228,7 @@ class RecordsFeature(NodeFeature):
             window=node.listeners.turns.window,
         )
         node.listeners.turns.pacer.is_enabled = lambda: node.present().sprawl_produce_pacing_enable
+        node.listeners.turns.window.is_enabled = lambda: node.present().sprawl_produce_window_enable
         self._produce = ProduceHandlers(
             self.router,
             access,

@@ -1,89 +1,23 @@
-"""Heavy and light producers on real connections, in front of a modeled commit path, on virtual time."""
+"""The produce window protects light producers, and shares its bytes fairly among heavy writers."""
 
 import asyncio
 from statistics import median
 
 import pytest
 
-from sprawl.base.wire.admission import ConnectionLimits
-from sprawl.base.wire.produce_turns import ProduceTurns
-from sprawl.base.wire.produce_window import HEAVY_BYTES, LIGHT_DELAYED, MEMORY_SECONDS, NO_LIGHT_PRODUCERS, WindowSize
-from sprawl_protocol.api import ApiKey
-from sprawl_protocol.asking import frame_request
-from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
-from tests.base.wire.test_connection import Harness
-from tools.simulated_runtime import Simulation
+from sprawl.base.wire.produce_window import (
+    HEAVY_BYTES,
+    LIGHT_DELAYED,
+    MAX_WAIT_SECONDS,
+    MEMORY_SECONDS,
+    NO_LIGHT_PRODUCERS,
+    WindowSize,
+)
+from tests.base.wire.modeled_broker import BANDWIDTH, Broker, Client, CommitPath, simulated
 
-BANDWIDTH = 20e6
 REQUEST = 300_000
-
-
-class Broker:
-    """Commits through one queue of `BANDWIDTH`, and then after `latency`. Some client IDs have paths of their own."""
-
-    def __init__(self, latency):
-        self.loop = asyncio.get_running_loop()
-        self.latency = latency
-        self.turns = ProduceTurns()
-        self.clients = []
-        self._queue_ends = 0.0
-
-    def client(self, name, size, in_flight, pause=0.0):
-        self.clients.append(client := Client(self, name, size, in_flight, pause))
-        return client
-
-    async def commit(self, client, context):
-        if client.name == "diskless":
-            await asyncio.sleep(0.3)
-        elif client.name == "stuck":
-            await asyncio.sleep(3600)
-        else:
-            self._queue_ends = max(self._queue_ends, self.loop.time()) + client.size / BANDWIDTH
-            await asyncio.sleep(self._queue_ends + self.latency - self.loop.time())
-        client.acknowledged()
-        return ProduceResponse()
-
-    async def measure(self, seconds=5):
-        """Lets the window settle, and then starts the clients' figures anew."""
-        await asyncio.sleep(3)
-        for client in self.clients:
-            client.latencies.clear()
-        await asyncio.sleep(seconds)
-
-
-class Client(Harness):
-    now = property(lambda self: self.broker.loop.time(), lambda *_: None)
-
-    def __init__(self, broker, name, size, in_flight, pause):
-        self.broker, self.name, self.size, self.pause = broker, name, size, pause
-        super().__init__({ApiKey.PRODUCE: self._produce}, ConnectionLimits(), turns=broker.turns)
-        topics = [TopicProduceData(name="t", partition_data=[PartitionProduceData(index=0, records=bytes(size))])]
-        self.frame = b"".join(frame_request(1, name, ProduceRequest(acks=-1, topic_data=topics), 9))
-        self.sent, self.latencies, self.is_stopped = [], [], False
-        for _ in range(in_flight):
-            self.send()
-
-    def _produce(self, context, request):
-        context.connection.waits_for_store = self.name == "diskless"
-        return self.broker.commit(self, context)
-
-    def send(self):
-        if not self.is_stopped:
-            self.sent.append(self.now)
-            self.receive(self.frame)
-
-    def acknowledged(self):
-        self.latencies.append(self.now - self.sent.pop(0))
-        self.broker.loop.call_later(self.pause, self.send)
-
-    @property
-    def throughput(self):
-        return len(self.latencies) * self.size / 5
-
-
-def simulated(story):
-    with Simulation(1) as world:
-        return world.run(story())
+MEGABYTE = 1_000_000
+FOREVER = 3600
 
 
 @pytest.mark.parametrize("latency", [0.004, 0.06], ids=["near followers", "distant followers"])
@@ -91,10 +25,10 @@ def simulated(story):
 def test_quiet_producer_stays_fast_and_imports_share_the_throughput(latency, imports):
     async def story():
         broker = Broker(latency)
-        quiet = broker.client("quiet", 200, 1, pause=0.05)
+        quiet = broker.quiet_client()
         await broker.measure()
         idle = median(quiet.latencies)
-        heavy = [broker.client("import", REQUEST, 30) for _ in range(imports)]
+        heavy = [broker.client(REQUEST, 30) for _ in range(imports)]
         await broker.measure()
         assert median(quiet.latencies) < 5 * idle
         assert all(client.throughput > 0.75 * BANDWIDTH / imports for client in heavy)
@@ -106,7 +40,7 @@ def test_queue_of_other_leaders_does_not_enlarge_the_window():
     size, now = WindowSize(), 0.0
     for commit_seconds in [0.05] + [0.15] * 15:
         size.was_full = True
-        size.record_heavy(now, now + commit_seconds, is_delaying=True)
+        size.record_heavy(REQUEST, now, now + commit_seconds, is_delaying=True)
         now += commit_seconds
     assert size.limit == HEAVY_BYTES
 
@@ -114,11 +48,11 @@ def test_queue_of_other_leaders_does_not_enlarge_the_window():
 def test_import_regains_its_throughput_after_a_distant_follower_joins():
     async def story():
         broker = Broker(0.004)
-        broker.client("quiet", 200, 1, pause=0.05)
+        broker.quiet_client()
         await broker.measure()
-        heavy = broker.client("import", REQUEST, 30)
+        heavy = broker.client(REQUEST, 30)
         await broker.measure()
-        broker.latency = 0.06
+        broker.path.latency = 0.06
         await asyncio.sleep(MEMORY_SECONDS)
         await broker.measure()
         assert heavy.throughput > 0.75 * BANDWIDTH
@@ -129,14 +63,14 @@ def test_import_regains_its_throughput_after_a_distant_follower_joins():
 def test_lone_import_is_not_limited_even_if_it_starts_with_a_small_request():
     async def story():
         broker = Broker(0.004)
-        heavy = broker.client("import", 20_000, 1)
+        heavy = broker.client(20_000, 1)
         await asyncio.sleep(0.1)
-        assert broker.turns.window.light_state(broker.loop.time()) != NO_LIGHT_PRODUCERS
+        assert broker.window.light_state(broker.loop.time()) != NO_LIGHT_PRODUCERS
         for _ in range(30):
-            heavy.send()
+            heavy.send(20_000)
         await asyncio.sleep(0.1)
         assert heavy.connection._pipeline.received == []
-        assert broker.turns.window.light_state(broker.loop.time()) == NO_LIGHT_PRODUCERS
+        assert broker.window.light_state(broker.loop.time()) == NO_LIGHT_PRODUCERS
 
     simulated(story)
 
@@ -144,12 +78,12 @@ def test_lone_import_is_not_limited_even_if_it_starts_with_a_small_request():
 def test_limit_ends_after_the_quiet_producer_has_stopped():
     async def story():
         broker = Broker(0.004)
-        quiet, heavy = broker.client("quiet", 200, 1, pause=0.05), broker.client("import", REQUEST, 10)
+        quiet, heavy = broker.quiet_client(), broker.client(REQUEST, 10)
         await asyncio.sleep(2)
-        assert len(heavy.connection._pipeline.under_way) <= 2
+        assert heavy.in_flight <= 2
         quiet.is_stopped = True
         await asyncio.sleep(MEMORY_SECONDS + 1)
-        assert len(heavy.connection._pipeline.under_way) >= 9
+        assert heavy.in_flight >= 9
 
     simulated(story)
 
@@ -157,11 +91,11 @@ def test_limit_ends_after_the_quiet_producer_has_stopped():
 def test_follower_limits_its_imports_for_the_quiet_producers_of_a_leader():
     async def story():
         broker = Broker(0.004)
-        heavy = broker.client("import", REQUEST, 10)
+        heavy = broker.client(REQUEST, 10)
         for _ in range(40):
-            broker.turns.window.record_leader_state(LIGHT_DELAYED, broker.loop.time())
+            broker.window.record_leader_state(LIGHT_DELAYED, broker.loop.time())
             await asyncio.sleep(0.05)
-        assert len(heavy.connection._pipeline.under_way) <= 2
+        assert heavy.in_flight <= 2
 
     simulated(story)
 
@@ -170,12 +104,13 @@ def test_follower_limits_its_imports_for_the_quiet_producers_of_a_leader():
 def test_writer_that_waits_for_something_else_does_not_occupy_the_window(other):
     async def story():
         broker = Broker(0.004)
-        broker.client("quiet", 200, 1, pause=0.05)
+        broker.quiet_client()
         await asyncio.sleep(1)
-        waiting, heavy = broker.client(other, REQUEST, 5), broker.client("import", REQUEST, 10)
+        path = {"diskless": CommitPath(0.3, bandwidth=1e12), "stuck": CommitPath(FOREVER)}.get(other)
+        waiting = broker.client(REQUEST, 5, path=path, is_diskless=other == "diskless")
+        heavy = broker.client(REQUEST, 10)
         if other == "disconnected":
-            waiting.is_stopped = True
-            waiting.connection.connection_lost(None)
+            waiting.disconnect()
         await broker.measure()
         assert heavy.throughput > 0.75 * BANDWIDTH
         if other == "diskless":
@@ -187,12 +122,115 @@ def test_writer_that_waits_for_something_else_does_not_occupy_the_window(other):
 def test_many_stuck_writers_block_the_window_only_once():
     async def story():
         broker = Broker(0.004)
-        broker.client("quiet", 200, 1, pause=0.05)
+        broker.quiet_client()
         await asyncio.sleep(1)
         for _ in range(30):
-            broker.client("stuck", REQUEST, 2)
-        heavy = broker.client("import", REQUEST, 10)
+            broker.client(REQUEST, 20, path=CommitPath(FOREVER))
+        heavy = broker.client(REQUEST, 10)
         await broker.measure()
         assert heavy.throughput > 0.75 * BANDWIDTH
+
+    simulated(story)
+
+
+def mixed_sizes(tick):
+    return [REQUEST if tick % 100 == 0 else 200]
+
+
+def bursts(tick):
+    return [MEGABYTE] * 3 if tick % 200 == 0 else []
+
+
+@pytest.mark.parametrize("sizes_of", [mixed_sizes, bursts])
+@pytest.mark.parametrize("imports", [0, 3])
+def test_application_below_its_share_never_waits(sizes_of, imports):
+    async def worst_latency(is_enabled):
+        broker = Broker(0.004)
+        broker.window.is_enabled = lambda: is_enabled
+        broker.quiet_client()
+        await asyncio.sleep(1)
+        for _ in range(imports):
+            broker.client(MEGABYTE, 5)
+        application = broker.application(0.01, sizes_of, path=CommitPath(0.03))
+        await broker.measure()
+        assert bool(broker.window.delayed_requests) == (is_enabled and imports > 0)
+        return application.worst_latency
+
+    assert simulated(lambda: worst_latency(True)) == pytest.approx(simulated(lambda: worst_latency(False)), abs=0.002)
+
+
+def test_imports_get_equal_bytes_whatever_their_request_size():
+    async def story():
+        broker = Broker(0.004)
+        broker.quiet_client()
+        await asyncio.sleep(1)
+        imports = [broker.client(MEGABYTE, 10), broker.client(50_000, 50)]
+        await broker.measure()
+        assert [client.throughput for client in imports] == pytest.approx([BANDWIDTH / 2] * 2, rel=0.1)
+
+    simulated(story)
+
+
+def test_long_queue_drains_when_a_quiet_producer_starts():
+    async def story():
+        broker = Broker(0.004)
+        for _ in range(4):
+            broker.client(REQUEST, 20)
+        await asyncio.sleep(2)
+        quiet = broker.quiet_client()
+        await broker.measure()
+        assert median(quiet.latencies) < 0.05
+
+    simulated(story)
+
+
+def test_switch_takes_effect_on_a_running_import():
+    async def story():
+        broker = Broker(0.004)
+        broker.quiet_client()
+        heavy = broker.client(REQUEST, 10)
+        await asyncio.sleep(2)
+        assert heavy.in_flight <= 3
+
+        broker.window.is_enabled = lambda: False
+        await asyncio.sleep(0.3)
+        assert heavy.in_flight >= 9
+        assert broker.window.is_idle
+
+        broker.window.is_enabled = lambda: True
+        await asyncio.sleep(2)
+        assert heavy.in_flight <= 3
+
+    simulated(story)
+
+
+def test_closed_connection_leaves_the_queue():
+    async def story():
+        broker = Broker(0.004)
+        broker.quiet_client()
+        await asyncio.sleep(1)
+        broker.client(MEGABYTE, 1, path=CommitPath(FOREVER))
+        heavy = broker.client(MEGABYTE, 10)
+        assert broker.window._waiting
+        heavy.disconnect()
+        assert not broker.window._waiting
+
+    simulated(story)
+
+
+def test_new_connections_with_credit_cannot_starve_an_import():
+    async def story():
+        broker = Broker(0.004)
+        broker.quiet_client()
+        await asyncio.sleep(1)
+        heavy = broker.client(REQUEST, 20)
+        await asyncio.sleep(1)
+
+        for _ in range(3):
+            acknowledged = heavy.acknowledged_bytes
+            for _ in range(round((MAX_WAIT_SECONDS + 1) / 0.045)):
+                Client(broker).send(MEGABYTE)
+                await asyncio.sleep(0.045)
+            assert heavy.acknowledged_bytes > acknowledged
 
     simulated(story)
