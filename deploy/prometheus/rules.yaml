@@ -199,6 +199,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The event loop of {{ $labels.instance }} is running late, which delays clients. Add brokers, or elect the preferred leaders."
+      - alert: SprawlRequestStalled
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlRequestStalled"} > 0
+        for: 0s
+        labels: {severity: critical}
+        annotations:
+          summary: "See sprawl-admin alert list."
       - alert: SprawlPartitionsLeaderless
         expr: >-
           sum(kafka_controller_kafkacontroller_offlinepartitionscount) > 0

@@ -16,6 +16,7 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.listeners import PROTOCOLS, ListenerEndpoint
 from sprawl.base.reporting.client_harm import ClientHarm
+from sprawl.base.reporting.request_waits import RequestWaits
 from sprawl.base.runtime import Runtime
 from sprawl.base.security.peers import PeerSession
 from sprawl.base.wire.admission import Admission, AdmissionRules, ConnectionLimits, Unlimited
@@ -61,6 +62,7 @@ class Listeners:
         self._admission_rules: AdmissionRules = Unlimited()
         self.admission = Admission(lambda: self._admission_rules)
         self.harm = ClientHarm()
+        self.waits = RequestWaits()
         self.turns = ProduceTurns()
         self._draining = False
 
@@ -90,6 +92,7 @@ class Listeners:
                 tls=self._tls_of(endpoint),
                 turns=self.turns,
                 harm=self.harm,
+                waits=self.waits,
                 proxies=self._config.for_listener(endpoint.name).sprawl_trusted_proxies,
             )
             await listener.open(shares_port=ports.count(endpoint.port) > 1)

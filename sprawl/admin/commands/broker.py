@@ -12,7 +12,13 @@ from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.operations.cluster.brokers import describe_broker, drain, last_copies, resume, unregister
-from sprawl.admin.operations.cluster.loads import client_name, costliest_clients, latency_caveat, list_loads
+from sprawl.admin.operations.cluster.loads import (
+    client_name,
+    costliest_clients,
+    latency_caveat,
+    list_loads,
+    long_wait_note,
+)
 from sprawl.admin.operations.cluster.quorum import is_majority_offline, known_voters
 from sprawl.admin.operations.errors import CONFLICT, USAGE, ClusterRefusedError
 from sprawl.admin.operations.machines import brokers_on, list_brokers_with_machines
@@ -102,6 +108,8 @@ def broker_load(
                 click.echo(f"incomplete: broker {load.node} {load.unknown}", err=True)
             elif not clients and (caveat := latency_caveat(load)):
                 click.echo(f"broker {load.node} is overloaded: {caveat}", err=True)
+            if note := long_wait_note(load):
+                click.echo(f"broker {load.node}: {note}", err=True)
         return loads
 
     if clients:

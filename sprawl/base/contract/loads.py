@@ -128,6 +128,49 @@ class LoadAttribution(Struct, kw_only=True):
     )
 
 
+class WaitCause(StrEnum):
+    PRODUCE_WINDOW = "produce-window"
+    PRODUCE_TURN = "produce-turn"
+    REQUEST_MEMORY = "request-memory"
+    DISK = "disk"
+    REPLICATION = "replication"
+    REMOTE_STORE = "remote-store"
+    LEADER = "leader"
+    READ = "read"
+    OTHER = "other"
+
+    @classmethod
+    def _missing_(cls, value: object) -> WaitCause:
+        """Accepts the reasons of later releases."""
+        return cls.OTHER
+
+
+_WAIT_TEXTS: Final = {
+    WaitCause.PRODUCE_WINDOW: "the produce window",
+    WaitCause.PRODUCE_TURN: "its share of CPU time",
+    WaitCause.REQUEST_MEMORY: "request memory",
+    WaitCause.DISK: "the broker's disk or leader lease",
+    WaitCause.REPLICATION: "all in-sync replicas to store its records",
+    WaitCause.REMOTE_STORE: "the object store or the linked cluster",
+    WaitCause.LEADER: "the partition leader",
+    WaitCause.READ: "records from the disk, the cloud tier or the partition leader",
+    WaitCause.OTHER: "the broker to complete it",
+}
+
+
+class WaitingRequest(Struct, kw_only=True):
+    seconds: Annotated[float, "Time for which the request has waited, excluding the duration of a long poll."]
+    waits_for: WaitCause
+    api: Annotated[str | None, "The Kafka API, such as `Produce`. Null if the request has not been parsed yet."]
+    client_id: Annotated[str, "Empty if the connection has not sent one yet."]
+    host: Annotated[str, "Address of the client, or of the broker that forwarded the request."]
+
+    def __str__(self) -> str:
+        request = f"{self.api} request" if self.api else "request"
+        client = f"{self.client_id!r} at {self.host}" if self.client_id else self.host
+        return f"{request} from {client} waited {self.seconds:,.0f} s for {_WAIT_TEXTS[self.waits_for]}"
+
+
 class NodeLoad(Struct, kw_only=True):
     """None: unknown. For latencies: there was no such request."""
 
@@ -184,6 +227,10 @@ class NodeLoad(Struct, kw_only=True):
     attribution: Annotated[
         LoadAttribution | None,
         "Breakdown of the load by cause. Null if `full` is null, or the broker is older than 0.7.0.",
+    ] = None
+    oldest_request: Annotated[
+        WaitingRequest | None,
+        "The Kafka request that has waited longest. Null if none is waiting, or the broker is older than 0.8.0.",
     ] = None
 
 

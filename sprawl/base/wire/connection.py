@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
 from sprawl.base.config.listeners import address
+from sprawl.base.contract.loads import WaitCause, WaitingRequest
 from sprawl.base.reporting.client_harm import Validity
 from sprawl.base.reporting.logs import LogLimiter
 from sprawl.base.security.access import Principal
@@ -42,6 +43,7 @@ _RECEIPT: Final = bytes([0, 0, 0, 4, 0, 0, 0, 0])
 _RECEIPT_SECONDS: Final = 0.75
 _LARGEST_RELAYED: Final = 2**31 - 1
 """The other node limits the requests of its clients, and then adds their names."""
+_MAX_REPORTED_CLIENT_ID: Final = 200
 _MAX_BEFORE_LOGIN: Final = 4
 """Requests that may arrive together before login. Clients send one, and wait for its answer."""
 
@@ -417,6 +419,36 @@ class Connection(asyncio.BufferedProtocol):
             log.debug("%s: idle for more than %.0f s, closing", self, self._limits.max_idle)
             self.abort()  # to close would wait until the client has read everything
 
+    def oldest_wait(self, now: float) -> WaitingRequest | None:
+        """Returns the request that has waited longest for the broker.
+
+        Waits for a quota, for the connection limit, or for the client to read its responses do not count.
+        """
+        pipeline = self._pipeline
+        pending, seconds = pipeline.oldest_unanswered(now)
+        if pending is not None:
+            api = type(pending.request).__name__.removesuffix("Request")
+            return self._waiting_request(api, pending.waits_for(self.context), seconds)
+        if pipeline.queued_for is not None:
+            return self._waiting_request("Produce", pipeline.queued_for, now - pipeline.queued_at)
+
+        if self._muted is not None or self.queued or self._writing_paused:
+            return None
+        if self._arriving.waits:
+            return self._waiting_request(None, WaitCause.REQUEST_MEMORY, now - self._last_activity)
+        if pipeline.received and not pipeline.under_way:  # only a bug can cause this
+            return self._waiting_request(None, WaitCause.OTHER, now - self._last_activity)
+        return None
+
+    def _waiting_request(self, api: str | None, reason: WaitCause, seconds: float) -> WaitingRequest:
+        return WaitingRequest(
+            seconds=round(seconds, 3),
+            waits_for=reason,
+            api=api,
+            client_id=self.client_id[:_MAX_REPORTED_CLIENT_ID],
+            host=self.client_host,
+        )
+
     @property
     def _idle(self) -> bool:
         return bool(self._unread.size) or not (self._pipeline.under_way or self._pipeline.received or self._muted)
@@ -482,7 +514,7 @@ class Connection(asyncio.BufferedProtocol):
             self._held
             or self._muted is not None
             or self._draining
-            or self._pipeline.awaits_turn
+            or self._pipeline.queued_for is not None
             or self._arriving.waits
             or (bool(self._pipeline.received) and (self.queued or self._writing_paused))
             or self._is_full(waiting)

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from sprawl.base.config.listeners import address
+from sprawl.base.contract.loads import WaitCause
 from sprawl.base.security.access import ANONYMOUS, Principal
 from sprawl.base.security.logins import ConnectionLogin
 from sprawl.base.security.peers import PeerIdentity
@@ -21,7 +22,13 @@ from sprawl_protocol.api import CONTROLLER_APIS, ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode, ObsoleteVersionError, ProtocolError
 from sprawl_protocol.framing import parse_request_header
 from sprawl_protocol.message import Request, Response
-from sprawl_protocol.messages import REQUESTS, ApiVersionsRequest, SaslAuthenticateRequest, SaslAuthenticateResponse
+from sprawl_protocol.messages import (
+    REQUESTS,
+    ApiVersionsRequest,
+    ProduceRequest,
+    SaslAuthenticateRequest,
+    SaslAuthenticateResponse,
+)
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.text import ReplacementOverflowError
 
@@ -35,6 +42,11 @@ Settled = Response | Awaitable[Response | None] | None
 
 _REQUESTS: Final[Mapping[int, type[Request]]] = cast("Mapping[int, type[Request]]", REQUESTS)
 _API_VERSIONS: Final = int(ApiKey.API_VERSIONS)
+_WAIT_REASONS: Final[Mapping[int, WaitCause]] = {
+    ApiKey.FETCH: WaitCause.READ,
+    ApiKey.SHARE_FETCH: WaitCause.READ,
+    ApiKey.OFFSET_COMMIT: WaitCause.REPLICATION,
+}
 
 
 @dataclass(slots=True)
@@ -193,6 +205,10 @@ class Later:
     def cancel(self) -> None:
         """Abandons the response, because the client has disconnected."""
 
+    def waits_for(self) -> WaitCause | None:
+        """Returns what delays the response, or None if the type of the request implies it."""
+        return None
+
 
 Outcome = Response | Awaitable[Response | None] | Later | None
 """A handler's response, now or later. None means that the client expects none (Produce with acks=0)."""
@@ -290,6 +306,10 @@ class Dispatcher:
     def throttle_clients(self, throttle: Throttle | None) -> None:
         """Starts charging client requests against quotas. With None, requests are not measured at all."""
         self._throttle = throttle
+
+    @property
+    def is_open(self) -> bool:
+        return self._opened is None
 
     def open(self) -> None:
         opened, self._opened = self._opened, None
@@ -427,7 +447,18 @@ def close_unstarted(work: object) -> None:
 class Pending:
     """One request, from the call to its handler until its response is sent."""
 
-    __slots__ = ("admission", "answer", "arrival", "correlation_id", "outcome", "request", "served", "size", "work")
+    __slots__ = (
+        "admission",
+        "answer",
+        "arrival",
+        "correlation_id",
+        "outcome",
+        "request",
+        "served",
+        "size",
+        "started",
+        "work",
+    )
 
     def __init__(self, request: Request, served: ServedVersion, correlation_id: int, outcome: Outcome) -> None:
         self.request = request
@@ -437,12 +468,22 @@ class Pending:
         self.size = 0
         """Bytes of the request."""
         self.arrival = 0.0
+        self.started = 0.0
         self.admission: WindowShare | None = None
         """Set while the produce window tracks the request."""
         self.work: asyncio.Future[None] | Later | None = None
         """The work that ends if the client goes."""
         self.answer: list[Buffer] | None = None
         """None until the request has ended."""
+
+    def waits_for(self, connection: RequestContext) -> WaitCause:
+        if isinstance(self.work, Later) and (reason := self.work.waits_for()) is not None:
+            return reason
+        if isinstance(self.request, ProduceRequest):
+            if connection.waits_for_store:
+                return WaitCause.REMOTE_STORE
+            return WaitCause.REPLICATION if self.request.acks == -1 else WaitCause.DISK
+        return _WAIT_REASONS.get(self.request.API_KEY, WaitCause.OTHER)
 
     def encode(self, response: Response | None) -> list[Buffer]:
         """Returns the buffers to send, including the length prefix, or none if the client expects no response."""

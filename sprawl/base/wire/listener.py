@@ -14,8 +14,10 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from sprawl.base.config.listeners import host_to_bind
+from sprawl.base.contract.loads import WaitCause, WaitingRequest
 from sprawl.base.reporting.client_harm import ClientHarm
 from sprawl.base.reporting.logs import LogLimiter
+from sprawl.base.reporting.request_waits import RequestWaits
 from sprawl.base.runtime import Clock, ListeningSocket, Network
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.interface import AcceptedSocket, ProtocolFactory
@@ -65,6 +67,7 @@ class KafkaListener:
         tls: ListenerTls | None = None,
         turns: ProduceTurns | None = None,
         harm: ClientHarm | None = None,
+        waits: RequestWaits | None = None,
         proxies: Sequence[str] = (),
     ) -> None:
         """A broker's listeners share `admission` and `turns`. Without `admission`, connections are unlimited. `tls` is
@@ -83,6 +86,7 @@ class KafkaListener:
         self.tls = tls
         self._proxies = ProxyGate(proxies) if proxies else None
         self._harm = harm or ClientHarm()
+        self._waits = waits or RequestWaits()
         self._turns = turns or ProduceTurns()
         self._scratch = bytearray(SCRATCH_BYTES)
         self._log_limiter = LogLimiter()
@@ -223,15 +227,28 @@ class KafkaListener:
         while True:
             await sleep(_SWEEP_SECONDS)
             self._admission.let_in()  # the limit may have risen
-            connections = list(self._connections)
-            for start in range(0, len(connections), _SWEPT_TOGETHER):
-                if start:
-                    await sleep(0)
-                now = self._clock.monotonic()
-                for connection in connections[start : start + _SWEPT_TOGETHER]:
-                    if connection in self._connections:
-                        connection.check_deadlines(now)
-                        self._observe_certificate(connection)
+            oldest = await self._check_connections()
+            if self._dispatcher.is_open:  # until then, all clients wait for the broker to start
+                self._waits.record_scan(self.name, oldest.values(), self._clock.monotonic())
+
+    async def _check_connections(self) -> dict[WaitCause, WaitingRequest]:
+        """Enforces the deadlines of all connections, and returns the oldest waiting request for each reason."""
+        oldest: dict[WaitCause, WaitingRequest] = {}
+        connections = list(self._connections)
+        for start in range(0, len(connections), _SWEPT_TOGETHER):
+            if start:
+                await sleep(0)
+            now = self._clock.monotonic()
+            for connection in connections[start : start + _SWEPT_TOGETHER]:
+                if connection not in self._connections:
+                    continue
+                connection.check_deadlines(now)
+                self._observe_certificate(connection)
+
+                request = connection.oldest_wait(now)
+                if request is not None and request.seconds >= oldest.get(request.waits_for, request).seconds:
+                    oldest[request.waits_for] = request
+        return oldest
 
     def _observe_certificate(self, connection: Connection) -> None:
         if connection.certificate is not None and connection.has_asked and not connection.is_node:

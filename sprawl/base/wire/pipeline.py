@@ -15,6 +15,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
+from sprawl.base.contract.loads import WaitCause
+from sprawl.base.reporting.request_waits import intended_wait
 from sprawl.base.wire.dispatch import (
     Hangup,
     Later,
@@ -61,7 +63,8 @@ class Pipeline:
         "_turns",
         "_waiting_since",
         "_writer",
-        "awaits_turn",
+        "queued_at",
+        "queued_for",
         "received",
         "under_way",
     )
@@ -74,7 +77,9 @@ class Pipeline:
         """Frames of the requests that have not started."""
         self.under_way: list[Pending] = []
         """Started requests, until their answers are sent."""
-        self.awaits_turn = False
+        self.queued_for: WaitCause | None = None
+        """The flow control in whose queue the next request waits, if any."""
+        self.queued_at = 0.0
         self._connection: Connection | None = connection
         """None once the connection is lost."""
         self._memory = memory
@@ -95,6 +100,19 @@ class Pipeline:
         """Returns True if any remaining request has side effects, rather than just waiting for data."""
         return bool(self.received) or any(pending.request.API_KEY not in _WAITING for pending in self.under_way)
 
+    def oldest_unanswered(self, now: float) -> tuple[Pending | None, float]:
+        """Returns the started request that is furthest past its intended wait, and by how many seconds."""
+        oldest = None
+        longest = 0.0
+        for pending in self.under_way:
+            age = now - pending.started
+            if age <= longest:
+                break
+            if pending.answer is None and (seconds := age - intended_wait(pending.request)) > longest:
+                oldest = pending
+                longest = seconds
+        return oldest, longest
+
     def receive(self, frames: list[Buffer], now: float, *, has_more: bool) -> None:
         """Accepts received frames. `has_more` is True if the read filled its buffer."""
         self._has_backlog = has_more and len(frames) > _WINDOW
@@ -110,7 +128,7 @@ class Pipeline:
         self.received.clear()
         if self._writer is not None:
             self._turns.window.cancel_wait(self._writer)
-        self.awaits_turn = False
+        self.queued_for = None
 
     def close(self) -> None:
         """Cancels all requests, because the connection is lost."""
@@ -130,7 +148,7 @@ class Pipeline:
         connection, under_way = self._connection, self.under_way
         if connection is None:
             return
-        while self.received and not self.awaits_turn:
+        while self.received and self.queued_for is None:
             api_key = api_key_of(self.received[0])
             is_produce = api_key == _PRODUCE
             may_overlap = not under_way or (is_produce and under_way[-1].served.api_key == _PRODUCE)
@@ -143,7 +161,7 @@ class Pipeline:
             elif self._turns.is_open:
                 self._start_produce(connection)
             else:
-                self.awaits_turn = True
+                self._mark_queued(WaitCause.PRODUCE_TURN)
                 self._turns.wait(self._take_turn)
         connection.pace_reading()
 
@@ -153,10 +171,14 @@ class Pipeline:
         if self._pace is not None:
             self._pace.backlog_intervals = 0
 
+    def _mark_queued(self, reason: WaitCause) -> None:
+        self.queued_for = reason
+        self.queued_at = self._now()
+
     def _take_turn(self) -> None:
-        self.awaits_turn = False
+        self.queued_for = None
         self.start_what_may_start()
-        if self._share is not None and not self.awaits_turn:  # the connection was throttled or closed meanwhile
+        if self._share is not None and self.queued_for is None:  # the connection was throttled or closed meanwhile
             self._turns.window.release(self._share, self._now(), is_sample=False)
             self._share = None
 
@@ -178,7 +200,7 @@ class Pipeline:
         if share is None and not is_exempt:
             share = window.try_acquire(writer, len(self.received[0]), began)
             if share is None:
-                self.awaits_turn = True
+                self._mark_queued(WaitCause.PRODUCE_WINDOW)
                 window.wait(writer, len(self.received[0]), self._take_window, self._now)
                 return
 
@@ -224,6 +246,7 @@ class Pipeline:
             return None
         pending.size = len(frame)
         pending.arrival = self._waiting_since
+        pending.started = self._now()
         self.under_way.append(pending)
         self._follow(connection, pending, pending.outcome)
         if connection.context.mute_seconds:  # the requests behind it must wait, also if it has no answer yet

@@ -16,6 +16,7 @@ from functools import partial
 from math import inf
 from typing import Any, Final
 
+from sprawl.base.contract.loads import WaitCause
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.dispatch import Hangup, Later, Outcome, RequestContext, logged_failure
 from sprawl.broker.any_node.relay import NodeRelays
@@ -121,6 +122,9 @@ class _RoutedProduce(Later):
     def cancel(self) -> None:
         """Drops the batches that wait, because the client sends them again. A client with acks=0 does not."""
         self.is_abandoned = self.request.acks != 0
+
+    def waits_for(self) -> WaitCause:
+        return WaitCause.LEADER
 
     def put(self, batch: _RoutedBatch, row: PartitionProduceResponse) -> None:
         self.rows[batch.place] = row

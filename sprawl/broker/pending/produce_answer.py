@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from sprawl.base.contract.loads import WaitCause
 from sprawl.base.wire.dispatch import Hangup, Later, RequestContext
 from sprawl.broker.partitions.waiting import Appended, Waiter
 from sprawl.broker.pending.read_scheduler import ReadScheduler
@@ -70,6 +71,12 @@ class ProduceAnswer(Later):
             seconds = max(self._request.timeout_ms / 1000, _SHORTEST_TIMEOUT)
             self._timeout = self._request_timeouts.start(seconds, self._give_up)
         return self
+
+    def waits_for(self) -> WaitCause:
+        if (self._context.connection or self._context).waits_for_store:
+            return WaitCause.REMOTE_STORE
+        is_replicating = any(batch.by_replicas and not batch.settled for batch in self.batches)
+        return WaitCause.REPLICATION if is_replicating else WaitCause.DISK
 
     def _give_up(self) -> None:
         """Responds at the request's timeout, which applies only to replication."""

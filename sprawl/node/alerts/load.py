@@ -5,12 +5,34 @@ from __future__ import annotations
 from typing import Final
 
 from sprawl.base.contract.diagnosis import THIS_NODE, DoctorCheck, Level
+from sprawl.base.contract.loads import WaitCause
 from sprawl.base.reporting.alerts import ActiveCondition
 from sprawl.base.reporting.load_causes import load_diagnosis
 from sprawl.base.reporting.node_load import BUSY_SECONDS, OVERLOADED, RELIEVED
 from sprawl.node.alerts.rule import AlertKind, Conditions, WatchedNode
 
 _LATE_LOOP_SECONDS: Final = 0.25
+_CHECK_LOAD: Final = "sprawl-admin broker load"
+_STALL_FIXES: Final[dict[WaitCause, tuple[str, str | None]]] = {
+    WaitCause.PRODUCE_WINDOW: (
+        "turn the produce window off, and report a bug",
+        "sprawl-admin config alter broker '' --set sprawl.produce.window.enable=false",
+    ),
+    WaitCause.PRODUCE_TURN: ("reduce the broker's load", "sprawl-admin hotspots"),
+    WaitCause.REQUEST_MEMORY: (
+        "throttle the largest producers, or raise queued.max.request.bytes",
+        f"{_CHECK_LOAD} --clients",
+    ),
+    WaitCause.DISK: ("check the broker's disk with dmesg and iostat, and its connection to the controller", None),
+    WaitCause.REPLICATION: ("look for a broker that does not respond or has a slow disk", "sprawl-admin broker list"),
+    WaitCause.REMOTE_STORE: ("check the object store or, for a mirror, its link", "sprawl-admin tier status"),
+    WaitCause.LEADER: ("look for a broker that is overloaded or does not respond", _CHECK_LOAD),
+    WaitCause.READ: ("check the brokers' disks and the object store", None),
+    WaitCause.OTHER: (
+        "resolve other alerts first, and restart the broker if the stall persists",
+        "sprawl-admin alert list",
+    ),
+}
 
 
 @AlertKind(
@@ -72,5 +94,16 @@ def loop_late(watch: WatchedNode) -> Conditions:
             late,
             cause,
             "check the broker's load, and whether its host is swapping",
-            "sprawl-admin broker load",
+            _CHECK_LOAD,
         )
+
+
+@AlertKind("SprawlRequestStalled", Level.CRITICAL, headline="Requests are stalled")
+def request_stalled(watch: WatchedNode) -> Conditions:
+    """A Kafka request has waited for 20 seconds, so clients are about to time out. The alert reports the client and
+    [what the request waits for](monitoring.md#waiting-requests). It resolves once no request has been that old for 30
+    seconds. Long polls, rebalances, paused groups and quotas never raise it."""
+    request = watch.services.listeners.waits.recent_stall(watch.services.runtime.clock.monotonic())
+    if request is not None:
+        step, command = _STALL_FIXES[request.waits_for]
+        yield ActiveCondition(THIS_NODE, request.seconds, f"one {request}", step, command)

@@ -15,6 +15,7 @@ from sprawl.base.reporting.load_causes import load_causes
 from sprawl.base.reporting.metrics import Registry, Rows
 from sprawl.base.reporting.node_load import LoopUse, costliest, disk_load, limiting_resource, percentile_ms
 from sprawl.base.reporting.producer_traffic import ProducerTraffic
+from sprawl.base.reporting.request_waits import RequestWaits
 from sprawl.base.runtime.build import IS_COMPILED
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.wire.produce_turns import ProduceTurns
@@ -36,6 +37,7 @@ class NodeLoadMetrics:
         now: Callable[[], float],
         *,
         turns: ProduceTurns,
+        waits: RequestWaits,
         latency_ms: Callable[[], int],
         is_diskless: bool,
         partitions: Iterable[Partition],
@@ -49,6 +51,7 @@ class NodeLoadMetrics:
         self._previous: dict[tuple[str, int], PartitionCounts] = {}
         self._is_diskless = is_diskless
         self._turns = turns
+        self._waits = waits
         self._latency_ms = latency_ms
         self._producers = producers
         self._traffic = traffic
@@ -89,6 +92,17 @@ class NodeLoadMetrics:
             "sprawl_produce_pause_seconds",
             "Mean throttle time per Produce response due to pacing.",
             lambda: None if self.latest.pause_ms is None else self.latest.pause_ms / 1000,
+        )
+        registry.counter(
+            "sprawl_produce_window_delayed_total",
+            "Produce requests of bulk producers that waited for the produce window.",
+            lambda: turns.window.delayed_requests,
+        )
+        registry.gauges_by(
+            "waits_for",
+            "sprawl_oldest_request_seconds",
+            "Age of the oldest waiting Kafka request, or 0 if none waits. Long polls and quotas do not count.",
+            waits.seconds_by_reason,
         )
         for name in (
             "kafka_network_socketserver_networkprocessoravgidle_percent",
@@ -159,6 +173,7 @@ class NodeLoadMetrics:
             paced_producers=delay.paced_producers,
             pause_ms=round(delay.pause * 1000, 1),
             disk_pressure=None if pressure is None else round(pressure, 3),
+            oldest_request=self._waits.oldest(),
         )
         if full is not None:
             limit = limiting_resource(use, pressure, is_late=is_late)

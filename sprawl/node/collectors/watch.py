@@ -141,6 +141,7 @@ class Watch:
             self.loop_use,
             clock.monotonic,
             turns=listeners.turns,
+            waits=listeners.waits,
             latency_ms=lambda: services.settings.broker(services.image()).sprawl_capacity_latency_ms,
             is_diskless=services.config.diskless_storage_system_enable,
             partitions=services.records.partitions,

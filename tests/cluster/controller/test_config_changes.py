@@ -20,7 +20,7 @@ from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.records import ConfigRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
 from tests.cluster.controller.placed import at, placed, then
 from tests.cluster.controller.world import Spread
@@ -47,6 +47,16 @@ def test_no_group_gets_an_order_that_an_older_broker_would_ignore(name: str, val
     assert alter(image, BrokerConfig(), target, [ConfigChange(name, ConfigOperation.SET, "off")])
     upgraded = replace(image, brokers={1: brokers[1]})
     assert alter(upgraded, BrokerConfig(), target, [ConfigChange(name, ConfigOperation.SET, value)])
+
+
+def test_window_switch_requires_all_brokers_to_be_upgraded() -> None:
+    older = BrokerImage(1, (), None, 0, fenced=False, incarnation=NO_ID)
+    target = ConfigTarget(ConfigKind.BROKER, "")
+    changes = [ConfigChange("sprawl.produce.window.enable", ConfigOperation.SET, "false")]
+    with pytest.raises(ApiError) as raised:
+        alter(MetadataImage("c", brokers={1: older}), BrokerConfig(), target, changes)
+    assert raised.value.code is ErrorCode.UNSUPPORTED_VERSION
+    assert alter(MetadataImage("c", brokers={1: replace(older, features=REGISTERED)}), BrokerConfig(), target, changes)
 
 
 @pytest.mark.parametrize("creates", [True, False])

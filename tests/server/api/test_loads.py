@@ -19,7 +19,7 @@ from sprawl.base.contract.calls import NodeAnswers
 from sprawl.base.contract.diagnosis import (
     Level,
 )
-from sprawl.base.contract.loads import LOAD, TRAFFIC, LoadRow, NodeLoad
+from sprawl.base.contract.loads import LOAD, TRAFFIC, LoadRow, NodeLoad, WaitCause, WaitingRequest
 from sprawl.base.reporting.node_load import LoopUse, is_overloaded
 from tests.admin.operations.test_incidents import facts
 from tests.server.api.asked import asked
@@ -167,3 +167,19 @@ async def test_a_dead_node_is_listed_without_figures():
     [row] = (await LoadView().fetch(SimpleNamespace(session=SimpleNamespace(loads=loads)))).rows
     assert row.cells[:2] == ("5", None)
     assert diagnose(replace(facts((), {}), loads=[dead])) == diagnose(facts((), {})), "the check of brokers names it"
+
+
+@pytest.mark.parametrize("reason", WaitCause)
+async def test_stalled_request_fails_the_doctor(tmp_path, reason):
+    async with asked(tmp_path) as api:
+        services = api.world.built[0]
+        stalled = WaitingRequest(seconds=25, waits_for=reason, api="Produce", client_id="shop", host="10.0.0.5")
+        for _ in range(2):
+            services.listeners.waits.record_scan("OUTSIDE", [stalled], services.runtime.clock.monotonic())
+        await api.world.watch.measure()
+
+        [load] = await api.get("/v1/load")
+        assert convert(load["oldest_request"], WaitingRequest) == stalled
+        [finding] = [finding for finding in await api.get("/v1/doctor") if finding["level"] == "critical"]
+        assert finding["kind"] == "SprawlRequestStalled"
+        assert api.world.values()[f'sprawl_oldest_request_seconds{{waits_for="{reason}"}}'] == 25

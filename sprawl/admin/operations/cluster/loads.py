@@ -47,6 +47,12 @@ def latency_caveat(load: NodeLoad) -> str:
     return f"clients see higher latencies than these, because {cause}requests queue before the broker reads them"
 
 
+def long_wait_note(load: NodeLoad) -> str:
+    """Describes the oldest request if it has waited for a second, because latencies cover only completed requests."""
+    request = load.oldest_request
+    return f"the oldest {request}" if request is not None and request.seconds >= 1 else ""
+
+
 def load_sentence(load: NodeLoad) -> str:
     """Describes a node whose load is known."""
     parts = ["busy time not measured yet" if load.busy is None else f"{load.busy:.0%} busy"]
@@ -67,8 +73,7 @@ def load_sentence(load: NodeLoad) -> str:
         parts.append(f"produce latency after the queue p50 {median:,.1f} ms, p99 {maximum:,.1f} ms")
     if load.commit_p99_ms is not None:
         parts.append(f"offset commit p99 {load.commit_p99_ms:,.1f} ms")
-    if caveat := latency_caveat(load):
-        parts.append(caveat)
+    parts += filter(None, [latency_caveat(load), long_wait_note(load)])
     clients = [
         f"{client_name(client)} ({client.cost:.0%}, batches of {client.batch_bytes:,.0f} bytes)"
         for client in load.clients[:3]

@@ -5,7 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from sprawl.admin.operations.cluster.loads import client_name, costliest_clients, latency_caveat, list_loads
+from sprawl.admin.operations.cluster.loads import (
+    client_name,
+    costliest_clients,
+    latency_caveat,
+    list_loads,
+    long_wait_note,
+)
 from sprawl.admin.tui.cells import (
     GaugeBar,
     Tone,
@@ -41,7 +47,12 @@ class LoadView(View):
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         loads = await list_loads(access.session)
-        caveats = [Note(f"Broker {load.node}", text, Tone.WARNING) for load in loads if (text := latency_caveat(load))]
+        caveats = [
+            Note(f"Broker {load.node}", text, Tone.WARNING)
+            for load in loads
+            for text in (latency_caveat(load), long_wait_note(load))
+            if text
+        ]
         return ViewContent(tuple(map(_node_row, loads)), (*_unknown(loads), *caveats))
 
     def open(self, row: Row) -> View:
