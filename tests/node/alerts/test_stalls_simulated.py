@@ -44,6 +44,7 @@ def stall_alerts(watch):
 def test_hung_disk_or_unreachable_follower_raises_the_alert_until_it_recovers(watches, brokers, reason):
     async def story():
         cluster.start()
+        await asyncio.sleep(10)
         links = ClientLinks(world.driver.runtime, ["n1"], "shop")
         await create(links, partitions=brokers, replicas=brokers, min_isr=brokers)
         await asyncio.sleep(5)
