@@ -83,6 +83,11 @@ class RequestMemory:
         return self._whole + self._arriving > self._budget
 
     @property
+    def is_idle(self) -> bool:
+        """True if no request holds memory or waits for it."""
+        return not (self.taken or self._waiting) and self._unbounded is None
+
+    @property
     def contended(self) -> bool:
         """True if any request is waiting for memory."""
         return bool(self._waiting)
@@ -156,6 +161,11 @@ class AnswerMemory:
         self.taken = 0
         self._waiting: dict[asyncio.Future[None], int] = {}
         """Sizes for which fetches wait, in the order of their arrival."""
+
+    @property
+    def is_idle(self) -> bool:
+        """True if no response holds memory, and no fetch waits for it."""
+        return not (self.taken or self._waiting)
 
     @property
     def short(self) -> bool:

@@ -31,6 +31,11 @@ class PieceWindows:
         self.memory = memory
         self._windows: dict[int, AnswerMemory] = {}
 
+    @property
+    def is_idle(self) -> bool:
+        """True if no piece holds or waits for a part of any leader's window."""
+        return all(window.is_idle for window in self._windows.values())
+
     def of(self, leader: int) -> AnswerMemory:
         return self._windows.setdefault(leader, AnswerMemory(self.memory.budget // 4))
 

@@ -89,6 +89,11 @@ class NodeRelays:
         self._relays: dict[int, _Relay] = {}
         self._tasks: set[asyncio.Future[Any]] = set()
 
+    @property
+    def is_idle(self) -> bool:
+        """True if no relay has an unsent or unanswered request."""
+        return all(relay.is_idle for relay in self._relays.values())
+
     def is_open(self, node: int, context: RequestContext) -> bool:
         """Returns True if a request of this client that waits at `node` holds up no other request."""
         relay = self._relays.get(node)
@@ -183,6 +188,10 @@ class _Relay:
         self._clients: set[int] = set()
         """Ids of the connections that the other node knows."""
         self._is_watching = False
+
+    @property
+    def is_idle(self) -> bool:
+        return not (self._unsent or self._sent)
 
     async def run(self) -> None:
         """Raises `ClientError` if the relay cannot be opened."""

@@ -41,6 +41,11 @@ class ReadScheduler:
         self._resting = False
         self._impatient: asyncio.TimerHandle | None = None
 
+    @property
+    def is_idle(self) -> bool:
+        """True if no reader is queued, and no produce request is counted as waiting."""
+        return not (self._readers or self._producing)
+
     def producer_waits(self) -> None:
         self._producing += 1
 

@@ -85,6 +85,12 @@ class LongRequestBudget:
         self.aborted: Final = dict.fromkeys(LongRequestOutcome, 0)
 
     @property
+    def is_idle(self) -> bool:
+        """True if no request is open, and none holds or waits for a slot or a thread."""
+        pools = [self._threads, *self.slots.values()]
+        return not self._open and not any(pool.running or pool.queued for pool in pools)
+
+    @property
     def open_requests(self) -> int:
         return self._open.total()
 

@@ -206,6 +206,11 @@ class Volume:
 
     # -- background work ------------------------------------------------------------------------------------
 
+    @property
+    def is_idle(self) -> bool:
+        """True if no background work is queued, or running in the current slice."""
+        return not (self._urgent or self._ordinary or (self._slice is not None and self._slice.running))
+
     @asynccontextmanager
     async def background(self, size: int = 0, requests: int = 1, *, is_urgent: bool = False) -> AsyncIterator[None]:
         """Runs the block's disk I/O as part of a slice. The block must not wait for anything else.
