@@ -44,6 +44,19 @@ class ThroughOneAddress:
         self.cluster = cluster
         self.operator = Operator(world, cluster)
 
+    async def start(self, first: tuple[int, ...] = (1,)) -> None:
+        """Starts the cluster and creates the topic. `first` has the replicas of partition 0."""
+        self.cluster.start()
+        replicas = [
+            {"partition_index": at, "broker_ids": list(ids)} for at, ids in enumerate([first, (2, 1)[: len(first)]])
+        ]
+        topic = {"name": TOPIC, "num_partitions": -1, "replication_factor": -1, "assignments": replicas}
+        creation = filled(CreateTopicsRequest, {"topics": [topic], "timeout_ms": 2000})
+        created = (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
+        while (await self.operator.ask(creation, CreateTopicsResponse)).topics[0].error_code not in created:
+            await asyncio.sleep(0.1)
+        await asyncio.sleep(1)
+
     async def connect(self, name: str = "n3", client_id: str = "test") -> KafkaClient:
         return await KafkaClient(self.world.driver.runtime, client_id=client_id).connect(name, 9092)
 
@@ -97,17 +110,8 @@ def tell(story: Callable[[ThroughOneAddress], Coroutine[None, None, None]], firs
     """`first`: the replicas of partition 0."""
 
     async def whole() -> None:
-        cluster.start()
         through = ThroughOneAddress(world, cluster)
-        replicas = [
-            {"partition_index": at, "broker_ids": list(ids)} for at, ids in enumerate([first, (2, 1)[: len(first)]])
-        ]
-        topic = {"name": TOPIC, "num_partitions": -1, "replication_factor": -1, "assignments": replicas}
-        creation = filled(CreateTopicsRequest, {"topics": [topic], "timeout_ms": 2000})
-        created = (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
-        while (await through.operator.ask(creation, CreateTopicsResponse)).topics[0].error_code not in created:
-            await asyncio.sleep(0.1)
-        await asyncio.sleep(1)
+        await through.start(first)
         await story(through)
         cluster.stop()
 
