@@ -6,8 +6,8 @@ write-ahead log (`write_ahead.py`), and to their segment within a second. Large 
 
 The topic's `sprawl.durability` defines when batches are durable. With `disk` it is once they are in a file, and with
 `fsync` once they and all earlier ones are on stable storage. With `memory` it is immediately, and they are written once
-enough have accumulated. Records of diskless topics are durable once they are in the object store, which the journal
-reports through `stored`.
+enough have accumulated or their memory is needed. Records of diskless topics are durable once they are in the object
+store, which the journal reports through `stored`.
 
 On a full disk, the log rejects appends, rolls back the records that it could not write, and resumes automatically once
 there is space. After a failed fsync, the log fails permanently, because it is unknown which records are on stable
@@ -201,6 +201,7 @@ class LogFlusher:
             log.mark_durable(log.log_end_offset)
             if self._tail.unwritten_bytes >= _MEMORY_THRESHOLD:
                 self.write_pending()
+            self._budget.shrink()
             log.owner.log_advanced()
             return
         is_small = 0 < self._tail.unwritten_bytes < LARGE_RUN
@@ -233,6 +234,16 @@ class LogFlusher:
         """Writes the records that are in the write-ahead log but not in the segments yet."""
         if self._tail.logged_bytes:
             self._write(all_pending=False)
+
+    def write_for_eviction(self) -> None:
+        """Writes the records that would otherwise stay in memory, because they block the eviction of all newer ones.
+
+        It runs inside `MemoryBudget.shrink`, so it must not resume producers as `write_pending` does.
+        """
+        if self.durability is not Durability.MEMORY or self._refused_by_disk:
+            self.write_logged()
+        elif self._write(all_pending=True) and self._sync.records >= self.log.config.flush_messages:
+            self._sync.soon()
 
     def _write(self, *, all_pending: bool) -> bool:
         """Writes to the segments. Returns False if the log cannot write now."""

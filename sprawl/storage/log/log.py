@@ -217,7 +217,7 @@ class Log:
         self._in_trouble = in_trouble
         self._state = state
         self._clock = state.clock
-        self.tail = Tail(budget, lambda: self.flusher.write_logged(), end)
+        self.tail = Tail(budget, lambda: self.flusher.write_for_eviction(), end)
         reading = LogFiles(segments, state.index, state.epochs, state.in_thread)
         self._sync = sync = LogSync(
             state,

@@ -6,7 +6,7 @@ The tail is the only copy of new batches, and two cursors track how far they hav
     in their segment  in the write-ahead log
 
 Over budget, the oldest batches across all logs are evicted first, but never one that is not in its segment yet. A log
-then writes such batches if they are in the write-ahead log.
+then writes such batches if they are in the write-ahead log, or if its durability is `memory`.
 
 Small batches are packed into pieces of up to 64 KB, because an object per batch would make Python's garbage collector
 pause the broker for 100 ms every 30,000 records. Each large batch is its own piece.
@@ -188,7 +188,7 @@ class MemoryBudget:
             piece = oldest[0]
             if (tail := piece.tail) is not None:
                 if piece.next_offset > tail.written_offset:
-                    tail.write_logged()
+                    tail.write_for_eviction()
                 if piece.next_offset > tail.written_offset:
                     return
                 tail.evict_through(piece)
@@ -206,13 +206,15 @@ class Tail:
         "logged_offset",
         "max_timestamp",
         "unwritten_bytes",
-        "write_logged",
+        "write_for_eviction",
         "written_offset",
     )
 
-    def __init__(self, budget: MemoryBudget, write_logged: Callable[[], None] = lambda: None, end: int = 0) -> None:
+    def __init__(
+        self, budget: MemoryBudget, write_for_eviction: Callable[[], None] = lambda: None, end: int = 0
+    ) -> None:
         """`end` is the end offset of the segments."""
-        self.write_logged = write_logged
+        self.write_for_eviction = write_for_eviction
         self.written_offset = end
         """Records below it are in their segment, and may be evicted."""
         self.logged_offset = end
