@@ -209,7 +209,7 @@ class Volume:
     @property
     def is_idle(self) -> bool:
         """True if no background work is queued, or running in the current slice."""
-        return not (self._urgent or self._ordinary or (self._slice is not None and self._slice.running))
+        return not (self._urgent or self._ordinary) and self._slice is None
 
     @asynccontextmanager
     async def background(self, size: int = 0, requests: int = 1, *, is_urgent: bool = False) -> AsyncIterator[None]:
@@ -279,10 +279,10 @@ class Volume:
             self._pause = None
         while (self._urgent or self._ordinary) and self._started < _STARTS_PER_ITERATION:
             current = self._slice
-            if current is None or not current.running:
+            served_before = self._serving
+            if current is None:
                 other = self._urgent if self._serving is self._ordinary else self._ordinary
                 self._serving = other or self._serving
-            if current is None:
                 deadline = asyncio.get_running_loop().call_later(_MAX_SLICE_SECONDS, self._end_slice)
                 current = self._slice = _Slice(self._now(), self._next_size, deadline)
                 self._policy.begin_slice()
@@ -295,6 +295,11 @@ class Volume:
                 asyncio.get_running_loop().call_soon(self._next_iteration)
             self._started += 1
             waiter.start(current)
+
+            if not current.running:  # canceled or no longer needed, so its queue keeps the turn
+                current.deadline.cancel()
+                self._slice = None
+                self._serving = served_before
 
     def _next_iteration(self) -> None:
         self._started = 0
