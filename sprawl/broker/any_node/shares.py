@@ -137,14 +137,16 @@ class AnyNodeShares:
                     for partition in part.partitions
                 ]
 
-        answers = await asyncio.gather(
-            *(
-                ask(part)
-                for part in parts
-                if closing or part.max_records or any(partition in acknowledged for partition in part.partitions)
+        try:
+            answers = await asyncio.gather(
+                *(
+                    ask(part)
+                    for part in parts
+                    if closing or part.max_records or any(partition in acknowledged for partition in part.partitions)
+                )
             )
-        )
-        reservation.clear()
+        finally:
+            reservation.clear()
         if not parts:
             await sleep(wait_ms / 1000)  # no leader has waited
         responses = {partition: _refused(partition, _NO_LEADER, partition in acknowledged) for partition in without}

@@ -131,7 +131,7 @@ class PendingFetch(Later):
         if self._timeout is not None:
             self._timeout.cancel()
             self._timeout = None
-            self._abandon()
+        self._abandon()  # also after a wakeup, because a closed connection never starts `_proceed_slowly`
 
     def _time_out(self) -> None:
         self._resume(is_last=True)

@@ -61,7 +61,8 @@ class Links:
 
 class Member:
     def __init__(self, links: Links, node: Shared) -> None:
-        self._shares = AnyNodeShares(node.handlers, cast(Any, links), AnswerMemory(1 << 24))
+        self.memory = AnswerMemory(1 << 24)
+        self._shares = AnyNodeShares(node.handlers, cast(Any, links), self.memory)
         self.context = RequestContext(2, "client", "", ANONYMOUS, "PLAINTEXT", 1)
         self.epoch = 0
 
@@ -170,3 +171,16 @@ async def test_a_leader_that_does_not_answer_leaves_the_others_at_work(tmp_path:
         links.lost = True
         found = await member.acknowledge({0: (0, 0, ACCEPT), 1: (0, 0, ACCEPT)})
         assert found == {0: ErrorCode.NONE, 1: ErrorCode.REQUEST_TIMED_OUT}
+
+
+async def test_a_member_that_disconnects_releases_its_reserved_memory(tmp_path: Path) -> None:
+    async with two_nodes(tmp_path) as (first, _, links):
+        member = Member(links, first)
+        fetching = asyncio.create_task(member.fetch(max_wait_ms=LONG_MS))
+        while member.memory.is_idle and not fetching.done():
+            await asyncio.sleep(0)
+
+        fetching.cancel()
+        await asyncio.wait([fetching])
+        assert fetching.cancelled()
+        assert member.memory.is_idle

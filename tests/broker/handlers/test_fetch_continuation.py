@@ -9,7 +9,7 @@ import pytest
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import AllowAll, Principal
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, answer_of, close_unstarted
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
@@ -183,3 +183,22 @@ async def test_news_of_a_dropped_partition_does_not_keep_a_fetch_busy(tmp_path):
         assert not waiting.session.has_news
         await send(partitions[1]).wait()
         assert offsets_in((await answer_of(waiting)).responses[0].partitions[0]) == [0]
+
+
+async def test_a_fetch_that_is_woken_while_its_client_disconnects_releases_its_memory(tmp_path):
+    async with three_partitions(tmp_path) as partitions:
+        reader = Reader(partitions, in_session=True)
+        memory = reader.handlers.services.memory
+        await send(partitions[0]).wait()
+        request = request_of([(0, 0)], session_epoch=0, min_bytes=1 << 20, max_wait_ms=60_000)
+        fetch = reader.handlers.fetch(reader.connection.of_request(12, "test"), request)
+        assert not memory.is_idle
+
+        # A closed connection discards further work immediately, but cancels its requests in the next iteration.
+        fetch.when_settled(close_unstarted)
+        await send(partitions[0]).wait()
+        assert fetch.settled
+        fetch.cancel()
+
+        assert memory.is_idle
+        assert fetch.session.resume is None
