@@ -112,6 +112,7 @@ nav:
       - inside/tables.md
       - inside/schema-registry.md
       - inside/client-limits.md
+      - inside/flow-control.md
       - inside/metrics.md
       - inside/admin-formats.md
       - inside/kafka-shims.md
