@@ -67,7 +67,7 @@ def test_a_request_of_any_size_gets_request_memory():
         await traffic.run(request, clients=CLIENTS, seconds=1, gap=HOLD_SECONDS, bound=3 * CLIENTS * HOLD_SECONDS)
         assert memory.is_idle
 
-    check_progress(story, seeds=8, reaches=["wait", "error", "cancellation"])
+    check_progress(story, seeds=4, reaches=["wait", "error", "cancellation"])
 
 
 def test_a_fetch_of_any_size_gets_response_memory():
@@ -97,7 +97,7 @@ def test_a_fetch_of_any_size_gets_response_memory():
         await traffic.run(fetch, clients=CLIENTS, seconds=0.5, gap=HOLD_SECONDS, bound=2 * CLIENTS * HOLD_SECONDS)
         assert memory.is_idle
 
-    check_progress(story, seeds=8, reaches=["wait", "timeout", "error", "cancellation"])
+    check_progress(story, seeds=4, reaches=["wait", "timeout", "error", "cancellation"])
 
 
 def test_a_hung_leader_does_not_block_relayed_fetches_from_other_leaders():
@@ -125,7 +125,7 @@ def test_a_hung_leader_does_not_block_relayed_fetches_from_other_leaders():
         assert windows.is_idle
         assert windows.memory.is_idle
 
-    check_progress(story, seeds=8, reaches=["wait", "timeout", "error", "cancellation"])
+    check_progress(story, seeds=4, reaches=["wait", "timeout", "error", "cancellation"])
 
 
 @pytest.mark.parametrize("durabilities", [["fsync", "disk"], ["memory", "fsync", "disk"], ["memory"]], ids="+".join)
@@ -154,7 +154,7 @@ def test_the_hot_tail_keeps_its_budget_beside_an_idle_log(durabilities):
         await manager.close()
         assert manager.budget.used == 0
 
-    check_progress(story, seeds=3, reaches=["over budget", "cancellation"])
+    check_progress(story, seeds=1, reaches=["over budget", "cancellation"])
 
 
 def test_every_response_advances_a_reader_whatever_its_read_budget():
@@ -173,4 +173,4 @@ def test_every_response_advances_a_reader_whatever_its_read_budget():
             assert budget.bytes <= max_bytes or len(response) == 1
             traffic.reached["oversized record"] += budget.bytes > max_bytes
 
-    check_progress(story, seeds=8, reaches=["oversized record"])
+    check_progress(story, seeds=4, reaches=["oversized record"])

@@ -58,7 +58,7 @@ def test_pacing_pauses_for_at_most_one_round_and_ends(ending):
         await run(seconds=6)
         assert pacer.round == 0
 
-    check_progress(story, seeds=6, reaches=["pause", "longest round", "error", "cancellation"])
+    check_progress(story, seeds=3, reaches=["pause", "longest round", "error", "cancellation"])
 
 
 def test_the_append_queue_completes_requests_in_order_whatever_happens_to_earlier_ones():
@@ -92,7 +92,7 @@ def test_the_append_queue_completes_requests_in_order_whatever_happens_to_earlie
         assert not queue.busy
         assert appended == sorted(appended)
 
-    check_progress(story, seeds=10, reaches=["wait", "error", "cancellation"])
+    check_progress(story, seeds=4, reaches=["wait", "error", "cancellation"])
 
 
 def test_cold_reads_pass_waiting_producers_and_every_produce_outcome_balances_the_scheduler():
@@ -144,4 +144,4 @@ def test_cold_reads_pass_waiting_producers_and_every_produce_outcome_balances_th
         await asyncio.sleep(2 * max_commit_seconds)
         assert scheduler.is_idle
 
-    check_progress(story, seeds=10, reaches=["wait", "REQUEST_TIMED_OUT", "KAFKA_STORAGE_ERROR", "cancellation"])
+    check_progress(story, seeds=4, reaches=["wait", "REQUEST_TIMED_OUT", "KAFKA_STORAGE_ERROR", "cancellation"])

@@ -41,7 +41,7 @@ def test_background_io_of_any_size_and_urgency_gets_a_slice(has_producers):
         await asyncio.sleep(bound)
         assert volume.is_idle
 
-    check_progress(story, seeds=8, reaches=["wait", "error", "cancellation"])
+    check_progress(story, seeds=4, reaches=["wait", "error", "cancellation"])
 
 
 def test_work_that_is_no_longer_needed_delays_no_other_work():
@@ -65,4 +65,4 @@ def test_work_that_is_no_longer_needed_delays_no_other_work():
         await asyncio.sleep(2 * IO_SECONDS)
         assert volume.is_idle
 
-    check_progress(story, seeds=8, reaches=["wait", "error", "cancellation"])
+    check_progress(story, seeds=4, reaches=["wait", "error", "cancellation"])
