@@ -47,4 +47,4 @@ def test_light_users_meet_their_deadline_beside_users_with_a_backlog():
         await traffic.run(request, clients=30, seconds=30, gap=STEP_SECONDS, bound=DEADLINE_SECONDS + STEP_SECONDS)
         assert budget.is_idle
 
-    check_progress(story, seeds=4, reaches=["wait", "deadline", "queue timeout", "rejection", "error", "cancellation"])
+    check_progress(story, seeds=8, reaches=["wait", "deadline", "queue timeout", "rejection", "error", "cancellation"])

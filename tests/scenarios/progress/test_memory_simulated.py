@@ -67,7 +67,7 @@ def test_a_request_of_any_size_gets_request_memory():
         await traffic.run(request, clients=CLIENTS, seconds=1, gap=HOLD_SECONDS, bound=3 * CLIENTS * HOLD_SECONDS)
         assert memory.is_idle
 
-    check_progress(story, seeds=4, reaches=["wait", "error", "cancellation"])
+    check_progress(story, seeds=8, reaches=["wait", "error", "cancellation"])
 
 
 def test_a_fetch_of_any_size_gets_response_memory():
