@@ -83,8 +83,8 @@ class ScriptedClient:
         request = messages.ListOffsetsRequest(replica_id=-1, topics=[topic])
         return (await self._ask_leader(request, 7, partition, lambda answer: answer.topics[0].partitions[0])).offset
 
-    async def committed(self, partition=0):
-        topics = [messages.OffsetFetchRequestTopics(name=TOPIC, partition_indexes=[partition])]
+    async def committed(self, partition=0, *others):
+        topics = [messages.OffsetFetchRequestTopics(name=TOPIC, partition_indexes=[partition, *others])]
         request = messages.OffsetFetchRequest(groups=[messages.OffsetFetchRequestGroup(group_id=GROUP, topics=topics)])
         answer = await eventually(lambda: self.coordinator.ask(request, messages.OffsetFetchResponse, 8), 60)
         return answer.groups[0].topics[0].partitions[0].committed_offset
@@ -166,10 +166,10 @@ class PauseScene:
         """Has the member's client ID and host, but is not in its group."""
         self._heartbeats = None
 
-    async def play(self, script, kind):
+    async def play(self, script, kind, partitions):
         self.cluster.start()
         await eventually(lambda: all(broker.ready for broker in self.cluster.members.values()))
-        await create(self.tool.links, partitions=1, replicas=3, min_isr=2)
+        await create(self.tool.links, partitions=partitions, replicas=3, min_isr=2)
         await self.tool.produce(OLD_RECORDS)
         self.start_member(kind, CLIENT)
         await eventually(lambda: self.member.has_partitions, 60)
@@ -399,14 +399,41 @@ async def brokers_of_release_0_6_remain(scene):
         await scene.pause()
 
 
-def play(script, kind=ClassicClient, **settings):
+def play(script, kind=ClassicClient, partitions=1, **settings):
     with Simulation(1) as world:
-        world.run(PauseScene(world, settings).play(script, kind))
+        world.run(PauseScene(world, settings).play(script, kind, partitions))
 
 
 @pytest.mark.parametrize("kind", [ClassicClient, pytest.param(ConsumerProtocolClient, marks=pytest.mark.long)])
 def test_a_fetched_first_record_is_delivered_after_the_pause(kind):
     play(first_record_is_not_skipped, kind)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("requests", "records"),
+    [
+        pytest.param([range(12)], 1, id="one-request"),
+        pytest.param([[partition] for partition in range(12)], 2, id="one-request-per-partition"),
+    ],
+)
+def test_a_new_group_does_not_write_a_record_per_partition(requests, records):
+    async def script(scene):
+        log = scene.leader(OFFSETS_TOPIC).node.services.records.router.leader(OFFSETS_TOPIC, 0)
+        await scene.tool.produce(2, partition=11)
+        before = log.high_watermark
+        for partitions in requests:
+            assert await scene.member.committed(*partitions) == -1
+        await scene.tool.produce(1, partition=11)
+        await asyncio.sleep(0.5)
+        assert log.high_watermark - before == records
+
+        await scene.fail_over(OFFSETS_TOPIC)
+        await scene.pause()
+        await scene.resume()
+        assert [await scene.member.reset(partition) for partition in (0, 5, 11)] == [OLD_RECORDS, 0, 2]
+
+    play(script, partitions=12)
 
 
 @pytest.mark.long
@@ -424,13 +451,13 @@ STARTS = "sprawl.broker.groups.coordinator.start_offsets:GroupStartOffsets"
 NODE = "sprawl.node.wiring.pause_starts:PauseStarts"
 PLANTED_BUGS = {
     first_record_is_not_skipped: [
-        Mutant("start-moves-with-each-fetch", f"{STARTS}.needs_log_end", "not is_current and ", ""),
+        Mutant("start-moves-with-each-fetch", f"{STARTS}._needing_log_end", "not is_current and ", ""),
     ],
     each_step_survives_a_failover: [
         Mutant(
             "failover-forgets-starts",
             "sprawl.broker.groups.coordinator.shard:Shard.replay",
-            "self.apply_saved(record)",
+            "self.apply_member_starts(record)",
             "pass",
         ),
     ],
@@ -448,7 +475,7 @@ PLANTED_BUGS = {
         ),
     ],
     start_follows_the_current_member: [
-        Mutant("start-of-a-former-member", f"{STARTS}.needs_log_end", "start.metadata == self._generation()", "True"),
+        Mutant("start-of-a-former-member", f"{STARTS}._needing_log_end", "start.generation == generation", "True"),
     ],
     pause_expires_after_partitions_were_added: [
         Mutant(

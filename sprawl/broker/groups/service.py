@@ -22,7 +22,7 @@ from sprawl.broker.groups.coordinator.added_partitions import RecentAdditions
 from sprawl.broker.groups.coordinator.coordinator import GroupCoordinator
 from sprawl.broker.groups.coordinator.coordinator_shard import GroupCoordinatorShard
 from sprawl.broker.groups.coordinator.share_shell import ShareCoordinators
-from sprawl.broker.groups.records import HISTORY_KEY, PAUSE_KEY, SAVED_OFFSET_KEY
+from sprawl.broker.groups.records import HISTORY_KEY, MEMBER_STARTS_KEY, PAUSE_KEY, SAVED_OFFSET_KEY
 from sprawl.broker.groups.settings import GroupSettings
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.cluster.metadata.image import MetadataImage
@@ -33,6 +33,7 @@ log: Final = logging.getLogger("sprawl.groups.service")
 
 _AGAIN_SECONDS: Final = 5.0
 """Time after which positions in added partitions are looked for again, because this node may have got more groups."""
+_NOT_BACKED_UP: Final = (SAVED_OFFSET_KEY, MEMBER_STARTS_KEY, HISTORY_KEY, PAUSE_KEY)
 
 
 class GroupService:
@@ -93,7 +94,7 @@ def _live_records(shard: GroupCoordinatorShard) -> list[tuple[bytes, bytes]]:
         (key, value)
         for chunk in shard.snapshot()
         for key, value in chunk
-        if value is not None and StoredRecord.version_of(key) not in (SAVED_OFFSET_KEY, HISTORY_KEY, PAUSE_KEY)
+        if value is not None and StoredRecord.version_of(key) not in _NOT_BACKED_UP
     ]
 
 

@@ -97,7 +97,7 @@ class PauseStarts:
         partitions = await self._by_topic_id(uncommitted)
         try:
             async with asyncio.timeout(_LOG_END_SECONDS):
-                await self._save_log_ends(group_id, partitions)
+                await self._save_member_starts(group_id, partitions)
         except (TimeoutError, ApiError) as problem:
             log.info(
                 "group %s: cannot save the offsets at which its members started, so after a pause, uncommitted "
@@ -129,6 +129,26 @@ class PauseStarts:
             async for name, index in cooperatively(keys)
             if name in topics and 0 <= index < len(topics[name].partitions)
         }
+
+    async def _save_member_starts(self, group_id: str, requested: Mapping[PartitionKey, TopicIdPartition]) -> None:
+        """Saves the log ends for an OffsetFetch. Raises `ApiError`.
+
+        Sarama sends one OffsetFetch per partition, so the first request of a sole member also covers its other
+        partitions. They come second, because an unresponsive leader must not affect the requested ones.
+        """
+        is_first = not self._groups.shard_of(group_id).has_member_starts(group_id)
+        await self._save_log_ends(group_id, requested)
+        if not is_first:
+            return
+
+        starts = self._groups.shard_of(group_id).pauses.starts(group_id)
+        topics = self._node.image().topics_by_id
+        others: dict[PartitionKey, TopicIdPartition] = {}
+        async for topic_id, index in cooperatively(starts.partitions_of_sole_member()):
+            key = topics[topic_id].name, index
+            if key not in requested and starts.is_uncommitted((topic_id, index)):
+                others[key] = topic_id, index
+        await self._save_log_ends(group_id, others)
 
     async def _save_log_ends(self, group_id: str, partitions: Mapping[PartitionKey, TopicIdPartition]) -> None:
         """Saves last stable offsets, at which `read_committed` consumers start. Raises `ApiError`."""

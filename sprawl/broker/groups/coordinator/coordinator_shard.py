@@ -26,12 +26,13 @@ from sprawl.broker.groups.consumer.group import ConsumerGroup
 from sprawl.broker.groups.coordinator.added_partitions import RecentAdditions, StartPositions
 from sprawl.broker.groups.coordinator.consumer_shell import ConsumerGroupShell
 from sprawl.broker.groups.coordinator.group_tasks import GroupTimers
-from sprawl.broker.groups.coordinator.pause_shell import STARTS_PER_WRITE, GroupPauseShell
+from sprawl.broker.groups.coordinator.pause_shell import GroupPauseShell
 from sprawl.broker.groups.coordinator.pauses import check_late_commit
 from sprawl.broker.groups.coordinator.shard import EPOCH_RECORDS, AnyGroup, G, Shard
 from sprawl.broker.groups.coordinator.share_shell import ShareCoordinators, ShareGroupShell
 from sprawl.broker.groups.coordinator.streams_shell import StreamsGroupShell
 from sprawl.broker.groups.history import GroupHistory, HistoryRecord
+from sprawl.broker.groups.member_starts import MemberStartsRecord, can_pack_starts, start_batches
 from sprawl.broker.groups.migration import ClassicSuccessor, GroupMigration
 from sprawl.broker.groups.modern_group import ModernGroup
 from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
@@ -129,6 +130,8 @@ class GroupCoordinatorShard:
         self._in_line: set[str] = set()
         """Groups whose offsets were found in line with the deleted topics at the notes' version `_in_line_at`."""
         self._in_line_at = -1
+        self._saving_starts: set[str] = set()
+        """Groups with a queued write of member starts."""
         self.pauses: Final = GroupPauseShell(
             runtime.clock,
             self._shard,
@@ -192,7 +195,7 @@ class GroupCoordinatorShard:
         self.pauses.loaded()
 
     def snapshot(self) -> Iterator[Sequence[KeyValue]]:
-        return self._shard.snapshot()
+        return self._shard.snapshot(pack_starts=can_pack_starts(self._image()))
 
     def restorable_state(self) -> tuple[object, ...]:
         return self._shard.restorable_state()
@@ -397,14 +400,19 @@ class GroupCoordinatorShard:
     def save_member_starts(self, group_id: str, ends: Mapping[TopicIdPartition, int]) -> None:
         """Begins to write the log ends at which members start. No request waits for them. Raises `ApiError`."""
 
-        def build(batch: Mapping[TopicIdPartition, int], records: list[GroupsRecord]) -> list[KeyValue]:
-            records.extend(self.pauses.starts(group_id).member_starts(batch, self._now().wall_ms))
+        def build(batch: list[TopicIdPartition], records: list[GroupsRecord]) -> list[KeyValue]:
+            records.extend(self.pauses.starts(group_id).member_starts(batch, ends, self._now().wall_ms))
             return [encode(record) for record in records]
 
-        remaining = iter(ends.items())
-        while batch := dict(islice(remaining, STARTS_PER_WRITE)):
+        for batch in start_batches(ends, packed=can_pack_starts(self._image())):
             records: list[GroupsRecord] = []
-            self._writer.put_built(partial(build, batch, records), partial(self._apply, records))
+            written = self._writer.put_built(partial(build, batch, records), partial(self._apply, records))
+            self._saving_starts.add(group_id)
+            written.when_settled(partial(self._saving_starts.discard, group_id))
+
+    def has_member_starts(self, group_id: str) -> bool:
+        """Returns True if any member start of the group is stored, or is being written."""
+        return group_id in self._saving_starts or bool(self._shard.member_starts(group_id))
 
     async def start_added_partitions(self) -> None:
         """Writes the positions of all groups in partitions that were added lately. Raises `ApiError`."""
@@ -492,7 +500,7 @@ class GroupCoordinatorShard:
         shares = self._shard.find(ShareGroup, group_id)
         if shares is not None:
             await self.shares.delete_states(shares)
-        await self._write_found(lambda: self._shard.deletion_of(group_id))
+        await self._write_found(lambda: [*self.pauses.starts(group_id).deletion(), *self._shard.deletion_of(group_id)])
         log.info("group %s: deleted", group_id)
 
     async def rebalance(self, group_id: str, member_id: str | None, reason: str = "requested by an operator") -> None:
@@ -609,9 +617,9 @@ class GroupCoordinatorShard:
             while waiting and seen < _STEP_OFFSETS:
                 group_id = waiting.popleft()
                 existing = find(group_id)
-                seen += 1 + len(self._shard.offsets(group_id))
+                seen += 1 + len(self._shard.offsets(group_id)) + len(self._shard.member_starts(group_id))
                 yield from existing
-                if len(existing) >= _STEP_OFFSETS:
+                if sum(map(_change_count, existing)) >= _STEP_OFFSETS:
                     waiting.appendleft(group_id)  # it may have more
                     return
 
@@ -635,6 +643,8 @@ class GroupCoordinatorShard:
                 self._shard.apply(record, now, producer_id)
             elif isinstance(record, SavedOffsetRecord):
                 self._shard.apply_saved(record)
+            elif isinstance(record, MemberStartsRecord):
+                self._shard.apply_member_starts(record)
             elif isinstance(record, HistoryRecord):
                 self._shard.apply_history(record)
             elif isinstance(record, PauseRecord):
@@ -697,6 +707,10 @@ def leader_error(error: ApiError) -> ApiError:
     """Translates an error for a transaction coordinator, which sends its markers to partition leaders."""
     not_ready = (ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR)
     return ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, error.message) if error.code in not_ready else error
+
+
+def _change_count(record: GroupsRecord) -> int:
+    return len(record.changes) if isinstance(record, MemberStartsRecord) and record.changes else 1
 
 
 def _records_of(group_id: str, offsets: Offsets) -> list[OffsetRecord]:

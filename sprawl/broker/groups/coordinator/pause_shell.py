@@ -24,6 +24,7 @@ from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.coordinator.pauses import has_resumed, holders, why_no_pause
 from sprawl.broker.groups.coordinator.shard import AnyGroup, Shard
 from sprawl.broker.groups.coordinator.start_offsets import GroupStartOffsets, ResetTimers
+from sprawl.broker.groups.member_starts import STARTS_PER_WRITE
 from sprawl.broker.groups.records import GroupsRecord, PauseRecord, StoredPause
 from sprawl.broker.groups.saved_offsets import SaveReason
 from sprawl.cluster.metadata.deleted_topics import is_live_or_kept
@@ -33,7 +34,6 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 log: Final = logging.getLogger("sprawl.groups.pause_shell")
 
 _POLL_SECONDS: Final = 1.0
-STARTS_PER_WRITE: Final = 250
 _MAX_GROUP_ID_LENGTH: Final = 2000
 """The ID must fit into a note of `cluster/metadata/latest_limits.py`, as JSON."""
 

@@ -24,6 +24,7 @@ from sprawl.broker.groups.consumer.records import GroupEpochRecord
 from sprawl.broker.groups.consumer.state import ConsumerGroupState
 from sprawl.broker.groups.coordinator.retention_waits import is_awaited
 from sprawl.broker.groups.history import GroupHistory, HistoryRecord
+from sprawl.broker.groups.member_starts import MemberStart, MemberStartsRecord, start_batches, start_records
 from sprawl.broker.groups.migration import ClassicSuccessor
 from sprawl.broker.groups.modern_group import ModernGroup
 from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition, TransactionalOffsets
@@ -48,7 +49,7 @@ from sprawl.broker.groups.streams.group import StreamsGroup
 from sprawl.broker.groups.streams.records import StreamsEpochRecord, StreamsGroupRecord
 from sprawl.broker.internal_topics.keyed_log import KeyValue
 from sprawl.cluster.metadata.deleted_topics import find_kept, is_live_or_kept
-from sprawl.cluster.metadata.image import MetadataImage
+from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import NO_PRODUCER_ID
 
@@ -79,6 +80,8 @@ class Shard:
         }
         self._offsets: dict[str, GroupOffsets] = {}
         self._saved: dict[str, dict[SavedPlace, CommittedOffset]] = {}
+        """Saved offsets of all reasons except `MEMBER_START`."""
+        self._member_starts: dict[str, dict[TopicIdPartition, MemberStart]] = {}
         self.verdict_histories: dict[str, GroupHistory] = {}
         self.pauses: dict[str, StoredPause] = {}
         self._transactional = TransactionalOffsets()
@@ -108,6 +111,8 @@ class Shard:
             self._apply_offset(record, producer_id)
         elif isinstance(record, SavedOffsetRecord):
             self.apply_saved(record)
+        elif isinstance(record, MemberStartsRecord):
+            self.apply_member_starts(record)
         elif isinstance(record, HistoryRecord):
             self.apply_history(record)
         elif isinstance(record, PauseRecord):
@@ -199,6 +204,9 @@ class Shard:
     def saved(self, group_id: str, reason: SaveReason) -> dict[SavedPlace, CommittedOffset]:
         return {place: offset for place, offset in self._saved.get(group_id, {}).items() if place.reason is reason}
 
+    def has_saved(self, group_id: str) -> bool:
+        return group_id in self._saved
+
     def saved_at(self, group_id: str, place: SavedPlace) -> CommittedOffset | None:
         return self._saved.get(group_id, {}).get(place)
 
@@ -207,6 +215,9 @@ class Shard:
 
     def groups_with_saved(self, reason: SaveReason) -> list[str]:
         return [group_id for group_id in self._saved if self.saved_partitions(group_id, reason)]
+
+    def member_starts(self, group_id: str) -> Mapping[TopicIdPartition, MemberStart]:
+        return self._member_starts.get(group_id, {})
 
     def is_paused(self, group_id: str) -> bool:
         return group_id in self.pauses and self.pauses[group_id].is_paused
@@ -233,6 +244,12 @@ class Shard:
             self._keep_offsets(record.group_id, now)
 
     def apply_saved(self, record: SavedOffsetRecord) -> None:
+        if record.place.reason is SaveReason.MEMBER_START:
+            partition = record.place.topic_id, record.place.partition
+            start = None if record.committed is None else MemberStart.from_saved(record.committed)
+            self.apply_member_starts(MemberStartsRecord(record.group_id, {partition: start}))
+            return
+
         saved = self._saved.setdefault(record.group_id, {})
         if record.committed is None:
             saved.pop(record.place, None)
@@ -240,6 +257,17 @@ class Shard:
             saved[record.place] = record.committed
         if not saved:
             del self._saved[record.group_id]
+
+    def apply_member_starts(self, record: MemberStartsRecord) -> None:
+        starts = self._member_starts.setdefault(record.group_id, {})
+        if record.changes is None:
+            starts.clear()
+        else:
+            for partition, start in record.changes.items():
+                put_or_delete(starts, partition, start)
+
+        if not starts:
+            del self._member_starts[record.group_id]
 
     def apply_history(self, record: HistoryRecord) -> None:
         if record.history is None:
@@ -390,7 +418,7 @@ class Shard:
     def group_ids(self) -> Iterator[str]:
         """Returns the groups that may have offsets. They may change meanwhile."""
         committing = (group_id for group_id, group in self.groups.items() if not isinstance(group, ShareGroup))
-        return iter(dict.fromkeys(chain(committing, self._saved)))
+        return iter(dict.fromkeys(chain(committing, self._saved, self._member_starts)))
 
     def expiries(
         self, group_id: str, retention_ms: int, image: MetadataImage
@@ -517,13 +545,13 @@ class Shard:
 
     # Snapshots
 
-    def snapshot(self) -> Iterator[Sequence[KeyValue]]:
+    def snapshot(self, *, pack_starts: bool) -> Iterator[Sequence[KeyValue]]:
         """Yields all live state as records, in chunks. The shard may change between two chunks.
 
         Each record holds the state at the time of its chunk. Write every chunk before you apply later records.
         Replaying the snapshot and all records written after its first chunk then gives the final state.
         """
-        return in_chunks(self._parts())
+        return in_chunks(chain(self._parts(), self._member_start_parts(packed=pack_starts)))
 
     def restorable_state(self) -> tuple[object, ...]:
         """Returns the same objects while a restore would give the same groups. It sets the times of commits anew."""
@@ -539,6 +567,13 @@ class Shard:
                 yield [encode(record) for record in group.state.records()]
             for record in self._live(group_id):
                 yield [encode(record)]
+
+    def _member_start_parts(self, *, packed: bool) -> Iterator[Sequence[KeyValue]]:
+        for group_id in tuple(self._member_starts):
+            for batch in start_batches(tuple(self.member_starts(group_id)), packed=packed):
+                starts = self.member_starts(group_id)
+                live = {partition: start for partition in batch if (start := starts.get(partition)) is not None}
+                yield [encode(record) for record in start_records(group_id, live, packed=packed)]
 
     def _consumer_parts(self, state: ConsumerGroupState) -> Iterator[Sequence[KeyValue]]:
         """Yields the state of a consumer group, which may have thousands of members.

@@ -9,6 +9,8 @@ therefore saves the log end at which the member started, as a saved offset of on
 
 Only a `PAUSED_START` has an effect: it limits `latest` for the members (`sprawl/node/wiring/pause_starts.py`). It is
 never committed, because consumers with `auto.offset.reset=earliest` would skip their backlog.
+
+Every new group writes member starts, so they have a compact format (`sprawl/broker/groups/member_starts.py`).
 """
 
 from __future__ import annotations
@@ -22,6 +24,13 @@ from sprawl.base.contract.pauses import StartOffset
 from sprawl.broker.groups.classic.classic import ClassicGroup
 from sprawl.broker.groups.coordinator.pauses import has_resumed, why_no_pause
 from sprawl.broker.groups.coordinator.shard import Shard, topics_of
+from sprawl.broker.groups.member_starts import (
+    MemberStart,
+    MemberStartsRecord,
+    StartRecord,
+    can_pack_starts,
+    start_records,
+)
 from sprawl.broker.groups.offsets import CommittedOffset
 from sprawl.broker.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPlace, SaveReason
 from sprawl.cluster.metadata.deleted_topics import find_kept, is_live_or_kept
@@ -33,7 +42,7 @@ default of `max.poll.interval.ms`."""
 
 
 class GroupStartOffsets:
-    """A view of one group's start offsets. `metadata` stores the generation of a `MEMBER_START`."""
+    """A view of one group's start offsets."""
 
     def __init__(self, shard: Shard, group_id: str, image: MetadataImage) -> None:
         self._shard = shard
@@ -45,37 +54,55 @@ class GroupStartOffsets:
     # While the group runs
 
     def needs_log_end(self, partition: TopicIdPartition) -> bool:
-        """Returns True unless a start is already saved for the current generation, or for a pause."""
+        return any(self._needing_log_end([partition]))
+
+    def _needing_log_end(self, partitions: Iterable[TopicIdPartition]) -> Iterator[TopicIdPartition]:
+        """Yields the partitions without a start for the current generation, or for a pause."""
         if self._group is None or why_no_pause(self._group) or self._group_id in self._shard.pauses:
-            return False
-        start = self._saved(SaveReason.MEMBER_START, partition)
-        is_current = start is not None and start.metadata == self._generation()
-        return not is_current and self._saved(SaveReason.PAUSED_START, partition) is None
+            return
+
+        generation = self._generation()
+        starts = self._shard.member_starts(self._group_id)
+        may_be_held = self._shard.has_saved(self._group_id)
+        for partition in partitions:
+            start = starts.get(partition)
+            is_current = start is not None and start.generation == generation
+            is_held = may_be_held and self._paused_start(partition) is not None
+            if not is_current and not is_held:
+                yield partition
 
     def has_member_start(self, partition: TopicIdPartition) -> bool:
-        return self._saved(SaveReason.MEMBER_START, partition) is not None
+        return partition in self._shard.member_starts(self._group_id)
 
-    def member_starts(self, ends: Mapping[TopicIdPartition, int], now_ms: int) -> Iterator[SavedOffsetRecord]:
-        for partition, end in ends.items():
-            if self.needs_log_end(partition):
-                start = CommittedOffset(end, -1, self._generation(), now_ms)
-                yield self._record(SaveReason.MEMBER_START, partition, start)
+    def partitions_of_sole_member(self) -> Iterator[TopicIdPartition]:
+        """Yields the subscribed partitions if the group has exactly one member."""
+        if self._group is not None and len(self._group.members) == 1:
+            yield from self._subscribed_partitions()
+
+    def member_starts(
+        self, partitions: Iterable[TopicIdPartition], ends: Mapping[TopicIdPartition, int], now_ms: int
+    ) -> list[StartRecord]:
+        """Returns records that save the log ends of those `partitions` that still need one."""
+        if self._group is None:
+            return []
+
+        generation = self._generation()
+        starts = {at: MemberStart(ends[at], generation, now_ms) for at in self._needing_log_end(partitions)}
+        return start_records(self._group_id, starts, packed=can_pack_starts(self._image))
 
     # During a pause
 
     def partitions_to_hold(self) -> Iterator[TopicIdPartition]:
         """Yields the subscribed partitions, and those of members that have left."""
-        for name in () if self._group is None else sorted(topics_of(self._group)):
-            if (topic := self._image.topics.get(name)) is not None:
-                yield from ((topic.id, partition.index) for partition in topic.partitions)
+        yield from self._subscribed_partitions()
         yield from self.partitions(SaveReason.MEMBER_START)
 
     def needs_hold(self, partition: TopicIdPartition) -> bool:
         return (
             self._group_id in self._shard.pauses
             and self._group is not None
-            and self._is_uncommitted(partition)
-            and self._saved(SaveReason.PAUSED_START, partition) is None
+            and self.is_uncommitted(partition)
+            and self._paused_start(partition) is None
         )
 
     def holds(
@@ -83,16 +110,17 @@ class GroupStartOffsets:
     ) -> Iterator[SavedOffsetRecord]:
         """Without a saved log end, the start is 0 in a new partition, and otherwise the time of the pause."""
         for partition in filter(self.needs_hold, partitions):
-            start = self._saved(SaveReason.MEMBER_START, partition)
-            if start is None:
+            if (member_start := self._shard.member_starts(self._group_id).get(partition)) is not None:
+                start = member_start.as_saved()
+            else:
                 offset = 0 if _is_new(partition, image_at_pause) else NO_OFFSET
                 start = CommittedOffset(offset, -1, "", self._shard.pauses[self._group_id].pause.since)
             yield self._record(SaveReason.PAUSED_START, partition, start)
 
     def held(self, partition: TopicIdPartition) -> StartOffset | None:
         """Returns the limit of `latest` for the group's members, if there is one."""
-        start = self._saved(SaveReason.PAUSED_START, partition)
-        if start is None or not self._is_uncommitted(partition):
+        start = self._paused_start(partition)
+        if start is None or not self.is_uncommitted(partition):
             return None
         return StartOffset(*partition, None if start.offset == NO_OFFSET else start.offset, start.committed_ms)
 
@@ -103,7 +131,7 @@ class GroupStartOffsets:
         if self._group_id in self._shard.pauses:
             return False
         is_kept = find_kept(self._image, partition[0]) is not None
-        return self._group is None or not (is_kept or self._is_uncommitted(partition))
+        return self._group is None or not (is_kept or self.is_uncommitted(partition))
 
     def can_reset(self, partition: TopicIdPartition) -> bool:
         """Returns True if a member should have the partition, and can ask its leader."""
@@ -119,34 +147,55 @@ class GroupStartOffsets:
     def releases(self, partitions: Iterable[TopicIdPartition]) -> Iterator[SavedOffsetRecord]:
         """Without a commit, the start remains the member's position, which the next pause needs."""
         for partition in partitions:
-            start = self._saved(SaveReason.PAUSED_START, partition)
+            start = self._paused_start(partition)
             if start is not None and self._group_id not in self._shard.pauses:
                 position = None if self.is_obsolete(partition) else replace(start, metadata=self._generation())
                 yield self._record(SaveReason.MEMBER_START, partition, position)
                 yield self._record(SaveReason.PAUSED_START, partition, None)
 
-    def expiry(self, limit: int) -> list[SavedOffsetRecord]:
-        """Returns tombstones for at most `limit` starts that no member has as its position."""
-        is_empty = self._group is not None and self._group.is_empty and self._group_id not in self._shard.pauses
-        unused = (at for at in self.partitions(SaveReason.MEMBER_START) if is_empty or self.is_obsolete(at))
-        return [self._record(SaveReason.MEMBER_START, partition, None) for partition in islice(unused, limit)]
+    # Cleanup
+
+    def expiry(self, limit: int) -> list[StartRecord]:
+        """Returns records that delete the starts that no member has as its position. They list at most `limit`."""
+        starts = self._shard.member_starts(self._group_id)
+        if not starts or self._group_id in self._shard.pauses:
+            return []
+        if self._group is None or self._group.is_empty:
+            return self.deletion(limit)
+
+        obsolete = islice(filter(self.is_obsolete, starts), limit)
+        return start_records(self._group_id, dict.fromkeys(obsolete), packed=can_pack_starts(self._image))
+
+    def deletion(self, limit: int | None = None) -> list[StartRecord]:
+        """Returns one tombstone for all member starts. Older brokers need one per partition, up to `limit`."""
+        starts = self._shard.member_starts(self._group_id)
+        if starts and can_pack_starts(self._image):
+            return [MemberStartsRecord(self._group_id, None)]
+        return start_records(self._group_id, dict.fromkeys(islice(starts, limit)), packed=False)
 
     # Lookups
 
     def partitions(self, kind: SaveReason) -> list[TopicIdPartition]:
+        if kind is SaveReason.MEMBER_START:
+            return list(self._shard.member_starts(self._group_id))
         return self._shard.saved_partitions(self._group_id, kind)
 
-    def _is_uncommitted(self, partition: TopicIdPartition) -> bool:
+    def is_uncommitted(self, partition: TopicIdPartition) -> bool:
         """Returns False if the topic does not exist."""
         topic = self._image.topics_by_id.get(partition[0])
         return topic is not None and self._offsets.get(topic.name, partition[1], topic.id) is None
+
+    def _subscribed_partitions(self) -> Iterator[TopicIdPartition]:
+        for name in () if self._group is None else sorted(topics_of(self._group)):
+            if (topic := self._image.topics.get(name)) is not None:
+                yield from ((topic.id, partition.index) for partition in topic.partitions)
 
     def _generation(self) -> str:
         assert self._group is not None, "only existing groups get start offsets"
         return str(self._group.generation if isinstance(self._group, ClassicGroup) else self._group.state.epoch)
 
-    def _saved(self, kind: SaveReason, partition: TopicIdPartition) -> CommittedOffset | None:
-        return self._shard.saved_at(self._group_id, SavedPlace(kind, *partition))
+    def _paused_start(self, partition: TopicIdPartition) -> CommittedOffset | None:
+        return self._shard.saved_at(self._group_id, SavedPlace(SaveReason.PAUSED_START, *partition))
 
     def _record(self, kind: SaveReason, at: TopicIdPartition, start: CommittedOffset | None) -> SavedOffsetRecord:
         return SavedOffsetRecord(self._group_id, SavedPlace(kind, *at), start)

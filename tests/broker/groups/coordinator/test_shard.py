@@ -53,7 +53,7 @@ def test_a_snapshot_is_the_same_shard_again() -> None:
     records = [GroupRecord("g", EMPTY), *(offset("g", number, number) for number in range(50)), offset("s", 0, 7)]
     shard = shard_of(*records)
     again = Shard(DEFAULTS)
-    for chunk in shard.snapshot():
+    for chunk in shard.snapshot(pack_starts=True):
         for key, value in chunk:
             again.replay(key, value)
     list(again.loaded(NOW))
@@ -64,7 +64,7 @@ def test_a_snapshot_is_the_same_shard_again() -> None:
 
 def test_a_large_snapshot_comes_in_chunks() -> None:
     shard = shard_of(*(offset("g", number, number) for number in range(12_000)))
-    chunks = list(shard.snapshot())
+    chunks = list(shard.snapshot(pack_starts=True))
     assert len(chunks) > 1
     sizes = [sum(len(key) + len(value or b"") for key, value in chunk) for chunk in chunks]
     assert max(sizes) < CHUNK_BYTES + 1_000
@@ -72,7 +72,7 @@ def test_a_large_snapshot_comes_in_chunks() -> None:
 
 def test_offsets_deleted_during_snapshot_are_not_restored() -> None:
     shard = shard_of(*(offset("g", number, number) for number in range(12_000)))
-    chunks = shard.snapshot()
+    chunks = shard.snapshot(pack_starts=True)
     first = next(chunks)
     for number in range(12_000):
         shard.apply(offset("g", number, None), NOW)
@@ -85,7 +85,7 @@ def test_a_large_group_may_change_in_the_middle_of_its_snapshot() -> None:
     for number in range(300):
         written += [MemberRecord("g", f"m{number}", MemberDetails()), CurrentRecord("g", f"m{number}", at_epoch(1))]
     shard = shard_of(*written)
-    chunks = shard.snapshot()
+    chunks = shard.snapshot(pack_starts=True)
     first = next(chunks)
     draft = shard.groups["g"].draft()
     changes = [
@@ -115,7 +115,7 @@ def test_a_deleted_group_that_has_members_again_is_not_in_a_snapshot() -> None:
     shard.groups["g"].join(Ticket(1), request, NOW)
     assert shard.deleted("g", NOW) is None
     assert "g" in shard.groups
-    assert list(shard.snapshot()) == []
+    assert list(shard.snapshot(pack_starts=True)) == []
 
 
 def test_an_empty_group_expires_only_with_its_last_offset_and_without_pending_members() -> None:
