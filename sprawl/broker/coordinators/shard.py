@@ -46,8 +46,8 @@ _RECORD_COST: Final = 400
 """Encoding and writing a record takes as long as writing this many bytes. A chunk takes a few milliseconds."""
 
 
-def in_chunks(parts: Iterable[Sequence[KeyValue]]) -> Iterator[Sequence[KeyValue]]:
-    """Ends a chunk once it has `CHUNK_BYTES` or some hundred records, but keeps the records of a part together.
+def in_chunks(parts: Iterable[Sequence[KeyValue]], chunk_bytes: int = CHUNK_BYTES) -> Iterator[Sequence[KeyValue]]:
+    """Ends a chunk once it has `chunk_bytes` or some hundred records, but keeps the records of a part together.
 
     Takes parts only when it fills a chunk, so that each chunk holds the state at the time when it is yielded.
     """
@@ -56,7 +56,7 @@ def in_chunks(parts: Iterable[Sequence[KeyValue]]) -> Iterator[Sequence[KeyValue
     for part in parts:
         chunk.extend(part)
         size += sum(_RECORD_COST + len(key) + len(value or b"") for key, value in part)
-        if size >= CHUNK_BYTES:
+        if size >= chunk_bytes:
             yield chunk
             chunk, size = [], 0
     if chunk:

@@ -61,6 +61,8 @@ M = TypeVar("M", bound=ModernGroup[Any, Any])
 
 EPOCH_RECORDS: Final = (GroupEpochRecord, ShareEpochRecord, StreamsEpochRecord)
 """Each group of a newer protocol begins and ends with one."""
+_START_CHUNK_BYTES: Final = 20_000
+"""Packed start offsets are dense: this many bytes take about 2 ms to encode."""
 
 
 def topics_of(group: AnyGroup) -> frozenset[str]:
@@ -390,7 +392,10 @@ class Shard:
     # Records for deletion and expiry
 
     def deletion_of(self, group_id: str) -> list[GroupsRecord]:
-        """Raises `ApiError` if the group does not exist or has members."""
+        """Returns tombstones for all of a group but its member starts, which `GroupStartOffsets.deletion` covers.
+
+        Raises `ApiError` if the group does not exist or has members.
+        """
         group = self.groups.get(group_id)
         if group is None or group.status is GroupState.DEAD:
             raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.")
@@ -551,7 +556,8 @@ class Shard:
         Each record holds the state at the time of its chunk. Write every chunk before you apply later records.
         Replaying the snapshot and all records written after its first chunk then gives the final state.
         """
-        return in_chunks(chain(self._parts(), self._member_start_parts(packed=pack_starts)))
+        yield from in_chunks(self._parts())
+        yield from in_chunks(self._member_start_parts(packed=pack_starts), _START_CHUNK_BYTES)
 
     def restorable_state(self) -> tuple[object, ...]:
         """Returns the same objects while a restore would give the same groups. It sets the times of commits anew."""

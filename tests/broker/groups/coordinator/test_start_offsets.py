@@ -139,11 +139,11 @@ async def test_starts_of_both_formats_survive_a_restart_and_a_snapshot():
 
 @on_virtual_time
 async def test_a_snapshot_does_not_restore_starts_that_expire_between_its_chunks():
-    async with StartsCoordinator(partitions=12_000) as it:
+    async with StartsCoordinator(partitions=5000) as it:
         member = await it.stable()
-        await it.save(dict.fromkeys(range(12_000), 5))
+        await it.save(dict.fromkeys(range(5000), 5))
         chunks = it.shard.snapshot()
-        assert 0 < len(await saved_after_restart(await log_of([next(chunks)]))) < 12_000
+        assert len(await saved_after_restart(await log_of([next(chunks), next(chunks)]))) == 2000
 
         await it.leave(member)
         await it.shard.expire()
