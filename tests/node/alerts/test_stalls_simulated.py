@@ -6,6 +6,7 @@ import pytest
 
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.loads import WaitCause
+from sprawl.broker.partitions.replica import Replica
 from sprawl.node.alerts.catalog import NodeConditions
 from sprawl.node.collectors.watch import Watch
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
@@ -41,25 +42,23 @@ def stall_alerts(watch):
 @pytest.mark.parametrize(
     ("brokers", "reason"), [(1, WaitCause.DISK), pytest.param(3, WaitCause.REPLICATION, marks=pytest.mark.long)]
 )
-def test_hung_disk_or_unreachable_follower_raises_the_alert_until_it_recovers(watches, brokers, reason):
+def test_hung_disk_or_stuck_high_watermark_raises_the_alert_until_it_recovers(watches, brokers, reason):
     async def story():
         cluster.start()
         await asyncio.sleep(10)
         links = ClientLinks(world.driver.runtime, ["n1"], "shop")
-        await create(links, partitions=brokers, replicas=brokers, min_isr=brokers)
+        await create(links, partitions=1, replicas=brokers, min_isr=brokers)
         await asyncio.sleep(5)
-        if reason is WaitCause.DISK:
-            leader = "n1"
-            hang(cluster.members[1], 40)
-        else:
-            leader, follower = (name for name, watch in watches.items() if not watch.services.quorum.leading)
-            world.links.block(leader, follower, udp=False)
+        leader = (await links.leaders(TOPIC))[0]
         watch = watches[leader]
 
-        index = next(index for index, name in (await links.leaders(TOPIC)).items() if name == leader)
+        if reason is WaitCause.DISK:
+            hang(cluster.members[1], 40)
+        else:
+            bug.setattr(Replica, "_raise_high_watermark", lambda *_: None)
         batch = bytes(build_batch([Record(0, 0, None, b"order")]))
-        topics = [TopicProduceData(name=TOPIC, partition_data=[PartitionProduceData(index=index, records=batch)])]
-        request = ProduceRequest(acks=-1, timeout_ms=100_000, topic_data=topics)
+        topics = [TopicProduceData(name=TOPIC, partition_data=[PartitionProduceData(index=0, records=batch)])]
+        request = ProduceRequest(acks=-1, timeout_ms=45_000, topic_data=topics)
         response = asyncio.create_task((await links.to(leader)).request(request, version=8, expect=ProduceResponse))
 
         await asyncio.sleep(19)
@@ -73,15 +72,13 @@ def test_hung_disk_or_unreachable_follower_raises_the_alert_until_it_recovers(wa
         oldest = watch.load.latest.oldest_request
         assert (oldest.api, oldest.waits_for, oldest.client_id) == ("Produce", reason, "shop")
 
-        world.links.heal()
+        bug.undo()
         await response
         await asyncio.sleep(45)
         assert not any(map(stall_alerts, watches.values()))
         assert f'sprawl_oldest_request_seconds{{waits_for="{reason}"}} 0' in watch._registry.render()
         cluster.stop()
 
-    with Simulation(1, strict=False) as world:
-        cluster = SimulatedCluster(
-            world, brokers, {"sprawl.forecast.enable": "false", "replica.lag.time.max.ms": "60000"}
-        )
+    with Simulation(1, strict=False) as world, pytest.MonkeyPatch.context() as bug:
+        cluster = SimulatedCluster(world, brokers, {"sprawl.forecast.enable": "false"})
         world.run(story())
