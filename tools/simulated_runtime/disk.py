@@ -46,6 +46,7 @@ class Inode:
         "overwrites",
         "state",
         "store",
+        "submitted",
     )
 
     def __init__(self, number: int) -> None:
@@ -61,6 +62,8 @@ class Inode:
         self._overwritten: dict[int, tuple[int, bytes]] = {}
         """Position and former bytes of each overwrite that is not synced, by its number."""
         self.overwrites = 0
+        self.submitted = 0
+        """The file's size at the start of its latest fsync, so that overlapping fsyncs transfer each byte once."""
 
     @property
     def stable(self) -> int:
@@ -83,6 +86,7 @@ class Inode:
             self._undone = bytes(self.data[size : self._stable]) + self._undone
             self._stable = size
         del self.data[size:]
+        self.submitted = min(self.submitted, size)
         self._doomed = [(start, min(end, size)) for start, end in self._doomed if start < size]
 
     def rewrite(self, offset: int) -> None:
@@ -184,6 +188,9 @@ class SimulatedDisk:
         self.read_seconds = (0.00005, 0.001)
         self.slowness = 1.0
         """Every time is multiplied by this."""
+        self.bytes_per_second: float | None = None
+        """If set, the fsyncs and cold reads of files share one queue with this throughput, as on a network volume."""
+        self._queue_ends_at = 0.0
         self.limp: Callable[[], float] = lambda: 0.0
         """Returns the seconds by which a sync that begins now takes longer."""
         self.thread_limps: list[float] | None = None
@@ -247,6 +254,14 @@ class SimulatedDisk:
     def read_time(self, size: int) -> float:
         minimum, maximum = self.read_seconds
         return self.slowness * (minimum + self._rng.random() * (maximum - minimum) + size * _SECONDS_PER_BYTE)
+
+    def enqueue(self, size: int, now: float) -> float:
+        """Queues a transfer, and returns the seconds until it completes. Returns 0 if the throughput is unlimited."""
+        if self.bytes_per_second is None:
+            return 0.0
+
+        self._queue_ends_at = max(self._queue_ends_at, now) + size / self.bytes_per_second
+        return self._queue_ends_at - now
 
     def is_cold(self) -> bool:
         return self._rng.random() < self.cold_reads

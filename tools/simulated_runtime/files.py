@@ -108,7 +108,8 @@ class SimulatedFile:
             disk.fail_read(self._path)
             return bytes(inode.data[offset : offset + size])
 
-        return await self._process.later(disk.read_time(size), fetch)
+        queue_seconds = disk.enqueue(min(size, self.size - offset), self._process.loop.time())
+        return await self._process.later(queue_seconds + disk.read_time(size), fetch)
 
     async def sync(self) -> None:
         self._check()
@@ -123,7 +124,10 @@ class SimulatedFile:
             inode.synced(size, overwrites)
             self._process.trace(Event.SYNC, inode.stable, 0)
 
-        await self._process.runtime.files.syncs.timed(self._process.later(disk.sync_time(size - inode.stable), finish))
+        queue_seconds = disk.enqueue(max(size - inode.submitted, 0), self._process.loop.time())
+        inode.submitted = size
+        seconds = queue_seconds + disk.sync_time(size - inode.stable)
+        await self._process.runtime.files.syncs.timed(self._process.later(seconds, finish))
 
     async def rewrite(self, offset: int) -> None:
         self._check()

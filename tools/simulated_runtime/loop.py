@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextvars import Context, copy_context
 from inspect import iscoroutine
+from operator import call
 from typing import Any, Final, TypeVar, TypeVarTuple, cast
 from weakref import ref
 
@@ -108,6 +109,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         self._turn_due = False
         self._paused = False
         self._busy_until = 0.0
+        self._computes_until = 0.0
         self._numbers = 0
         self._handler: ErrorHandler | None = None
         self.set_debug(False)
@@ -266,6 +268,12 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         """The node has done something that took this long: its next turn comes so much later."""
         self._busy_until = max(self._busy_until, self._scheduler.now) + seconds
 
+    def compute(self, seconds: float) -> float:
+        """Extends the running iteration, which also delays its socket writes. Returns the virtual time of its end."""
+        self.charge(seconds)
+        self._computes_until = self._busy_until
+        return self._computes_until
+
     def pause(self) -> None:
         self._paused = True
 
@@ -363,7 +371,10 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         if self._at_turn_end:
             acts, self._at_turn_end = self._at_turn_end, []
             for act in acts:
-                act()
+                if self._computes_until > scheduler.now:
+                    scheduler.at(self._computes_until, call, act)
+                else:
+                    act()
 
 
 def _discard(coro: Coroutine[Any, Any, Any]) -> None:

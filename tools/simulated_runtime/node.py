@@ -195,6 +195,10 @@ class SimulatedNode:
         self._trace(f"stall {seconds}")
         self.process.loop.charge(seconds)
 
+    def compute(self, seconds: float) -> None:
+        """Spends CPU time in the running callback. Unlike a stall, the callback can measure it on its clock."""
+        self.clock.computed_until = self.process.loop.compute(seconds)
+
     def jump_clock(self, milliseconds: int) -> None:
         self._trace(f"clock {milliseconds:+}")
         self.clock.jump(milliseconds)

@@ -124,12 +124,15 @@ class SimulatedClock(Clock):
         self._scheduler = scheduler
         self.offset = offset
         self.wall_error_ms = wall_error_ms
+        self.computed_until = 0.0
+        """Virtual time that the running iteration has reached through `SimulatedNode.compute`."""
 
     def wall_ms(self) -> int:
         return _EPOCH_MS + self.wall_error_ms + int(self._scheduler.now * 1000)
 
     def monotonic(self) -> float:
-        return self._scheduler.now + self.offset
+        now = self._scheduler.now
+        return (now if now > self.computed_until else self.computed_until) + self.offset
 
     def jump(self, milliseconds: int) -> None:
         self.wall_error_ms += milliseconds
