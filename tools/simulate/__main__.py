@@ -20,11 +20,13 @@ from typing import Annotated, Any
 import typer
 
 from tools.simulate.catching import caught_by
+from tools.simulate.flow.mechanisms import MECHANISMS
 from tools.simulate.mutants import MUTANTS
 from tools.simulate.planting import Mutant
 from tools.simulate.run import STORIES, WORKLOADS, WorldOutcome, compose, simulate
 from tools.simulate.shrink import shrink
 from tools.simulate.stories.faults import FaultsStory
+from tools.simulate.stories.flow import FlowStory
 from tools.simulate.workers import results
 from tools.simulate.world import WorldPlan
 from tools.simulated_runtime import Simulation
@@ -105,6 +107,13 @@ def report(outcomes: Sequence[WorldOutcome], stories: Collection[str]) -> Iterat
     checked = sum((outcome.checked for outcome in outcomes), Counter[str]())
     for title, counts in (("happened", done), ("acknowledged", checked)):
         yield f"{title}: {', '.join(f'{name} {count:,}' for name, count in sorted(counts.items())) or 'nothing'}"
+    for mechanism in MECHANISMS.values() if FlowStory.name in stories else ():
+        compared = [outcome for outcome in outcomes if outcome.done[mechanism.compared_event]]
+        active = sum(outcome.done[mechanism.active_event] for outcome in compared)
+        yield (
+            f"{mechanism.name}: active in {active} of the {len(compared)} worlds that compared it, "
+            f"and in {done[mechanism.active_event] - active} others"
+        )
     pairs = {(outcome.plan.story, name) for outcome in outcomes for name in +outcome.checked}
     for story in stories:
         if unchecked := [name for name in WORKLOADS if (story, name) not in pairs]:

@@ -12,6 +12,8 @@ from time import process_time
 from typing import Final
 
 from tools.simulate.cluster import COPY_REFUSED
+from tools.simulate.flow.broker_state import tracked_relays
+from tools.simulate.flow.progress import ProgressCheck
 from tools.simulate.losses import NamedLosses
 from tools.simulate.operators.buckets import BucketStory
 from tools.simulate.operators.maintenance import MaintenanceStory
@@ -19,6 +21,7 @@ from tools.simulate.operators.mistakes import MistakeStory
 from tools.simulate.operators.pauses import PauseStory
 from tools.simulate.operators.repairs import RepairStory
 from tools.simulate.stories.faults import DisklessStory, FaultsStory, FirewallsStory, LimpingStory, MachinesStory
+from tools.simulate.stories.flow import FlowStory
 from tools.simulate.stories.links import LinkStory, MoveStory
 from tools.simulate.stories.restore import RestoreStory
 from tools.simulate.stories.rotations import AddressesStory, SecretStory
@@ -68,6 +71,7 @@ STORIES: Final[dict[str, type[Story]]] = {
         SecretStory,
         AddressesStory,
         ScalingStory,
+        FlowStory,
     )
 }
 WORKLOADS: Final[dict[str, type[Workload]]] = {
@@ -147,7 +151,7 @@ def _simulate_variant(outcome: WorldOutcome, earlier: Story | None) -> Story:
         story, workloads = compose(simulation, outcome.plan, earlier)
         log.info("workloads: %s", ", ".join(workload.name for workload in workloads))
         try:
-            with story.patched():
+            with tracked_relays(), story.patched():
                 simulation.run(_run(story, workloads, outcome), limit=story.limit_seconds)
         except Exception as problem:
             log.exception("the world has failed")
@@ -162,15 +166,19 @@ def _simulate_variant(outcome: WorldOutcome, earlier: Story | None) -> Story:
 
 
 async def _run(story: Story, workloads: list[Workload], outcome: WorldOutcome) -> None:
+    progress = ProgressCheck(story.simulation, story.clusters)
     async with story.background():
         await story.begin()
         await run_all(workload.begin() for workload in workloads)
         running = RunningWorkloads(workloads, story.spawn, NamedLosses(story.simulation))
         await story.play(running)
+        progress.start()
         await running.stop()
         await run_all(_check(workload, running.losses, outcome) for workload in workloads if not workload.needs)
         await run_all(_check(workload, running.losses, outcome) for workload in workloads if workload.needs)
         await story.finish()
+
+    await progress.finish()
     story.stage.cluster.stop()
 
 

@@ -19,6 +19,7 @@ from tools.simulated_runtime import Simulation
 class Story(ABC):
     """`run.py` calls `begin`, starts the workloads, calls `play`, checks the workloads, and calls `finish`.
 
+    The progress check (`flow/progress.py`) runs from the end of `play` until after `finish`.
     Each method raises `AssertionError` for a broken promise.
     """
 
