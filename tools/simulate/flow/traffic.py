@@ -172,12 +172,14 @@ def _add_imports(traffic: FlowTraffic, rng: Random) -> None:
 
 
 def _add_applications(traffic: FlowTraffic, rng: Random) -> None:
+    """Adds a random subset of the applications, because the requests of one can hide a missed wakeup of another."""
     _add_light_clients(traffic, rng)
     traffic.topics["events"] = TrafficTopic(rng.choice([[1], [1, 2]]), partitions=4)
 
-    sends = [(time, _SMALL_BYTES) for time in _arrivals(rng, traffic, per_second=rng.choice([50, 100]))]
-    sends += [(time, _LARGE_BYTES) for time in _periodic(rng, traffic, interval=1.5)]
-    _add_producer(traffic, rng, "mixed", "events", rng.choice(_LIBRARIES), sends)
+    if rng.random() < 0.6:
+        sends = [(time, _SMALL_BYTES) for time in _arrivals(rng, traffic, per_second=rng.choice([50, 100]))]
+        sends += [(time, _LARGE_BYTES) for time in _periodic(rng, traffic, interval=1.5)]
+        _add_producer(traffic, rng, "mixed", "events", rng.choice(_LIBRARIES), sends)
 
     if rng.random() < 0.5:
         sends = [(time, 10_000) for time in _periodic(rng, traffic, interval=1.0)] * rng.choice([10, 40])
