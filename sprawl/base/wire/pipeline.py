@@ -15,6 +15,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
+from sprawl.base.contract.loads import WaitCause
+from sprawl.base.reporting.request_waits import intended_wait
 from sprawl.base.wire.dispatch import (
     Hangup,
     Later,
@@ -28,7 +30,7 @@ from sprawl.base.wire.dispatch import (
 from sprawl.base.wire.memory import RequestMemory
 from sprawl.base.wire.pacing import ProducerPace, pauses_silently
 from sprawl.base.wire.produce_turns import ProduceTurns
-from sprawl.base.wire.produce_window import WindowWriter
+from sprawl.base.wire.produce_window import WindowShare, WindowWriter
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.framing import api_key_of
@@ -57,10 +59,12 @@ class Pipeline:
         "_now",
         "_pace",
         "_sends_soon",
+        "_share",
         "_turns",
         "_waiting_since",
         "_writer",
-        "awaits_turn",
+        "queued_at",
+        "queued_for",
         "received",
         "under_way",
     )
@@ -73,7 +77,9 @@ class Pipeline:
         """Frames of the requests that have not started."""
         self.under_way: list[Pending] = []
         """Started requests, until their answers are sent."""
-        self.awaits_turn = False
+        self.queued_for: WaitCause | None = None
+        """The flow control in whose queue the next request waits, if any."""
+        self.queued_at = 0.0
         self._connection: Connection | None = connection
         """None once the connection is lost."""
         self._memory = memory
@@ -81,6 +87,8 @@ class Pipeline:
         self._now = now
         self._pace: ProducerPace | None = None
         self._writer: WindowWriter | None = None
+        self._share: WindowShare | None = None
+        """The share of the produce window for the next request, while that request waits for a produce turn."""
         self._sends_soon = False
         self._has_backlog = False
         """True if the last read has left requests in the socket."""
@@ -91,6 +99,19 @@ class Pipeline:
     def has_effects_to_come(self) -> bool:
         """Returns True if any remaining request has side effects, rather than just waiting for data."""
         return bool(self.received) or any(pending.request.API_KEY not in _WAITING for pending in self.under_way)
+
+    def oldest_unanswered(self, now: float) -> tuple[Pending | None, float]:
+        """Returns the started request that is furthest past its intended wait, and by how many seconds."""
+        oldest = None
+        longest = 0.0
+        for pending in self.under_way:
+            age = now - pending.started
+            if age <= longest:
+                break
+            if pending.answer is None and (seconds := age - intended_wait(pending.request)) > longest:
+                oldest = pending
+                longest = seconds
+        return oldest, longest
 
     def receive(self, frames: list[Buffer], now: float, *, has_more: bool) -> None:
         """Accepts received frames. `has_more` is True if the read filled its buffer."""
@@ -105,6 +126,9 @@ class Pipeline:
         for frame in self.received:
             self._memory.give_back(len(frame))
         self.received.clear()
+        if self._writer is not None:
+            self._turns.window.cancel_wait(self._writer)
+        self.queued_for = None
 
     def close(self) -> None:
         """Cancels all requests, because the connection is lost."""
@@ -124,7 +148,7 @@ class Pipeline:
         connection, under_way = self._connection, self.under_way
         if connection is None:
             return
-        while self.received and not self.awaits_turn:
+        while self.received and self.queued_for is None:
             api_key = api_key_of(self.received[0])
             is_produce = api_key == _PRODUCE
             may_overlap = not under_way or (is_produce and under_way[-1].served.api_key == _PRODUCE)
@@ -137,7 +161,7 @@ class Pipeline:
             elif self._turns.is_open:
                 self._start_produce(connection)
             else:
-                self.awaits_turn = True
+                self._mark_queued(WaitCause.PRODUCE_TURN)
                 self._turns.wait(self._take_turn)
         connection.pace_reading()
 
@@ -147,32 +171,52 @@ class Pipeline:
         if self._pace is not None:
             self._pace.backlog_intervals = 0
 
-    def _take_turn(self) -> None:
-        self.awaits_turn = False
-        self.start_what_may_start()
+    def _mark_queued(self, reason: WaitCause) -> None:
+        self.queued_for = reason
+        self.queued_at = self._now()
 
-    def _take_window(self) -> None:
+    def _take_turn(self) -> None:
+        self.queued_for = None
+        self.start_what_may_start()
+        if self._share is not None and self.queued_for is None:  # the connection was throttled or closed meanwhile
+            self._turns.window.release(self._share, self._now(), is_sample=False)
+            self._share = None
+
+    def _take_window(self, share: WindowShare) -> None:
+        self._share = share
         self.restart_wait(self._now())
         self._take_turn()
 
     def _start_produce(self, connection: Connection) -> None:
         """Starts the next request, or queues the connection for the produce window."""
-        began, window, context = self._now(), self._turns.window, connection.context
+        began = self._now()
+        window = self._turns.window
+        context = connection.context
         writer = self._writer = self._writer or WindowWriter()
+
+        share = self._share
+        self._share = None
         is_exempt = context.peer is not None or context.waits_for_store or not writer.expects_responses
-        if not is_exempt and not window.admits(writer, len(self.received[0]), began):
-            self.awaits_turn = True
-            window.wait(len(self.received[0]), self._take_window, self._now)
-            return
+        if share is None and not is_exempt:
+            share = window.try_acquire(writer, len(self.received[0]), began)
+            if share is None:
+                self._mark_queued(WaitCause.PRODUCE_WINDOW)
+                window.wait(writer, len(self.received[0]), self._take_window, self._now)
+                return
+
         overlaps = len(self.received) + len(self.under_way) > 1
         pending = self._start_next(connection)
-        cost = self._now() - began
-        self._turns.spend(cost)
+        ended = self._now()
+        self._turns.spend(ended - began)
+
+        if pending is not None and pending.answer is None and not (context.is_closed or context.waits_for_store):
+            pending.admission = share
+        elif share is not None:
+            window.release(share, ended, is_sample=False)
+
         if pending is None or not isinstance(request := pending.request, ProduceRequest):
             return
         writer.expects_responses = request.acks != 0
-        if pending.answer is None and self._connection is not None and not (is_exempt or context.waits_for_store):
-            pending.admission = window.begin(writer, pending.size, began)
         pace = self._pace
         if pace is None:
             is_silent = pauses_silently(context.software_name, context.software_version)
@@ -182,7 +226,7 @@ class Pipeline:
         for topic in request.topic_data:
             batches += len(topic.partition_data)
         self._turns.pacer.starting(pace, began, began - pending.arrival)
-        pace.count(batches, pending.size, cost, overlaps, self._has_backlog)
+        pace.count(batches, pending.size, ended - began, overlaps, self._has_backlog)
 
     def _start_next(self, connection: Connection) -> Pending | None:
         """Returns None if the request has not started."""
@@ -202,6 +246,7 @@ class Pipeline:
             return None
         pending.size = len(frame)
         pending.arrival = self._waiting_since
+        pending.started = self._now()
         self.under_way.append(pending)
         self._follow(connection, pending, pending.outcome)
         if connection.context.mute_seconds:  # the requests behind it must wait, also if it has no answer yet
@@ -293,7 +338,7 @@ class Pipeline:
     def _leave_window(self, pending: Pending, *, is_sample: bool) -> None:
         if (admission := pending.admission) is not None:
             pending.admission = None
-            self._turns.window.end(admission, self._now(), is_sample=is_sample)
+            self._turns.window.release(admission, self._now(), is_sample=is_sample)
 
     def _pause_ms(self, context: RequestContext, pending: Pending) -> int:
         """Returns the producer's pause. A relay gets the negated round time instead, which older brokers ignore."""
