@@ -5,54 +5,22 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable
-from typing import Any
 
 import pytest
 
-from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.reporting.http import MAX_ANSWERS
 from sprawl.broker.quotas.long_requests import LongRequestBudget, WorkKind
-from sprawl.testing.node_http import NodeHttp
 from tests.broker.tiers.world import TieredWorld, tell
 from tests.scenarios.test_erasure_simulated import COMPACTED, produce
 from tests.scenarios.test_undelete_simulated import PLAIN
 from tools.simulate import cluster
 from tools.simulate.clients import TOPIC
+from tools.simulate.http_api import HTTP_SETTINGS, SimulatedHttpExchange, send_request, serving_http
 from tools.simulate.planting import Mutant, planted
-from tools.simulated_runtime import SimulatedRuntime
 
-PORT = 9644
 SEARCH = f"/v1/topics/{TOPIC}/stored-key?keys=YQ==&seconds=3600"
 RECORDS = f"/v1/topics/{TOPIC}/records"
 LONG_POLL = f"/v1/topics/{TOPIC}/partitions/0/records?offset=1&wait_ms=30000"
-
-
-class NodeWithHttp(cluster.OpenNode):
-    def __init__(self, config: BrokerConfig, runtime: SimulatedRuntime, *features: Any, **options: Any) -> None:
-        super().__init__(config, runtime, *features, **options)
-        self.http = NodeHttp(self, config, runtime)
-
-    async def start(self) -> None:
-        await super().start()
-        await self.http.start()
-
-
-class Exchange(asyncio.Protocol):
-    transport: Any
-
-    def __init__(self) -> None:
-        self.received = b""
-        self.closed = asyncio.Event()
-
-    def data_received(self, data: bytes) -> None:
-        self.received += data
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self.closed.set()
-
-    async def response(self) -> tuple[int, str]:
-        await self.closed.wait()
-        return int(self.received.split()[1]), self.received.partition(b"\r\n\r\n")[2].decode()
 
 
 class Scene:
@@ -84,27 +52,17 @@ class Scene:
 
         self._monkeypatch.setattr("sprawl.features.erasure.places.search_disk", search_disk)
 
-    async def send(self, user: str, target: str, body: object = None) -> Exchange:
-        content = "" if body is None else json.dumps(body)
-        headers = f"Host: x\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: {len(content)}"
-        request = f"{'POST' if content else 'GET'} {target} HTTP/1.1\r\n{headers}\r\n\r\n{content}"
+    async def send(self, user: str, target: str, body: object = None) -> SimulatedHttpExchange:
         host = self._hosts[user]
+        return await host.run(send_request(host.runtime, self.entry.name, target, body))
 
-        async def connect() -> Exchange:
-            transport, exchange = await host.runtime.network.connect(Exchange, self.entry.name, PORT)
-            exchange.transport = transport
-            transport.write(request.encode())
-            return exchange
-
-        return await host.run(connect())
-
-    async def response(self, user: str, exchange: Exchange) -> tuple[int, str]:
+    async def response(self, user: str, exchange: SimulatedHttpExchange) -> tuple[int, str]:
         return await self._hosts[user].run(exchange.response())
 
     async def status(self, user: str, target: str, body: object = None) -> int:
         return (await self.response(user, await self.send(user, target, body)))[0]
 
-    async def disconnect(self, user: str, exchanges: list[Exchange]) -> None:
+    async def disconnect(self, user: str, exchanges: list[SimulatedHttpExchange]) -> None:
         async def close() -> None:
             for exchange in exchanges:
                 exchange.transport.close()
@@ -122,9 +80,8 @@ def play(story: Story, monkeypatch: pytest.MonkeyPatch) -> None:
         await scene.start()
         await story(scene)
 
-    monkeypatch.setattr("sprawl.testing.node_http.console_pages", lambda _: {})  # simulated disks lack its files
-    monkeypatch.setattr(cluster, "OpenNode", NodeWithHttp)
-    tell(1, whole, nodes=2, settings={"sprawl.http.listener": f"0.0.0.0:{PORT}"})
+    with serving_http():
+        tell(1, whole, nodes=2, settings=HTTP_SETTINGS)
 
 
 async def searches_stay_within_their_share_and_end_with_their_client(scene: Scene) -> None:

@@ -23,7 +23,7 @@ class ClientRole(StrEnum):
     FLOOD = "flood"
     """Sends more small batches than the broker's CPU can process."""
     BACKFILL = "backfill"
-    """Reads old records as fast as the cluster returns them."""
+    """Reads old records as fast as it can fetch and process them."""
     BULK_SEARCH = "bulk search"
     """Keeps more searches open than a user has slots."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from sprawl.base.wire.client import KafkaClient
 from sprawl_protocol.errors import ErrorCode
@@ -12,6 +13,9 @@ from sprawl_protocol.records import headers
 from tools.simulate.flow.client import API_VERSION, LoadClient, TrafficPeriod
 from tools.simulate.flow.comparison import ClientMeasurement
 from tools.simulate.pairs.users import fetch_request
+
+_BACKFILL_BYTES_PER_SECOND: Final = 12e6
+"""The rate at which the application processes records. It bounds the cost of a world whose reads are cached."""
 
 
 @dataclass
@@ -28,6 +32,7 @@ class BackfillConsumer(LoadClient):
             next_offset, size = await _fetch(client, self.topic, offset, min_bytes=1)
             measurement.record(wanted_at=wanted_at, now=period.elapsed, volume=size)
             offset = next_offset % self.end_offset
+            await period.sleep_until(period.elapsed + size / _BACKFILL_BYTES_PER_SECOND)
 
 
 @dataclass

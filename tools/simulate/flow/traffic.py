@@ -79,9 +79,10 @@ def imports(rng: Random) -> FlowTraffic:
 
 
 def backfills(rng: Random) -> FlowTraffic:
-    """Consumers read records that are neither in memory nor in the page cache."""
-    traffic = _with_slow_disks(rng, seconds=4.0)
-    _add_old_records(traffic)
+    """Consumers read records that have left the broker's memory, either from the page cache or from a slow disk."""
+    is_cached = rng.random() < 0.5
+    traffic = FlowTraffic(seconds=4.0) if is_cached else _with_slow_disks(rng, seconds=4.0)
+    _add_old_records(traffic, is_cached=is_cached)
     for number in range(rng.randint(2, 4)):
         end_offset = traffic.topics["old"].old_batches
         traffic.clients.append(BackfillConsumer(f"backfill-{number}", ClientRole.BACKFILL, "old", end_offset))
@@ -119,7 +120,7 @@ def searches(rng: Random) -> FlowTraffic:
     """One user sends more searches than it has slots, beside a user who sends one at a time."""
     traffic = _with_slow_disks(rng, seconds=4.0)
     traffic.serves_http = True
-    _add_old_records(traffic)
+    _add_old_records(traffic, is_cached=False)
     traffic.clients += [
         SearchingUser("bulk-search", ClientRole.BULK_SEARCH, "old", concurrency=rng.randint(10, 20), pause_seconds=0.0),
         SearchingUser("single-search", ClientRole.APPLICATION, "old", concurrency=1, pause_seconds=0.2),
@@ -147,9 +148,9 @@ def _flood(rng: Random, library: ProducerLibrary, load: float) -> FlowTraffic:
     return traffic
 
 
-def _add_old_records(traffic: FlowTraffic) -> None:
+def _add_old_records(traffic: FlowTraffic, *, is_cached: bool) -> None:
     traffic.topics["old"] = TrafficTopic([1], old_batches=40)
-    traffic.cold_read_share = 1.0
+    traffic.cold_read_share = 0.0 if is_cached else 1.0
 
 
 def _add_imports(traffic: FlowTraffic, rng: Random) -> None:
