@@ -20,7 +20,7 @@ _MAX_IN_FLIGHT: Final = 1_000_000
 """The default of librdkafka. Clients with a lower limit enforce it themselves."""
 
 
-class TrafficPeriod:
+class FlowPeriod:
     """The time in which clients generate load. It starts when it is created."""
 
     def __init__(self, simulation: Simulation, bootstrap: str, seconds: float) -> None:
@@ -62,5 +62,5 @@ class LoadClient(ABC):
     topic: str
 
     @abstractmethod
-    async def run(self, period: TrafficPeriod, measurement: ClientMeasurement) -> None:
+    async def run(self, period: FlowPeriod, measurement: ClientMeasurement) -> None:
         """Sends requests until the period is over, and returns once all have their responses."""

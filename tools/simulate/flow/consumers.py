@@ -10,7 +10,7 @@ from sprawl.base.wire.client import KafkaClient
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FetchResponse
 from sprawl_protocol.records import headers
-from tools.simulate.flow.client import API_VERSION, LoadClient, TrafficPeriod
+from tools.simulate.flow.client import API_VERSION, FlowPeriod, LoadClient
 from tools.simulate.flow.comparison import ClientMeasurement
 from tools.simulate.pairs.users import fetch_request
 
@@ -24,7 +24,7 @@ class BackfillConsumer(LoadClient):
 
     end_offset: int
 
-    async def run(self, period: TrafficPeriod, measurement: ClientMeasurement) -> None:
+    async def run(self, period: FlowPeriod, measurement: ClientMeasurement) -> None:
         client = await period.connect(self.topic, self.name)
         offset = 0
         while not period.is_over:
@@ -41,7 +41,7 @@ class PollingConsumer(LoadClient):
 
     times: Sequence[float]
 
-    async def run(self, period: TrafficPeriod, measurement: ClientMeasurement) -> None:
+    async def run(self, period: FlowPeriod, measurement: ClientMeasurement) -> None:
         client = await period.connect(self.topic, self.name)
         offset = 0
         for wanted_at in self.times:

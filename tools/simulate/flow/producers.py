@@ -24,7 +24,7 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
-from tools.simulate.flow.client import API_VERSION, LoadClient, TrafficPeriod
+from tools.simulate.flow.client import API_VERSION, FlowPeriod, LoadClient
 from tools.simulate.flow.comparison import ClientMeasurement
 
 MAX_REQUEST_BYTES: Final = 1_000_000
@@ -74,7 +74,7 @@ class ScheduledProducer(LoadClient):
     is_rejected: bool = False
     """True if it writes to a topic that does not exist, so that the broker responds immediately."""
 
-    async def run(self, period: TrafficPeriod, measurement: ClientMeasurement) -> None:
+    async def run(self, period: FlowPeriod, measurement: ClientMeasurement) -> None:
         client = await _connect(self, self.library, period)
         topic = _UNKNOWN_TOPIC if self.is_rejected else self.topic
 
@@ -95,7 +95,7 @@ class ImportProducer(LoadClient):
     buffer_bytes: int
     starts_at: float
 
-    async def run(self, period: TrafficPeriod, measurement: ClientMeasurement) -> None:
+    async def run(self, period: FlowPeriod, measurement: ClientMeasurement) -> None:
         await period.sleep_until(self.starts_at)
         client = await _connect(self, self.library, period)
 
@@ -117,15 +117,13 @@ class DisconnectingProducer(LoadClient):
     abandoned_sizes: Sequence[int]
     wait_seconds: float
 
-    async def run(self, period: TrafficPeriod, measurement: ClientMeasurement) -> None:
+    async def run(self, period: FlowPeriod, measurement: ClientMeasurement) -> None:
         async with asyncio.TaskGroup() as tasks:
             for wanted_at in self.times:
                 await period.sleep_until(wanted_at)
                 tasks.create_task(self._write_and_disconnect(wanted_at, period, measurement))
 
-    async def _write_and_disconnect(
-        self, wanted_at: float, period: TrafficPeriod, measurement: ClientMeasurement
-    ) -> None:
+    async def _write_and_disconnect(self, wanted_at: float, period: FlowPeriod, measurement: ClientMeasurement) -> None:
         client = await period.connect(self.topic, self.name)
         await produce(client, self.topic, {0: 1})
         measurement.record(wanted_at=wanted_at, now=period.elapsed, volume=1)
@@ -146,7 +144,7 @@ class _RecordSender:
         client: KafkaClient,
         library: ProducerLibrary,
         topic: str,
-        period: TrafficPeriod,
+        period: FlowPeriod,
         measurement: ClientMeasurement,
         tasks: asyncio.TaskGroup,
     ) -> None:
@@ -232,7 +230,7 @@ async def produce(client: KafkaClient, topic: str, sizes: Mapping[int, int]) -> 
     return response
 
 
-async def _connect(producer: LoadClient, library: ProducerLibrary, period: TrafficPeriod) -> KafkaClient:
+async def _connect(producer: LoadClient, library: ProducerLibrary, period: FlowPeriod) -> KafkaClient:
     """Connects, and identifies the library, because the broker paces only some."""
     client = await period.connect(producer.topic, producer.name)
     await client.request(

@@ -7,7 +7,7 @@ import json
 from dataclasses import dataclass
 from http import HTTPStatus
 
-from tools.simulate.flow.client import LoadClient, TrafficPeriod
+from tools.simulate.flow.client import FlowPeriod, LoadClient
 from tools.simulate.flow.comparison import ClientMeasurement
 from tools.simulate.http_api import send_request
 from tools.simulate.workload import run_all
@@ -20,7 +20,7 @@ class SearchingUser(LoadClient):
     concurrency: int
     pause_seconds: float
 
-    async def run(self, period: TrafficPeriod, measurement: ClientMeasurement) -> None:
+    async def run(self, period: FlowPeriod, measurement: ClientMeasurement) -> None:
         host = period.simulation.node(self.name)
         leader = await period.leader_of(self.topic)
         query = {"order": "oldest", "partitions": [0], "contains": "no record has this text"}

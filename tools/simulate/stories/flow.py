@@ -18,7 +18,7 @@ from sprawl_protocol.messages import (
 )
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.flow.broker_state import running_brokers
-from tools.simulate.flow.client import TrafficPeriod
+from tools.simulate.flow.client import FlowPeriod
 from tools.simulate.flow.comparison import ClientMeasurement, WorseOffError, regressions
 from tools.simulate.flow.cpu_cost import produce_cpu_cost
 from tools.simulate.flow.mechanisms import MECHANISMS
@@ -105,7 +105,7 @@ class FlowStory(Story):
             member.machine.disk.cold_reads = self._traffic.cold_read_share
 
     async def play(self, workloads: RunningWorkloads) -> None:
-        period = TrafficPeriod(self.simulation, _BOOTSTRAP, self._traffic.seconds)
+        period = FlowPeriod(self.simulation, _BOOTSTRAP, self._traffic.seconds)
         self._sample_activity(period)
         if self._traffic.follower_pause_seconds:
             self.spawn(self._pause_follower(period))
@@ -175,7 +175,7 @@ class FlowStory(Story):
             for _ in range(topic.old_batches):
                 await produce(leader, name, {0: OLD_BATCH_BYTES})
 
-    async def _pause_follower(self, period: TrafficPeriod) -> None:
+    async def _pause_follower(self, period: FlowPeriod) -> None:
         host = self._cluster.members[FOLLOWER].machine
         await period.sleep_until(self.choices.rng("follower pause").uniform(0.3, 0.6) * period.seconds)
         host.pause()
@@ -183,7 +183,7 @@ class FlowStory(Story):
         host.resume()
         self.done["follower pause"] += 1
 
-    def _sample_activity(self, period: TrafficPeriod) -> None:
+    def _sample_activity(self, period: FlowPeriod) -> None:
         """Records which mechanisms are active, repeatedly until the period is over."""
         names = MECHANISMS.keys() if self._is_on else {self._mechanism.name}
         for _, broker in running_brokers([self._cluster]):
