@@ -30,6 +30,7 @@ class FlowMechanism:
     name: str
     draw_traffic: traffic.DrawTraffic
     """Draws the clients and the hardware that trigger the mechanism."""
+    traffic_seconds: float = 4.0
     on_settings: Mapping[str, str] = field(default_factory=dict)
     off_settings: Mapping[str, str] = field(default_factory=dict)
     off_patch: Callable[[], AbstractContextManager[object]] = nullcontext
@@ -96,6 +97,7 @@ MECHANISMS: Final = {
         FlowMechanism(
             name="window",
             draw_traffic=traffic.imports,
+            traffic_seconds=5.0,
             off_settings={"sprawl.produce.window.enable": "false"},
             is_active=lambda broker: broker.listeners.turns.window.delayed_requests > 0,
             is_idle=lambda broker: broker.listeners.turns.window.is_idle,
@@ -105,6 +107,7 @@ MECHANISMS: Final = {
         FlowMechanism(
             name="turns",
             draw_traffic=traffic.librdkafka_flood,
+            traffic_seconds=3.0,
             off_patch=lambda: patch.object(produce_turns, "BUDGET_SECONDS", inf),
             is_active=lambda broker: bool(broker.listeners.turns._waiting),
             is_idle=lambda broker: broker.listeners.turns.is_idle,
@@ -113,6 +116,7 @@ MECHANISMS: Final = {
         FlowMechanism(
             name="pacing",
             draw_traffic=traffic.java_flood,
+            traffic_seconds=3.0,
             off_settings={"sprawl.produce.pacing.enable": "false"},
             is_active=lambda broker: not _is_pacer_idle(broker),
             is_idle=_is_pacer_idle,

@@ -66,22 +66,22 @@ class FlowTraffic:
         return _BASE_MARGIN_SECONDS + 2 * MAX_REQUEST_BYTES / self.disk_bytes_per_second
 
 
-DrawTraffic = Callable[[Random], FlowTraffic]
+DrawTraffic = Callable[[Random, float], FlowTraffic]
 
 
-def imports(rng: Random) -> FlowTraffic:
+def imports(rng: Random, seconds: float) -> FlowTraffic:
     """Imports saturate the disks, beside applications of all kinds."""
-    traffic = _with_slow_disks(rng, seconds=5.0)
+    traffic = _with_slow_disks(rng, seconds)
     traffic.follower_pause_seconds = rng.choice([0.0, 0.0, 0.3, 1.0])
     _add_imports(traffic, rng)
     _add_applications(traffic, rng)
     return traffic
 
 
-def backfills(rng: Random) -> FlowTraffic:
+def backfills(rng: Random, seconds: float) -> FlowTraffic:
     """Consumers read records that have left the broker's memory, either from the page cache or from a slow disk."""
     is_cached = rng.random() < 0.5
-    traffic = FlowTraffic(seconds=4.0) if is_cached else _with_slow_disks(rng, seconds=4.0)
+    traffic = FlowTraffic(seconds=seconds) if is_cached else _with_slow_disks(rng, seconds)
     _add_old_records(traffic, is_cached=is_cached)
     for number in range(rng.randint(2, 4)):
         end_offset = traffic.topics["old"].old_batches
@@ -90,14 +90,14 @@ def backfills(rng: Random) -> FlowTraffic:
     return traffic
 
 
-def bulk_transfers(rng: Random) -> FlowTraffic:
+def bulk_transfers(rng: Random, seconds: float) -> FlowTraffic:
     """Either imports or backfills. Together they would trade throughput on the disk, so neither has a fixed share."""
-    return rng.choice([imports, backfills])(rng)
+    return rng.choice([imports, backfills])(rng, seconds)
 
 
-def wal_rotations(rng: Random) -> FlowTraffic:
+def wal_rotations(rng: Random, seconds: float) -> FlowTraffic:
     """Small batches for many partitions fill the WAL, whose rotations flush all these partitions."""
-    traffic = _with_slow_disks(rng, seconds=4.0)
+    traffic = _with_slow_disks(rng, seconds)
     traffic.wal_segment_bytes = rng.choice([1, 2]) << 20
     traffic.topics["wide"] = TrafficTopic([1], partitions=rng.choice([12, 24]))
     times = _arrivals(rng, traffic, per_second=rng.choice([100, 200]))
@@ -106,19 +106,19 @@ def wal_rotations(rng: Random) -> FlowTraffic:
     return traffic
 
 
-def librdkafka_flood(rng: Random) -> FlowTraffic:
+def librdkafka_flood(rng: Random, seconds: float) -> FlowTraffic:
     """Deep pipelines with one request per batch overload the leader's CPU."""
-    return _flood(rng, LIBRDKAFKA, load=rng.choice([1.3, 2.0]))
+    return _flood(rng, seconds, LIBRDKAFKA, load=rng.choice([1.3, 2.0]))
 
 
-def java_flood(rng: Random) -> FlowTraffic:
+def java_flood(rng: Random, seconds: float) -> FlowTraffic:
     """Java producers overload the leader's CPU until their batches grow."""
-    return _flood(rng, JAVA, load=rng.choice([2.0, 4.0]))
+    return _flood(rng, seconds, JAVA, load=rng.choice([2.0, 4.0]))
 
 
-def searches(rng: Random) -> FlowTraffic:
+def searches(rng: Random, seconds: float) -> FlowTraffic:
     """One user sends more searches than it has slots, beside a user who sends one at a time."""
-    traffic = _with_slow_disks(rng, seconds=4.0)
+    traffic = _with_slow_disks(rng, seconds)
     traffic.serves_http = True
     _add_old_records(traffic, is_cached=False)
     traffic.clients += [
@@ -133,9 +133,9 @@ def _with_slow_disks(rng: Random, seconds: float) -> FlowTraffic:
     return FlowTraffic(seconds=seconds, disk_bytes_per_second=rng.choice([8e6, 12e6]))
 
 
-def _flood(rng: Random, library: ProducerLibrary, load: float) -> FlowTraffic:
+def _flood(rng: Random, seconds: float, library: ProducerLibrary, load: float) -> FlowTraffic:
     """Offers `load` times as many records as the leader could process with one record per batch."""
-    traffic = FlowTraffic(seconds=3.0, cpu_seconds_per_batch=rng.choice([0.002, 0.003]))
+    traffic = FlowTraffic(seconds=seconds, cpu_seconds_per_batch=rng.choice([0.002, 0.003]))
     traffic.topics["flood"] = TrafficTopic([1], partitions=rng.choice([2, 4]))
     producers = rng.randint(6, 12)
     for number in range(producers):

@@ -62,7 +62,8 @@ class FlowStory(Story):
 
         self._mechanism = MECHANISMS[name]
         self._is_on = self.earlier is not None
-        self._traffic = choices.with_options(self._mechanism.draw_traffic(choices.rng("traffic")))
+        seconds = choices.option("seconds", self._mechanism.traffic_seconds)
+        self._traffic = choices.with_options(self._mechanism.draw_traffic(choices.rng("traffic"), seconds))
         self._active: set[str] = set()
         self.measurements = [ClientMeasurement(client.name, client.role) for client in self._traffic.clients]
 
