@@ -5,19 +5,10 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
-from math import inf
-from typing import Final
 
-from sprawl.base.wire.client import KafkaClient
 from tools.simulate.clients import PAUSE, ClientLinks
-from tools.simulate.cluster import PORT
 from tools.simulate.flow.comparison import ClientMeasurement, ClientRole
 from tools.simulated_runtime import Simulation
-
-API_VERSION: Final = 12
-"""The last version of Produce and Fetch that identifies topics by name."""
-_MAX_IN_FLIGHT: Final = 1_000_000
-"""The default of librdkafka. Clients with a lower limit enforce it themselves."""
 
 
 class FlowPeriod:
@@ -47,12 +38,6 @@ class FlowPeriod:
         while not (leaders := await links.leaders(topic)):
             await asyncio.sleep(PAUSE)
         return leaders[0]
-
-    async def connect(self, topic: str, client_id: str) -> KafkaClient:
-        """Connects to the topic's leader. Requests have no timeout, because a reconnect could hide a stall."""
-        runtime = self.simulation.driver.runtime
-        client = KafkaClient(runtime, client_id=client_id, timeout=inf, max_in_flight=_MAX_IN_FLIGHT)
-        return await client.connect(await self.leader_of(topic), PORT)
 
 
 @dataclass

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.base.wire.client import KafkaClient
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FetchResponse
 from sprawl_protocol.records import headers
-from tools.simulate.flow.client import API_VERSION, FlowPeriod, LoadClient
+from tools.simulate.flow.client import FlowPeriod, LoadClient
 from tools.simulate.flow.comparison import ClientMeasurement
+from tools.simulate.flow.leader_connection import LeaderConnection
 from tools.simulate.pairs.users import fetch_request
 
 _BACKFILL_BYTES_PER_SECOND: Final = 12e6
@@ -25,7 +25,7 @@ class BackfillConsumer(LoadClient):
     end_offset: int
 
     async def run(self, period: FlowPeriod, measurement: ClientMeasurement) -> None:
-        client = await period.connect(self.topic, self.name)
+        client = await LeaderConnection(period, self.topic).open()
         offset = 0
         while not period.is_over:
             wanted_at = period.elapsed
@@ -42,7 +42,7 @@ class PollingConsumer(LoadClient):
     times: Sequence[float]
 
     async def run(self, period: FlowPeriod, measurement: ClientMeasurement) -> None:
-        client = await period.connect(self.topic, self.name)
+        client = await LeaderConnection(period, self.topic).open()
         offset = 0
         for wanted_at in self.times:
             await period.sleep_until(wanted_at)
@@ -50,13 +50,17 @@ class PollingConsumer(LoadClient):
             measurement.record(wanted_at=wanted_at, now=period.elapsed, volume=size)
 
 
-async def _fetch(client: KafkaClient, topic: str, offset: int, *, min_bytes: int) -> tuple[int, int]:
+async def _fetch(client: LeaderConnection, topic: str, offset: int, *, min_bytes: int) -> tuple[int, int]:
     """Returns the next offset and the number of bytes read."""
     request = fetch_request({(topic, 0): offset})
     request.min_bytes = min_bytes
-    response = await client.request(request, API_VERSION, expect=FetchResponse)
+    response = await client.request(request, _error_codes)
 
     row = response.responses[0].partitions[0]
     assert not row.error_code, f"a fetch from {topic} got {ErrorCode(row.error_code).name}"
     records = row.records or b""
     return max((header.next_offset for _, header in headers(records)), default=offset), len(records)
+
+
+def _error_codes(response: FetchResponse) -> list[int]:
+    return [row.error_code for row in response.responses[0].partitions]

@@ -1,7 +1,7 @@
 """Producers that batch and pipeline their records as librdkafka and the Java client do.
 
-A batch travels as one record of the same size, which saves CPU time. The producers do not retry, so an unexpected error
-or a lost connection fails the world.
+A batch travels as one record of the same size, which saves CPU time. The producers retry only after a leader change,
+so any other unexpected error or a lost connection fails the world.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from functools import lru_cache
 from math import inf
 from typing import Final
 
-from sprawl.base.wire.client import KafkaClient
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     ApiVersionsRequest,
@@ -24,8 +23,9 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
-from tools.simulate.flow.client import API_VERSION, FlowPeriod, LoadClient
+from tools.simulate.flow.client import FlowPeriod, LoadClient
 from tools.simulate.flow.comparison import ClientMeasurement
+from tools.simulate.flow.leader_connection import LeaderConnection
 
 MAX_REQUEST_BYTES: Final = 1_000_000
 _LINGER_SECONDS: Final = 0.005
@@ -124,7 +124,7 @@ class DisconnectingProducer(LoadClient):
                 tasks.create_task(self._write_and_disconnect(wanted_at, period, measurement))
 
     async def _write_and_disconnect(self, wanted_at: float, period: FlowPeriod, measurement: ClientMeasurement) -> None:
-        client = await period.connect(self.topic, self.name)
+        client = await LeaderConnection(period, self.topic).open()
         await produce(client, self.topic, {0: 1})
         measurement.record(wanted_at=wanted_at, now=period.elapsed, volume=1)
 
@@ -141,7 +141,7 @@ class _RecordSender:
 
     def __init__(
         self,
-        client: KafkaClient,
+        client: LeaderConnection,
         library: ProducerLibrary,
         topic: str,
         period: FlowPeriod,
@@ -217,26 +217,29 @@ class _RecordSender:
         self._responded.set()
 
 
-async def produce(client: KafkaClient, topic: str, sizes: Mapping[int, int]) -> ProduceResponse:
+async def produce(client: LeaderConnection, topic: str, sizes: Mapping[int, int]) -> ProduceResponse:
     """Writes one batch of the given size to each partition, with acks=all."""
     batches = [PartitionProduceData(index=partition, records=_batch_of(size)) for partition, size in sizes.items()]
     topic_data = [TopicProduceData(name=topic, partition_data=batches)]
     request = ProduceRequest(acks=-1, timeout_ms=_TIMEOUT_MS, topic_data=topic_data)
-    response = await client.request(request, API_VERSION, expect=ProduceResponse)
+    response = await client.request(request, _error_codes)
 
     expected = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if topic == _UNKNOWN_TOPIC else ErrorCode.NONE
-    for row in response.responses[0].partition_responses:
-        assert row.error_code == expected, f"a write to {topic} got {ErrorCode(row.error_code).name}"
+    for code in _error_codes(response):
+        assert code == expected, f"a write to {topic} got {ErrorCode(code).name}"
     return response
 
 
-async def _connect(producer: LoadClient, library: ProducerLibrary, period: FlowPeriod) -> KafkaClient:
+async def _connect(producer: LoadClient, library: ProducerLibrary, period: FlowPeriod) -> LeaderConnection:
     """Connects, and identifies the library, because the broker paces only some."""
-    client = await period.connect(producer.topic, producer.name)
-    await client.request(
-        ApiVersionsRequest(client_software_name=library.software_name, client_software_version=library.software_version)
+    software = ApiVersionsRequest(
+        client_software_name=library.software_name, client_software_version=library.software_version
     )
-    return client
+    return await LeaderConnection(period, producer.topic, software).open()
+
+
+def _error_codes(response: ProduceResponse) -> list[int]:
+    return [row.error_code for row in response.responses[0].partition_responses]
 
 
 @lru_cache(maxsize=32)

@@ -21,6 +21,7 @@ from tools.simulate.flow.broker_state import running_brokers
 from tools.simulate.flow.client import FlowPeriod
 from tools.simulate.flow.comparison import ClientMeasurement, WorseOffError, regressions
 from tools.simulate.flow.cpu_cost import produce_cpu_cost
+from tools.simulate.flow.leader_connection import LeaderConnection
 from tools.simulate.flow.mechanisms import MECHANISMS
 from tools.simulate.flow.producers import produce
 from tools.simulate.flow.progress import RESPONSE_SECONDS, ProgressError
@@ -170,9 +171,9 @@ class FlowStory(Story):
         await asyncio.sleep(2.0)  # until the followers fetch
 
     async def _write_old_records(self) -> None:
-        links = self.stage.links()
+        period = FlowPeriod(self.simulation, _BOOTSTRAP, seconds=0.0)
         for name, topic in self._traffic.topics.items():
-            leader = await links.to(self._cluster.members[topic.replicas[0]].name)
+            leader = await LeaderConnection(period, name).open()
             for _ in range(topic.old_batches):
                 await produce(leader, name, {0: OLD_BATCH_BYTES})
 
