@@ -15,7 +15,10 @@ from sprawl_protocol.messages import (
     CreatableTopic,
     CreateTopicsRequest,
     CreateTopicsResponse,
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
 )
+from tools.simulate.clients import create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.flow.broker_state import running_brokers
 from tools.simulate.flow.client import FlowPeriod
@@ -23,7 +26,7 @@ from tools.simulate.flow.comparison import ClientMeasurement, WorseOffError, reg
 from tools.simulate.flow.cpu_cost import produce_cpu_cost
 from tools.simulate.flow.leader_connection import LeaderConnection
 from tools.simulate.flow.mechanisms import MECHANISMS
-from tools.simulate.flow.producers import produce
+from tools.simulate.flow.producers import DELETED_TOPIC, produce
 from tools.simulate.flow.progress import RESPONSE_SECONDS, ProgressError
 from tools.simulate.flow.traffic import FOLLOWER, OLD_BATCH_BYTES
 from tools.simulate.http_api import HTTP_SETTINGS, serving_http
@@ -99,6 +102,7 @@ class FlowStory(Story):
                 assert member.up, f"{member.name} does not start: {member.endings or member.life}"
                 await asyncio.sleep(0.1)
 
+        await self._create_and_delete_topic()
         await self._create_topics()
         await self._write_old_records()
 
@@ -153,6 +157,17 @@ class FlowStory(Story):
         """Draws a broker's own settings. Its replica fetches are large enough to keep up with an import."""
         fetch_bytes = self.choices.rng(f"replica fetch size {broker_id}").choice([1, 4]) << 20
         return self.choices.start_settings(broker_id, fixed=_SETTINGS) | {"replica.fetch.max.bytes": str(fetch_bytes)}
+
+    async def _create_and_delete_topic(self) -> None:
+        """Brokers reject a write to a deleted topic immediately, whereas they wait for a topic that never existed."""
+        links = self.stage.links()
+        await create(links, topic=DELETED_TOPIC, partitions=1, replicas=_BROKERS, min_isr=1)
+        await asyncio.sleep(0.5)  # until all brokers have the topic
+
+        client = await links.any()
+        request = DeleteTopicsRequest(topic_names=[DELETED_TOPIC], timeout_ms=2000)
+        response = await client.request(request, version=5, expect=DeleteTopicsResponse)
+        assert not response.responses[0].error_code, response
 
     async def _create_topics(self) -> None:
         topics = []
