@@ -151,7 +151,7 @@ _WAIT_TEXTS: Final = {
     WaitCause.REQUEST_MEMORY: "request memory",
     WaitCause.DISK: "the broker's disk or leader lease",
     WaitCause.REPLICATION: "all in-sync replicas to store its records",
-    WaitCause.REMOTE_STORE: "the object store or the linked cluster",
+    WaitCause.REMOTE_STORE: "the object store (or, for a mirror, its source cluster)",
     WaitCause.LEADER: "the partition leader",
     WaitCause.READ: "records from the disk, the cloud tier or the partition leader",
     WaitCause.OTHER: "the broker to complete it",
@@ -168,7 +168,7 @@ class WaitingRequest(Struct, kw_only=True):
     def __str__(self) -> str:
         request = f"{self.api} request" if self.api else "request"
         client = f"{self.client_id!r} at {self.host}" if self.client_id else self.host
-        return f"{request} from {client} waited {self.seconds:,.0f} s for {_WAIT_TEXTS[self.waits_for]}"
+        return f"{request}, from {client}, has waited {self.seconds:,.0f} s for {_WAIT_TEXTS[self.waits_for]}"
 
 
 class NodeLoad(Struct, kw_only=True):

@@ -20,12 +20,13 @@ _STALL_FIXES: Final[dict[WaitCause, tuple[str, str | None]]] = {
     ),
     WaitCause.PRODUCE_TURN: ("reduce the broker's load", "sprawl-admin hotspots"),
     WaitCause.REQUEST_MEMORY: (
-        "throttle the largest producers, or raise queued.max.request.bytes",
-        f"{_CHECK_LOAD} --clients",
+        "check the broker's log for clients that stopped in the middle of a request. Otherwise, throttle the largest "
+        "producers, or restart the broker with a higher queued.max.request.bytes",
+        None,
     ),
     WaitCause.DISK: ("check the broker's disk with dmesg and iostat, and its connection to the controller", None),
     WaitCause.REPLICATION: ("look for a broker that does not respond or has a slow disk", "sprawl-admin broker list"),
-    WaitCause.REMOTE_STORE: ("check the object store or, for a mirror, its link", "sprawl-admin tier status"),
+    WaitCause.REMOTE_STORE: ("check the broker's log for errors from the object store or the mirror's link", None),
     WaitCause.LEADER: ("look for a broker that is overloaded or does not respond", _CHECK_LOAD),
     WaitCause.READ: ("check the brokers' disks and the object store", None),
     WaitCause.OTHER: (
@@ -100,10 +101,10 @@ def loop_late(watch: WatchedNode) -> Conditions:
 
 @AlertKind("SprawlRequestStalled", Level.CRITICAL, headline="Requests are stalled")
 def request_stalled(watch: WatchedNode) -> Conditions:
-    """A Kafka request has waited for 20 seconds, so clients are about to time out. The alert reports the client and
-    [what the request waits for](monitoring.md#waiting-requests). It resolves once no request has been that old for 30
-    seconds. Long polls, rebalances, paused groups and quotas never raise it."""
+    """A Kafka request has waited for 20 seconds, so clients are about to time out. The alert reports the client, what
+    the request waits for, and the [fix for that cause](monitoring.md#waiting-requests). It resolves once no request has
+    been that old for 30 seconds. Long polls, rebalances, paused groups and quotas never raise it."""
     request = watch.services.listeners.waits.recent_stall(watch.services.runtime.clock.monotonic())
     if request is not None:
         step, command = _STALL_FIXES[request.waits_for]
-        yield ActiveCondition(THIS_NODE, request.seconds, f"one {request}", step, command)
+        yield ActiveCondition(THIS_NODE, request.seconds, f"the oldest {request}", step, command)

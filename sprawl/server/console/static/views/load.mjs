@@ -82,7 +82,7 @@ export function Load({ broker, clients = false }) {
             Broker ${load.node} is overloaded${load.attribution?.limit === "disk" ? " by a saturated disk" : ""}. Clients see higher latencies than these, because requests queue before the broker reads them.
           </p>`)}
           ${loads.filter((load) => load.oldest_request?.seconds >= 1).map(({ node, oldest_request: request }) => html`<p class="below">
-            Broker ${node}: the oldest request, from <${Name}>${request.client_id || request.host}<//>, waited ${whole(request.seconds)} s (${request.waits_for}).
+            <${Badge} tone="warn">waiting ${whole(request.seconds)} s<//> The oldest ${request.api} request on broker ${node}, from <${Name}>${request.client_id || request.host}<//>, has no response yet. Cause: ${request.waits_for.replace("-", " ")}.
           </p>`)}
           ${loads.filter((load) => load.unknown).map((load) => html`<p class="below muted">Broker ${load.node} ${visible(load.unknown)}.</p>`)}
           <${NotCompiled} nodes=${loads.filter((load) => load.compiled === false).map((load) => load.node)} />`}
