@@ -197,6 +197,8 @@ class SimulatedDisk:
         """Collects these seconds while a thread works, because they do not delay the event loop."""
         self.evicted: set[str] = set()
         """Files whose last block is not in the page cache, so that an append blocks the event loop for a read."""
+        self.cold_prefix = ""
+        """Files whose path has another prefix are always in the page cache."""
         self.cold_reads = 0.05
         """Share of reads that the page cache can't answer."""
         self.tearing = 0.5
@@ -263,8 +265,8 @@ class SimulatedDisk:
         self._queue_ends_at = max(self._queue_ends_at, now) + size / self.bytes_per_second
         return self._queue_ends_at - now
 
-    def is_cold(self) -> bool:
-        return self._rng.random() < self.cold_reads
+    def is_cold(self, path: str) -> bool:
+        return self._rng.random() < self.cold_reads and path.startswith(self.cold_prefix)
 
     def take_space(self, size: int, path: str) -> None:
         if self.used + size > self.capacity:

@@ -90,7 +90,7 @@ class SimulatedFile:
         self._check()
         if offset >= len(self._inode.data) or size <= 0:
             return b""
-        if self._process.node.disk.is_cold():
+        if self._process.node.disk.is_cold(self._path):
             return None
         self._process.node.disk.fail_read(self._path)
         return self._inode.data[offset : offset + size]

@@ -30,7 +30,7 @@ from tools.simulate.flow.comparison import ClientMeasurement
 MAX_REQUEST_BYTES: Final = 1_000_000
 _LINGER_SECONDS: Final = 0.005
 _TIMEOUT_MS: Final = 30_000
-_UNKNOWN_TOPIC: Final = "deleted"
+DELETED_TOPIC: Final = "deleted"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,11 +72,11 @@ class ScheduledProducer(LoadClient):
     library: ProducerLibrary
     records: Sequence[PlannedRecord]
     is_rejected: bool = False
-    """True if it writes to a topic that does not exist, so that the broker responds immediately."""
+    """True if it writes to a deleted topic, so that the broker responds immediately."""
 
     async def run(self, period: FlowPeriod, measurement: ClientMeasurement) -> None:
         client = await _connect(self, self.library, period)
-        topic = _UNKNOWN_TOPIC if self.is_rejected else self.topic
+        topic = DELETED_TOPIC if self.is_rejected else self.topic
 
         async with asyncio.TaskGroup() as tasks:
             sender = _RecordSender(client, self.library, topic, period, measurement, tasks)
@@ -224,7 +224,7 @@ async def produce(client: KafkaClient, topic: str, sizes: Mapping[int, int]) -> 
     request = ProduceRequest(acks=-1, timeout_ms=_TIMEOUT_MS, topic_data=topic_data)
     response = await client.request(request, API_VERSION, expect=ProduceResponse)
 
-    expected = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if topic == _UNKNOWN_TOPIC else ErrorCode.NONE
+    expected = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if topic == DELETED_TOPIC else ErrorCode.NONE
     for row in response.responses[0].partition_responses:
         assert row.error_code == expected, f"a write to {topic} got {ErrorCode(row.error_code).name}"
     return response

@@ -28,6 +28,8 @@ from tools.simulate.flow.producers import (
 from tools.simulate.flow.searches import SearchingUser
 
 FOLLOWER: Final = 3
+OLD_TOPIC: Final = "old"
+"""Only this topic can miss the page cache, because the records of all others are seconds old."""
 OLD_BATCH_BYTES: Final = 100_000
 _SMALL_BYTES: Final = 100
 _LARGE_BYTES: Final = 300_000
@@ -84,8 +86,8 @@ def backfills(rng: Random, seconds: float) -> FlowTraffic:
     traffic = FlowTraffic(seconds=seconds) if is_cached else _with_slow_disks(rng, seconds)
     _add_old_records(traffic, is_cached=is_cached)
     for number in range(rng.randint(2, 4)):
-        end_offset = traffic.topics["old"].old_batches
-        traffic.clients.append(BackfillConsumer(f"backfill-{number}", ClientRole.BACKFILL, "old", end_offset))
+        end_offset = traffic.topics[OLD_TOPIC].old_batches
+        traffic.clients.append(BackfillConsumer(f"backfill-{number}", ClientRole.BACKFILL, OLD_TOPIC, end_offset))
     _add_applications(traffic, rng)
     return traffic
 
@@ -122,8 +124,10 @@ def searches(rng: Random, seconds: float) -> FlowTraffic:
     traffic.serves_http = True
     _add_old_records(traffic, is_cached=False)
     traffic.clients += [
-        SearchingUser("bulk-search", ClientRole.BULK_SEARCH, "old", concurrency=rng.randint(10, 20), pause_seconds=0.0),
-        SearchingUser("single-search", ClientRole.APPLICATION, "old", concurrency=1, pause_seconds=0.2),
+        SearchingUser(
+            "bulk-search", ClientRole.BULK_SEARCH, OLD_TOPIC, concurrency=rng.randint(10, 20), pause_seconds=0.0
+        ),
+        SearchingUser("single-search", ClientRole.APPLICATION, OLD_TOPIC, concurrency=1, pause_seconds=0.2),
     ]
     _add_light_clients(traffic, rng)
     return traffic
@@ -149,7 +153,7 @@ def _flood(rng: Random, seconds: float, library: ProducerLibrary, load: float) -
 
 
 def _add_old_records(traffic: FlowTraffic, *, is_cached: bool) -> None:
-    traffic.topics["old"] = TrafficTopic([1], old_batches=40)
+    traffic.topics[OLD_TOPIC] = TrafficTopic([1], old_batches=40)
     traffic.cold_read_share = 0.0 if is_cached else 1.0
 
 

@@ -15,16 +15,18 @@ from sprawl_protocol.messages import (
     CreatableTopic,
     CreateTopicsRequest,
     CreateTopicsResponse,
+    DeleteTopicsRequest,
+    DeleteTopicsResponse,
 )
-from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.cluster import DIRECTORY, SimulatedCluster
 from tools.simulate.flow.broker_state import running_brokers
 from tools.simulate.flow.client import FlowPeriod
 from tools.simulate.flow.comparison import ClientMeasurement, WorseOffError, regressions
 from tools.simulate.flow.cpu_cost import produce_cpu_cost
 from tools.simulate.flow.mechanisms import MECHANISMS
-from tools.simulate.flow.producers import produce
+from tools.simulate.flow.producers import DELETED_TOPIC, produce
 from tools.simulate.flow.progress import RESPONSE_SECONDS, ProgressError
-from tools.simulate.flow.traffic import FOLLOWER, OLD_BATCH_BYTES
+from tools.simulate.flow.traffic import FOLLOWER, OLD_BATCH_BYTES, OLD_TOPIC
 from tools.simulate.http_api import HTTP_SETTINGS, serving_http
 from tools.simulate.links import names_of
 from tools.simulate.paces import ClientPace
@@ -104,6 +106,7 @@ class FlowStory(Story):
         for member in self._cluster.members.values():
             member.machine.disk.bytes_per_second = self._traffic.disk_bytes_per_second
             member.machine.disk.cold_reads = self._traffic.cold_read_share
+            member.machine.disk.cold_prefix = f"{DIRECTORY}/{OLD_TOPIC}-"
 
     async def play(self, workloads: RunningWorkloads) -> None:
         period = FlowPeriod(self.simulation, _BOOTSTRAP, self._traffic.seconds)
@@ -154,7 +157,7 @@ class FlowStory(Story):
         return self.choices.start_settings(broker_id, fixed=_SETTINGS) | {"replica.fetch.max.bytes": str(fetch_bytes)}
 
     async def _create_topics(self) -> None:
-        topics = []
+        topics = [CreatableTopic(name=DELETED_TOPIC, num_partitions=1, replication_factor=1)]
         for name, topic in self._traffic.topics.items():
             log.info("topic %s: %s", name, topic)
             assignments = [
@@ -167,6 +170,11 @@ class FlowStory(Story):
         request = CreateTopicsRequest(topics=topics, timeout_ms=2000)
         response = await client.request(request, expect=CreateTopicsResponse)
         assert not any(topic.error_code for topic in response.topics), response
+
+        # For a topic that never existed, every broker but the controller would first wait for newer metadata.
+        deletion = DeleteTopicsRequest(topic_names=[DELETED_TOPIC], timeout_ms=2000)
+        deleted = await client.request(deletion, version=5, expect=DeleteTopicsResponse)
+        assert not deleted.responses[0].error_code, deleted
         await asyncio.sleep(2.0)  # until the followers fetch
 
     async def _write_old_records(self) -> None:
