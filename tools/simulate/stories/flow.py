@@ -18,8 +18,7 @@ from sprawl_protocol.messages import (
     DeleteTopicsRequest,
     DeleteTopicsResponse,
 )
-from tools.simulate.clients import create
-from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.cluster import DIRECTORY, SimulatedCluster
 from tools.simulate.flow.broker_state import running_brokers
 from tools.simulate.flow.client import FlowPeriod
 from tools.simulate.flow.comparison import ClientMeasurement, WorseOffError, regressions
@@ -28,7 +27,7 @@ from tools.simulate.flow.leader_connection import LeaderConnection
 from tools.simulate.flow.mechanisms import MECHANISMS
 from tools.simulate.flow.producers import DELETED_TOPIC, produce
 from tools.simulate.flow.progress import RESPONSE_SECONDS, ProgressError
-from tools.simulate.flow.traffic import FOLLOWER, OLD_BATCH_BYTES
+from tools.simulate.flow.traffic import FOLLOWER, OLD_BATCH_BYTES, OLD_TOPIC
 from tools.simulate.http_api import HTTP_SETTINGS, serving_http
 from tools.simulate.links import names_of
 from tools.simulate.paces import ClientPace
@@ -102,13 +101,13 @@ class FlowStory(Story):
                 assert member.up, f"{member.name} does not start: {member.endings or member.life}"
                 await asyncio.sleep(0.1)
 
-        await self._create_and_delete_topic()
         await self._create_topics()
         await self._write_old_records()
 
         for member in self._cluster.members.values():
             member.machine.disk.bytes_per_second = self._traffic.disk_bytes_per_second
             member.machine.disk.cold_reads = self._traffic.cold_read_share
+            member.machine.disk.cold_prefix = f"{DIRECTORY}/{OLD_TOPIC}-"
 
     async def play(self, workloads: RunningWorkloads) -> None:
         period = FlowPeriod(self.simulation, _BOOTSTRAP, self._traffic.seconds)
@@ -158,19 +157,8 @@ class FlowStory(Story):
         fetch_bytes = self.choices.rng(f"replica fetch size {broker_id}").choice([1, 4]) << 20
         return self.choices.start_settings(broker_id, fixed=_SETTINGS) | {"replica.fetch.max.bytes": str(fetch_bytes)}
 
-    async def _create_and_delete_topic(self) -> None:
-        """Brokers reject a write to a deleted topic immediately, whereas they wait for a topic that never existed."""
-        links = self.stage.links()
-        await create(links, topic=DELETED_TOPIC, partitions=1, replicas=_BROKERS, min_isr=1)
-        await asyncio.sleep(0.5)  # until all brokers have the topic
-
-        client = await links.any()
-        request = DeleteTopicsRequest(topic_names=[DELETED_TOPIC], timeout_ms=2000)
-        response = await client.request(request, version=5, expect=DeleteTopicsResponse)
-        assert not response.responses[0].error_code, response
-
     async def _create_topics(self) -> None:
-        topics = []
+        topics = [CreatableTopic(name=DELETED_TOPIC, num_partitions=1, replication_factor=1)]
         for name, topic in self._traffic.topics.items():
             log.info("topic %s: %s", name, topic)
             assignments = [
@@ -183,6 +171,11 @@ class FlowStory(Story):
         request = CreateTopicsRequest(topics=topics, timeout_ms=2000)
         response = await client.request(request, expect=CreateTopicsResponse)
         assert not any(topic.error_code for topic in response.topics), response
+
+        # For a topic that never existed, every broker but the controller would first wait for newer metadata.
+        deletion = DeleteTopicsRequest(topic_names=[DELETED_TOPIC], timeout_ms=2000)
+        deleted = await client.request(deletion, version=5, expect=DeleteTopicsResponse)
+        assert not deleted.responses[0].error_code, deleted
         await asyncio.sleep(2.0)  # until the followers fetch
 
     async def _write_old_records(self) -> None:
