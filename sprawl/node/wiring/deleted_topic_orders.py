@@ -61,7 +61,6 @@ from sprawl.cluster.metadata.deleted_topics import (
     remove_marker,
 )
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
-from sprawl.cluster.metadata.metadata_map import all_map_entries
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -95,10 +94,10 @@ class DeletedTopicOrders:
         self._tier_bytes = tier_bytes
         self._attempts: set[str] = set()
         """Undeletions that run on this node."""
-        self._idle_entries: object = None
-        """The notes that `_tend` has gone through last, unless one had a mark."""
+        self._idle_version: tuple[int, int] | None = None
+        """The controller epoch and committed `maps_version` of the last scan, unless it found an undelete attempt."""
         self._earliest_ms = 0
-        """Time of the earliest deletion in them."""
+        """Time of the earliest deletion in that scan."""
 
     async def describe(self, requester: Requester, _: NoQuery) -> KeptTopics:
         """Returns the deleted topics that the requester may see, the newest first, and the silent nodes."""
@@ -292,12 +291,13 @@ class DeletedTopicOrders:
     async def _tend(self) -> None:
         """Purges topics whose time is over, and removes the marks of failed attempts. Raises `ApiError`."""
         image = self._quorum.proposed
+        version = (self._quorum.epoch, self._quorum.image.maps_version)
         if (older := brokers_without(image, Capability.UNDELETE)) and give_up_all(image, older[0]):
             await self._controller.commit(lambda context: give_up_all(context.image, older[0]))
         oldest_ms = (
             self._runtime.clock.expiry_ms() - self._controller.context().broker.sprawl_deleted_topic_retention_ms
         )
-        if all_map_entries(image) is self._idle_entries and oldest_ms < self._earliest_ms:
+        if version == self._idle_version and oldest_ms < self._earliest_ms:
             return
         all_deleted = [deleted async for deleted in cooperatively(deleted_topics(image))]
         self._earliest_ms = min((deleted.deleted_ms for deleted in all_deleted), default=0)
@@ -309,7 +309,7 @@ class DeletedTopicOrders:
             elif deleted.deleted_ms <= oldest_ms or number < len(all_deleted) - _MAX_KEPT:
                 await self._controller.commit(partial(_purge, deleted.id))
                 log.info("topic %s: can no longer be undeleted", deleted.name)
-        self._idle_entries = None if any(deleted.returning for deleted in all_deleted) else all_map_entries(image)
+        self._idle_version = None if any(deleted.returning for deleted in all_deleted) else version
 
 
 def _holdings(logs: Mapping[int, Mapping[UUID, Sequence[KeptLog]]], topic_id: UUID) -> Holdings:
