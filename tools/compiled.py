@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 MODULES: Final = """
     sprawl.broker.any_node.fetch
     sprawl.broker.any_node.fetch_turns
+    sprawl.broker.any_node.former_leader
     sprawl.broker.any_node.leader_sessions
     sprawl.broker.any_node.produce
     sprawl.broker.any_node.relay
@@ -51,6 +52,7 @@ MODULES: Final = """
     sprawl.broker.partitions.fetcher
     sprawl.broker.partitions.followed
     sprawl.broker.partitions.insync
+    sprawl.broker.partitions.leader_moves
     sprawl.broker.partitions.open_partitions
     sprawl.broker.partitions.partition
     sprawl.broker.partitions.rejected_batches

@@ -9,6 +9,7 @@ import asyncio
 import itertools
 import logging
 import math
+from asyncio.tasks import sleep
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -38,6 +39,12 @@ if TYPE_CHECKING:
 log = logging.getLogger("sprawl.node.listeners")
 
 WILDCARDS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - recognised, not bound to
+
+_STOP_FORWARDING_SECONDS: Final = 7.0
+"""Maximum time for which a stopping broker waits for acks=0 producers. kafka-go refreshes its metadata within 6 s."""
+_ACTIVE_SECONDS: Final = 1.5
+"""Idle time after which such a producer counts as gone. kafka-go sends an incomplete batch after 1 s."""
+_ACTIVITY_POLL_SECONDS: Final = 0.1
 
 
 class Listeners:
@@ -128,6 +135,22 @@ class Listeners:
         """Call this when a credential may have been withdrawn."""
         for listener in self._listeners:
             await listener.end_revoked_sessions()
+
+    async def release_producers(self, forwarding_seconds: float) -> None:
+        """Disconnects the producers of a stopping broker so that they lose no records.
+
+        A producer with acks=0 first gets a few seconds to find the new leaders. With `sprawl.routing=any` it never
+        leaves by itself, because all leaders have the same address.
+        """
+        direct = [listener for listener in self._listeners if listener.name not in self._config.any_node_listeners]
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + min(forwarding_seconds, _STOP_FORWARDING_SECONDS)
+        while loop.time() < deadline:
+            if not any(listener.has_unacknowledged_producers(_ACTIVE_SECONDS) for listener in direct):
+                break
+            await sleep(_ACTIVITY_POLL_SECONDS)
+
+        await asyncio.gather(*(listener.disconnect_producers() for listener in self._listeners))
 
     def drain(self) -> None:
         """Stops reading requests. Requests that have arrived are still answered."""

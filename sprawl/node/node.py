@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
@@ -29,7 +29,6 @@ from sprawl.base.config.identity import (
 from sprawl.base.config.topics import Durability
 from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.contract.manifests import FeatureManifest
-from sprawl.base.contract.nodes import HANDOVER_SECONDS
 from sprawl.base.reporting.fullness import UsedCapacity
 from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime import Runtime, SmallState
@@ -490,12 +489,15 @@ class BrokerNode:
         await asyncio.gather(*handing_over, membership.stop(), services.witnesses.show_before_stop())
 
     async def _hand_over(self, services: Services) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(HANDOVER_SECONDS):
-                await services.records.partitions.hand_over(
-                    [(partition.topic_id, partition.index) for partition in services.records.partitions]
-                )
+        partitions = services.records.partitions
+        await partitions.hand_over((partition.topic_id, partition.index) for partition in partitions)
         await services.records.lifecycle.leave(self._config.drain_seconds)
+
+        has_successors = any(
+            broker.active and broker.id != services.identity.node_id for broker in services.image().brokers.values()
+        )
+        if has_successors and not self._failure.done():
+            await self._listeners.release_producers(partitions.moves.handed_over.seconds)
 
     async def _drain(self, logs: LogManager) -> None:
         self._listeners.drain()

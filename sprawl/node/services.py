@@ -76,7 +76,7 @@ class Services(NodeParts):
     def __post_init__(self) -> None:
         super().__post_init__()
         hooks = self.hooks = FeatureHooks()
-        metadata = self.metadata = MetadataFeature(self, later=self)
+        metadata = self.metadata = MetadataFeature(self)
         tiers = self.tiers = TiersFeature(self, metadata, hooks.unwritten, later=self)
         records = self.records = RecordsFeature(self, metadata, tiers, hooks.unwritten)
         witnesses = self.witnesses = StampsFeature(self, metadata)
@@ -158,6 +158,8 @@ class Services(NodeParts):
             if any_node:
                 for feature in self.features:
                     found.update(feature.any_node_routes(forwarder))
+            else:
+                found.update(self.records.direct_routes(forwarder))
             return found
 
         all_are_any = all(endpoint.name in any_node_listeners for endpoint in self.config.endpoints)

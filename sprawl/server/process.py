@@ -54,8 +54,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("sprawl.server.process")
 
-_STOP_GRACE: Final = 15.0
-"""Seconds beyond the drain, for closing files."""
+_STOP_GRACE: Final = 19.0
+"""Seconds beyond `sprawl.shutdown.timeout.ms`, for uploads, forwarding and closing files. The chart allows 20."""
 
 
 _SWITCH_INTERVAL: Final = 0.0005

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("sprawl.testing.member")
 R = TypeVar("R")
 
-_STOP_GRACE: Final = 10.0
+_STOP_GRACE: Final = 20.0
 """Seconds beyond the drain before waiting for a thread ends."""
 
 

@@ -212,7 +212,8 @@ class BrokerConfig(
     sprawl_shutdown_timeout_ms: int = setting(
         INT,
         5000,
-        "Maximum time, in ms, that a stopping broker spends on handing over its partitions and completing requests.",
+        "Maximum time, in ms, that a stopping broker spends on handing over its partitions and completing requests. "
+        "Forwarding for producers that cannot retry adds up to 8 s.",
         at_least(0),
     )
 
@@ -226,6 +227,14 @@ class BrokerConfig(
         True,
         "Throttles producers that send small batches while the broker has a persistent request backlog, so that they "
         "build larger batches.",
+        dynamic=True,
+    )
+    sprawl_produce_forwarding_ms: int = setting(
+        INT,
+        330_000,
+        "Time, in ms, for which a broker that has handed over a partition forwards the batches of producers that "
+        "cannot retry safely. It should exceed their `metadata.max.age.ms`. 0 turns forwarding off.",
+        at_least(0),
         dynamic=True,
     )
     sprawl_produce_window_enable: bool = setting(

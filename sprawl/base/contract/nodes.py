@@ -11,8 +11,12 @@ from msgspec import Struct
 from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
 from sprawl.base.contract.topics import OneTopic
 
-HANDOVER_SECONDS: Final = 1.0
-"""Time for replicating all records of the old leader."""
+DRAIN_SECONDS: Final = 1.5
+"""Time in which a leader must commit its appended batches before a planned transfer."""
+HANDOVER_SECONDS: Final = DRAIN_SECONDS + 0.5
+"""Time for which the controller waits for the leader's response."""
+HOLD_SECONDS: Final = HANDOVER_SECONDS + 0.5
+"""Maximum time for which that leader holds new batches."""
 LEAVE_FILE: Final = "leave"
 """`sprawl prepare-stop --leave` keeps this file in the data directory while it runs."""
 CHART_DEFAULTS_PAGE: Final = "/defaultsz"
@@ -54,8 +58,10 @@ class UnreachableBrokers(Struct):
     unreachable: list[int]
 
 
-HANDOVER: Final = NodeCall[HandedPartitions, None]("hand-over", seconds=HANDOVER_SECONDS, channel="hand-over")
-"""Tells a leader to hand over its partitions."""
+HANDOVER: Final = NodeCall[HandedPartitions, HandedPartitions | None](
+    "hand-over", seconds=HANDOVER_SECONDS, channel="hand-over"
+)
+"""Asks a leader to drain partitions. Returns those that it could not drain in time, if any."""
 RESERVE_NODE_IDS: Final = NodeCall[WantedNodeIds, int]("reserve-node-ids")
 """Returns the first id for a joining machine."""
 PROBE: Final = NodeCall[PaddedProbe, PaddedProbe]("probe", seconds=2, channel="probe", needs_metadata=False)

@@ -16,10 +16,12 @@ from sprawl.base.config.listeners import address
 from sprawl.base.contract.loads import WaitCause, WaitingRequest
 from sprawl.base.reporting.client_harm import Validity
 from sprawl.base.reporting.logs import LogLimiter
+from sprawl.base.runtime.resets import reset_connection
 from sprawl.base.security.access import Principal
 from sprawl.base.security.logins import ConnectionLogin, LoginPhase
 from sprawl.base.wire.admission import ConnectionLimits
 from sprawl.base.wire.dispatch import Dispatcher, Hangup, Pending, dispatch_token
+from sprawl.base.wire.idle_close import close_between_requests
 from sprawl.base.wire.memory import AnswerMemory, ArrivingRequest, Progress, RequestMemory, UnreadAnswers
 from sprawl.base.wire.pipeline import Pipeline
 from sprawl.base.wire.produce_turns import ProduceTurns
@@ -58,6 +60,7 @@ class Connection(asyncio.BufferedProtocol):
         "_ended",
         "_gate",
         "_held",
+        "_idle_close",
         "_last_activity",
         "_limits",
         "_limits_after_login",
@@ -148,6 +151,7 @@ class Connection(asyncio.BufferedProtocol):
         """The client sends no more."""
         self._held = False
         self._starting_tls: asyncio.Task[None] | None = None
+        self._idle_close: asyncio.Task[None] | None = None
         self._muted: asyncio.TimerHandle | None = None
         self._muted_until = 0.0
         self._last_activity = now()
@@ -234,6 +238,7 @@ class Connection(asyncio.BufferedProtocol):
         self._arriving.granted = self.pace_reading
         self.context.start_tls = self._start_tls
         self.context.takes_files = self._take_files
+        self.context.close_when_idle = self.close_when_idle
         peer = transport.get_extra_info("peername")
         if peer and self.client_host == "unknown":  # a PROXY header goes first
             self.set_client(str(peer[0]), int(peer[1]))
@@ -288,6 +293,10 @@ class Connection(asyncio.BufferedProtocol):
         self.context.relayed = None
         self._arriving.granted = None
         self.context.start_tls = self.context.takes_files = None
+        self.context.close_when_idle = None
+        if self._idle_close is not None:
+            self._idle_close.cancel()
+            self._idle_close = None
         if self.context.login is not None:
             self.context.login.forget_connection()
         self._arriving.release()
@@ -360,6 +369,24 @@ class Connection(asyncio.BufferedProtocol):
         self._pipeline.drop_received()
         if self._pipeline.under_way:
             self.pace_reading()
+        else:
+            self.close()
+
+    def idle_seconds(self) -> float:
+        """Returns the time since the last request or response, or 0 while one is in progress."""
+        is_busy = self._pipeline.under_way or self._pipeline.received or self._reader.arrived or self.reading_paused
+        return 0.0 if is_busy else self._now() - self._last_activity
+
+    def close_when_idle(self) -> asyncio.Task[None]:
+        """Starts an attempt to close between two requests, unless one is in progress."""
+        if self._idle_close is None or self._idle_close.done():
+            self._idle_close = asyncio.create_task(close_between_requests(self), name=f"close {self}")
+        return self._idle_close
+
+    def close_idle(self) -> None:
+        """Closes an idle connection. An acks=0 client gets a reset, because a write would succeed after a FIN."""
+        if self._transport is not None and self.context.sends_unacknowledged:
+            reset_connection(self._transport)
         else:
             self.close()
 

@@ -80,6 +80,12 @@ class RequestContext:
     """Connections only: callbacks for the end of the connection."""
     producer: Any = None
     """Connections only: state of the records that the client produces."""
+    is_idempotent: bool | None = None
+    """Connections only: whether the producer's batches have sequence numbers. None until it has sent one."""
+    sends_unacknowledged: bool = False
+    """Connections only: True once the client has produced with acks=0."""
+    close_when_idle: Callable[[], object] | None = None
+    """Connections only: closes the connection between two requests (`idle_close.py`)."""
     waits_for_store: bool = False
     """Connections only: True if the latest produce request is committed by an object store or another cluster."""
     consumer: Any = None

@@ -140,6 +140,21 @@ class KafkaListener:
         async for connection in cooperatively(list(self._connections)):
             connection.end_if_revoked()
 
+    def has_unacknowledged_producers(self, within_seconds: float) -> bool:
+        """Returns True if a client that produces with acks=0 was active within the given time."""
+        return any(
+            connection.context.sends_unacknowledged and connection.idle_seconds() < within_seconds
+            for connection in self._connections
+        )
+
+    async def disconnect_producers(self) -> None:
+        """Accepts no further connections, and closes those of non-idempotent producers between two requests."""
+        if self._listener is not None:
+            self._listener.close()
+        producers = [connection for connection in self._connections if connection.context.is_idempotent is False]
+        if producers:
+            await asyncio.wait([connection.close_when_idle() for connection in producers])
+
     def drain(self) -> None:
         """Accepts no further connections and requests. Each connection closes once its last response is sent."""
         if self._listener is not None:

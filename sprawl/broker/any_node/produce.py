@@ -1,8 +1,8 @@
 """Handles Produce with `sprawl.routing=any`, by forwarding batches to their leaders without parsing the records.
 
 The batches of one connection for one partition form a queue. They are in flight to only one broker at a time, so a
-batch for a new leader waits until the former leader has responded. A batch is retried if it was definitely not sent, or
-if it is idempotent. If the client must retry a batch, it must also retry those queued after it.
+batch for a new leader waits until the former leader has responded. A batch is retried if it was definitely not
+appended, or if it is idempotent. If the client must retry a batch, it must also retry those queued after it.
 
 Responses are sent in order, so a waiting batch delays the client's other partitions. A queue therefore waits for a
 leader only once, and briefly. After that, it rejects each batch immediately until a leader has responded.
@@ -22,6 +22,8 @@ from sprawl.base.wire.dispatch import Hangup, Later, Outcome, RequestContext, lo
 from sprawl.broker.any_node.relay import NodeRelays
 from sprawl.broker.handlers.forwarder import LEADER_SECONDS, MOVED, NOBODY, RETRY_PAUSE, Forwarder
 from sprawl.broker.handlers.produce import is_repeatable
+from sprawl.broker.partitions.leader_moves import LeaderMoves, RecentPartitions, partition_key
+from sprawl.broker.pending.produce_answer import NOT_APPENDED
 from sprawl.broker.routing.leader_hints import LeaderHints
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -35,8 +37,8 @@ from sprawl_protocol.messages import (
 
 _TIMEOUT_MARGIN: Final = 5.0
 _SHORTEST_TIMEOUT: Final = 0.1
-_UNACKNOWLEDGED_SECONDS: Final = 3.0
-"""Replaces `LEADER_SECONDS` with acks=0, because the client does not send such a batch again."""
+NO_RETRY_SECONDS: Final = 3.0
+"""Replaces `LEADER_SECONDS` for a client that does not send a rejected batch again, as with acks=0."""
 _IN_FLIGHT_SECONDS: Final = 0.05
 """A batch that arrives so soon after a refusal was sent before the client knew of it. Clients retry after 0.1 s."""
 _FOLLOWING_SECONDS: Final = 1.0
@@ -71,12 +73,20 @@ class _PartitionLine:
         self.waiting: list[_RoutedBatch] = []
         """In the order of their numbers."""
         self.last_number = 0
+        self.last_appended = 0
+        """Number of the latest batch that a leader has acknowledged."""
         self.is_paused = False
+        self.is_probing = False
+        """True while only one batch may be in flight, because `node` might reject it and accept the next one."""
         self.troubled_since = inf
         """Arrival of the first batch that has found no leader, since the last answer of one."""
         self.refused_at = -inf
         """Time of the last response that gave a batch back; infinite while that response is incomplete."""
         self.follows_until = -inf
+
+    def was_overtaken(self, batch: _RoutedBatch) -> bool:
+        """Returns True if a retry would silently reorder the batch. With acks=0, that is better than losing it."""
+        return batch.number < self.last_appended and batch.answer.request.acks != 0 and not is_repeatable(batch.data)
 
     def would_overtake(self, batch: _RoutedBatch) -> bool:
         """Returns True if the client has yet to repeat an earlier batch, and no sequence number keeps the order."""
@@ -162,33 +172,49 @@ async def _hang_up(response: ProduceResponse) -> None:
 class AnyNodeProduce:
     def __init__(
         self,
-        own: Callable[[RequestContext, ProduceRequest], Outcome],
+        own: Callable[[RequestContext, ProduceRequest, bool], Outcome],
         forwarder: Forwarder,
         relays: NodeRelays,
         bulk_relays: NodeRelays,
         hints: LeaderHints,
+        moves: LeaderMoves,
     ) -> None:
-        """`own` answers for this node alone."""
+        """`own` is `ProduceHandlers.produce_locally`."""
         self._own = own
         self._forwarder = forwarder
         self._node_id: int = forwarder.node_id
         self._relays = relays
         self._bulk_relays = bulk_relays
         self._hints = hints
+        self._moves = moves
+        self.forwarded_batches = 0
+        """Number of batches that other brokers have appended on this broker's request."""
+
+    def _destinations(self, topic: TopicProduceData, indexes: list[int]) -> list[int]:
+        """Returns the broker that receives each partition's batches, or NOBODY."""
+        return self._forwarder.leaders_of(topic.name, topic.topic_id, indexes)
+
+    def _leader_wait_seconds(self, key: object, acks: int, now: float) -> float:
+        """Returns how long the batches of a partition may wait for a leader."""
+        return LEADER_SECONDS if acks else NO_RETRY_SECONDS
 
     def handle(self, context: RequestContext, request: ProduceRequest) -> Outcome:
         if context.is_from_a_node:
-            return self._own(context, request)
+            return self._own(context, request, context.passed_on)
+
+        record_producer(context, request)
         connection = context.connection or context
-        leaders: list[int] = []
-        for topic in request.topic_data:
-            indexes = [data.index for data in topic.partition_data]
-            leaders += self._forwarder.leaders_of(topic.name, topic.topic_id, indexes)
         if connection.routed_batches is None:
             connection.routed_batches = _RoutedProducer()
         producer: _RoutedProducer = connection.routed_batches
-        if not leaders or (not producer.lines and leaders.count(self._node_id) == len(leaders)):
-            return self._own(context, request)
+
+        leaders: list[int] = []
+        for topic in request.topic_data:
+            leaders += self._destinations(topic, [data.index for data in topic.partition_data])
+        is_local = not producer.lines and leaders.count(self._node_id) == len(leaders)
+        if not leaders or (is_local and not includes_any(request, self._moves.handing_over)):
+            return self._own(context, request, False)
+
         now = asyncio.get_running_loop().time()
         answer = _RoutedProduce(context, request, self._hints, now)
         batches = _batches_of(answer, producer)
@@ -200,20 +226,26 @@ class AnyNodeProduce:
             line, node = batch.line, leaders[batch.place]
             if line.would_overtake(batch):
                 _reject(batch, _refused(batch, _NO_LEADER))
-            elif line.waiting or (line.under_way and (node != line.node or is_bulk != line.is_bulk)):
+            elif line.waiting or (line.under_way and (line.is_probing or node != line.node or is_bulk != line.is_bulk)):
                 line.waiting.append(batch)
             elif node == NOBODY:
                 line.waiting.append(batch)
                 self._go_on(line)
             else:
-                line.node = node
                 line.is_bulk = is_bulk
-                line.under_way += 1
+                self._mark_sent(line, node, now)
                 shares.setdefault(node, []).append(batch)
         for node, share in shares.items():
             self._send(node, share)
         answer.settle_if_complete()
         return answer
+
+    def _mark_sent(self, line: _PartitionLine, node: int, now: float) -> None:
+        elected = self._moves.elected
+        if node != line.node and elected.added_at and elected.contains(line.key, now):
+            line.is_probing = True
+        line.node = node
+        line.under_way += 1
 
     def _send(self, node: int, batches: list[_RoutedBatch]) -> None:
         """Sends batches of one request. With acks=0, this node still needs the answer, to keep the order."""
@@ -232,7 +264,7 @@ class AnyNodeProduce:
             relays.ask(node, context, request, answer.seconds + _TIMEOUT_MARGIN, answered)
             return
         try:
-            self._relays.follow(request, answered, self._own(context, request))
+            self._relays.follow(request, answered, self._own(context, request, True))
         except ApiError as refusal:
             asyncio.get_running_loop().call_soon(answered, refusal)
         except Exception:  # noqa: BLE001 - all are logged
@@ -250,15 +282,28 @@ class AnyNodeProduce:
         for position, batch in enumerate(batches):
             row, line = rows[position], batch.line
             line.under_way -= 1
+            is_not_appended = was_not_sent
+            if row.base_offset == NOT_APPENDED:
+                row.base_offset = -1
+                is_not_appended = True
+                line.is_probing = True
+                # The time that the batch was held for a handover does not count as time without a leader.
+                line.troubled_since = min(line.troubled_since, asyncio.get_running_loop().time())
+
             if not row.error_code or not (row.error_code in MOVED or isinstance(outcome, ClientError)):
                 answer.put(batch, row)
                 line.troubled_since = inf
-            elif self._may_wait(batch) and (was_not_sent or is_repeatable(batch.data)):
-                if not was_not_sent:
+                line.is_probing = False
+                if not row.error_code:
+                    line.last_appended = max(line.last_appended, batch.number)
+                    self.forwarded_batches += line.node != self._node_id
+            elif self._may_wait(batch) and (is_not_appended or is_repeatable(batch.data)):
+                if not is_not_appended:
                     batch.refusal = _TIMED_OUT
                 line.waiting.append(batch)
                 line.waiting.sort(key=_number_of)
-                self._pause(line)
+                if self._destinations(batch.topic, [batch.data.index])[0] == line.node:
+                    self._pause(line)
             else:
                 if was_not_sent or row.error_code == ErrorCode.BROKER_NOT_AVAILABLE:  # clients do not retry the latter
                     row = _refused(batch, batch.refusal)
@@ -269,9 +314,10 @@ class AnyNodeProduce:
     def _may_wait(self, batch: _RoutedBatch) -> bool:
         """Decides about a batch that has found no leader. An isolated node learns of no new leaders."""
         line, answer, now = batch.line, batch.answer, asyncio.get_running_loop().time()
-        line.troubled_since = min(line.troubled_since, answer.arrival)
+        if line.troubled_since == inf:
+            line.troubled_since = answer.arrival
         line.follows_until = now + _FOLLOWING_SECONDS
-        seconds = LEADER_SECONDS if answer.request.acks else _UNACKNOWLEDGED_SECONDS
+        seconds = self._leader_wait_seconds(line.key, answer.request.acks, now)
         is_late = now + RETRY_PAUSE >= line.troubled_since + min(seconds, answer.seconds)
         return not (is_late or batch.answer.is_abandoned or self._forwarder.isolation.is_isolated)
 
@@ -291,30 +337,50 @@ class AnyNodeProduce:
             return completed
         if line.waiting:
             line.is_bulk = asyncio.get_running_loop().time() < line.producer.bulk_until
-        while line.waiting:
+        while line.waiting and not (line.is_probing and line.under_way):
             batch = line.waiting[0]
-            node = self._forwarder.leader_of(batch.topic.name, batch.topic.topic_id, batch.data.index)
+            node = self._destinations(batch.topic, [batch.data.index])[0]
             if node == NOBODY and self._may_wait(batch):
                 self._pause(line)
                 return completed
             del line.waiting[0]
-            if node == NOBODY or batch.answer.is_abandoned:
+            if node == NOBODY or batch.answer.is_abandoned or line.was_overtaken(batch):
                 completed += _give_back(batch, _refused(batch, batch.refusal))
             else:
-                line.node = node
-                line.under_way += 1
+                self._mark_sent(line, node, asyncio.get_running_loop().time())
                 self._send(node, [batch])
         if not line.under_way and line.troubled_since == inf:
             del line.producer.lines[line.key]
         return completed
 
 
+def record_producer(context: RequestContext, request: ProduceRequest) -> None:
+    """Records on the connection how its producer copes with a redirection or a disconnect."""
+    connection = context.connection or context
+    if request.acks == 0:
+        connection.sends_unacknowledged = True
+    if connection.is_idempotent is None and request.topic_data and request.topic_data[0].partition_data:
+        connection.is_idempotent = is_repeatable(request.topic_data[0].partition_data[0])
+
+
+def includes_any(request: ProduceRequest, partitions: RecentPartitions) -> bool:
+    """Returns True if the request has a batch for one of the partitions."""
+    if not partitions.added_at:
+        return False
+
+    now = asyncio.get_running_loop().time()
+    for topic in request.topic_data:
+        for data in topic.partition_data:
+            if partitions.contains(partition_key(topic.name, topic.topic_id, data.index), now):
+                return True
+    return False
+
+
 def _batches_of(answer: _RoutedProduce, producer: _RoutedProducer) -> list[_RoutedBatch]:
     batches: list[_RoutedBatch] = []
     for topic in answer.request.topic_data:
-        topic_key = topic.name or topic.topic_id.int
         for data in topic.partition_data:
-            key: object = (topic_key, data.index)
+            key = partition_key(topic.name, topic.topic_id, data.index)
             line = producer.lines.get(key)
             if line is None:
                 line = producer.lines[key] = _PartitionLine(producer, key)

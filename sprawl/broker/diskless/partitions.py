@@ -62,6 +62,8 @@ _HANDOVER_SECONDS: Final = 5.0
 """Time in which a former leader that is alive must have ended its section. Then its journal is sealed."""
 _LED_SECONDS: Final = 10.0
 """Longest time for which a start, or the answer to the creation of a topic, waits for takeovers."""
+_AWAITED_SECONDS: Final = 3.0
+"""Age of a takeover up to which requests wait for it. A waiting request also delays its client's other partitions."""
 _POLL_SECONDS: Final = 0.05
 _SHORTEN_SECONDS: Final = 2.0
 _MAX_BYTES: Final = 128 * 1024 * 1024
@@ -114,6 +116,7 @@ class _Assigned:
     topic: TopicImage
     wanted: PartitionImage
     config: TopicConfig
+    began: float
     takeover: asyncio.Task[None] | None = None
     partition: Partition | None = None
     """None until the takeover has ended."""
@@ -357,6 +360,12 @@ class DisklessPartitions:
             self.remove(topic.id, wanted.index, _moved(topic, wanted))
         self._take_over(topic, wanted, config)
 
+    async def until_taken_over(self, key: TopicIdPartition, seconds: float) -> None:
+        assigned = self._assigned.get(key)
+        if assigned is not None and assigned.takeover is not None:
+            remaining = assigned.began + _AWAITED_SECONDS - self._runtime.clock.monotonic()
+            await asyncio.wait({assigned.takeover}, timeout=min(seconds, remaining))
+
     async def until_led(self) -> None:
         takeovers = {assigned.takeover for assigned in self._assigned.values() if assigned.takeover is not None}
         if takeovers:
@@ -422,7 +431,7 @@ class DisklessPartitions:
     # -- taking over ----------------------------------------------------------------------------------------------
 
     def _take_over(self, topic: TopicImage, wanted: PartitionImage, config: TopicConfig) -> None:
-        assigned = _Assigned(topic, wanted, config)
+        assigned = _Assigned(topic, wanted, config, began=self._runtime.clock.monotonic())
         self._assigned[assigned.key] = assigned
         assigned.takeover = self._spawn(self._try_to_lead(assigned), f"take over {assigned}")
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -51,6 +52,8 @@ from sprawl_protocol.messages import EpochEndOffset, FetchRequest, FetchResponse
 ANY_REPLICA_SINCE: Final = 11
 _TOPIC_IDS_SINCE: Final = 13
 _REPLICA_STATE_SINCE: Final = 15
+_SHORT_POLL_MS: Final = 20
+_SHORT_POLLS_SECONDS: Final = 0.5
 _CHOICE_SECONDS: Final = 5.0
 """Time after which a consumer's replica is chosen anew, because the load of nodes changes without notice."""
 
@@ -94,6 +97,16 @@ class FetchHandlers(ApiHandlers):
             RequestTimeouts(),
             window or ProduceWindow(),
         )
+        self._follower_services = replace(self.services, timeouts=RequestTimeouts())
+        self._short_polls_until = 0.0
+
+    def expect_followers(self) -> None:
+        """Shortens the followers' long polls for a moment, because this broker has become a partition's leader.
+
+        A follower adds the partition only to its next fetch, and acks=all producers wait for that.
+        """
+        self._short_polls_until = self.services.clock.monotonic() + _SHORT_POLLS_SECONDS
+        self._follower_services.timeouts.expire_all()
 
     @api(ApiKey.FETCH, access=Access.PER_ITEM)
     def fetch(self, context: RequestContext, request: FetchRequest) -> FetchResponse | Awaitable[FetchResponse] | Later:
@@ -110,7 +123,8 @@ class FetchHandlers(ApiHandlers):
             return self._quorum.fetch(request)
         now, by_topic_id = node.clock.monotonic(), context.api_version >= _TOPIC_IDS_SINCE
         session = self._sessions.of(request, by_topic_id=by_topic_id, now=now, replica=follower)
-        return FollowerFetch(node, context, request, session, follower).begin()
+        wait_ms = min(request.max_wait_ms, _SHORT_POLL_MS) if now < self._short_polls_until else request.max_wait_ms
+        return FollowerFetch(self._follower_services, context, request, session, follower).begin_with_wait(wait_ms)
 
     def session_of(self, context: RequestContext, request: FetchRequest) -> FetchSession:
         """Returns the session with a consumer's requested partitions. Raises `ApiError`."""

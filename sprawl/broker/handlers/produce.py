@@ -6,7 +6,7 @@ request that is waiting just for this broker never gets REQUEST_TIMED_OUT.
 
 Almost all requests are appended immediately. A batch that is expensive to validate goes to a thread first. Until it is
 appended, later requests on the same connection wait, which preserves the producer's order. They also wait while the
-broker opens a partition that it is about to lead.
+broker opens a partition that it is about to lead, or hands one over (`partitions/handover.py`).
 
 One loop handles all batches of a request. Each topic is authorized once, and one object waits for all commits.
 """
@@ -38,7 +38,7 @@ from sprawl.broker.pending.read_scheduler import ReadScheduler
 from sprawl.broker.pending.request_timeouts import RequestTimeouts
 from sprawl.broker.pending.transactional_produce import TransactionalProduce
 from sprawl.broker.routing.leader_hints import LeaderHints
-from sprawl.broker.routing.router import NotYetServed, Router
+from sprawl.broker.routing.router import NotYetServed, PossiblyElected, Router
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS
 from sprawl.cluster.metadata.settings import check_client_may_write
 from sprawl_protocol.api import ApiKey
@@ -136,11 +136,14 @@ class ProduceHandlers(ApiHandlers):
         pass_on: PassOn = lambda *_: None,
         traffic: ProducerTraffic | None = None,
         harm: ClientHarm | None = None,
+        queued_appends: set[asyncio.Future[None]] | None = None,
     ) -> None:
         """`hints` adds new leaders to responses, and `read_scheduler` is notified of waiting producers. `in_thread`
         runs slow functions, and `guard` verifies transactions with their coordinators. `pass_on` forwards batches for
         mirrors, `traffic` counts client traffic, and `settings_of` resolves the targets of delay topics. `expiry_ms`
-        timestamps producer state, and replaces `now_ms` while the clock is trusted."""
+        timestamps producer state, and replaces `now_ms` while the clock is trusted. `queued_appends` receives the
+        requests that wait before their append."""
+        self._queued_appends = set() if queued_appends is None else queued_appends
         self._settings_of = settings_of
         self._router = router
         self._open_partitions = router.open_partitions
@@ -161,14 +164,20 @@ class ProduceHandlers(ApiHandlers):
     # librdkafka wants Produce announced from 0 on, and never sends what is refused (KAFKA-18659).
     @api(ApiKey.PRODUCE, served_by=PartitionLeaders(repeatable=is_repeatable), announced_from=0, access=Access.PER_ITEM)
     def produce(self, context: RequestContext, request: ProduceRequest) -> Outcome:
-        if request.transactional_id is not None and request.transactional_id != IMPORT:
-            return self._transactional.produce(context, request, partial(self._append_request, context, request))
-        return self._append_request(context, request)
+        return self.produce_locally(context, request, is_routed=context.passed_on)
 
-    def _append_request(self, context: RequestContext, request: ProduceRequest) -> Outcome:
+    def produce_locally(self, context: RequestContext, request: ProduceRequest, is_routed: bool) -> Outcome:
+        """Appends to this broker's partitions. With `is_routed`, the response marks batches as `NOT_APPENDED`."""
+        if request.transactional_id is not None and request.transactional_id != IMPORT:
+            return self._transactional.produce(
+                context, request, partial(self._append_request, context, request, is_routed)
+            )
+        return self._append_request(context, request, is_routed)
+
+    def _append_request(self, context: RequestContext, request: ProduceRequest, is_routed: bool) -> Outcome:
         connection = context.connection or context
         producer = _producer_of(connection)
-        answer = ProduceAnswer(context, request, self._request_timeouts, self._read_scheduler, self._hints)
+        answer = ProduceAnswer(context, request, self._request_timeouts, self._read_scheduler, self._hints, is_routed)
         appending = self._append_all(context, request, producer.checks, answer, self._request_timeouts.now())
         queue, step = producer.queue, None
         if queue is None or not queue.busy:
@@ -178,7 +187,11 @@ class ProduceHandlers(ApiHandlers):
                 return answer.outcome()
         if queue is None:
             queue = producer.queue = AppendQueue(partial(self._inspect, connection))
-        return self._answer_later(queue.add(appending, step), answer, request)
+
+        appended = queue.add(appending, step)
+        self._queued_appends.add(appended)
+        appended.add_done_callback(self._queued_appends.discard)
+        return self._answer_later(appended, answer, request)
 
     async def _inspect(self, connection: RequestContext, work: Work) -> Any:
         """Validates records in a thread."""
@@ -230,7 +243,10 @@ class ProduceHandlers(ApiHandlers):
                         is_allowed = True
                     if is_import:
                         imported = check_import(data.records, partition)
-                        appended = partition.append_imported(*((yield imported) if callable(imported) else imported))
+                        buffer, positions = (yield imported) if callable(imported) else imported
+                        if partition.replica.hold is not None:
+                            yield from _await_handover(partition)
+                        appended = partition.append_imported(buffer, positions)
                     else:
                         checked = check_produce(data.records, partition, version, now_ms, checks, self._settings_of)
                         batch, header = checked if isinstance(checked, tuple) else (yield checked)
@@ -238,6 +254,8 @@ class ProduceHandlers(ApiHandlers):
                             rest := self._check_schemas(context, partition, memoryview(batch), header)
                         ):
                             yield Wait(rest)
+                        if partition.replica.hold is not None:
+                            yield from _await_handover(partition)
                         records += header.record_count
                         size += header.size
                         appended = self._append(context, terms, partition, batch, header)
@@ -282,11 +300,13 @@ class ProduceHandlers(ApiHandlers):
         self._check_topic(context, terms, self._router.topic_name(name, topic_id))
         try:
             return self._router.find(name, topic_id, index)
-        except NotYetServed:
+        except (NotYetServed, PossiblyElected) as error:
             if terms.transactional_id not in (None, IMPORT):
                 raise  # the coordinator was not asked about this partition; such producers always retry
+            find = self._router.find_once_open if isinstance(error, NotYetServed) else self._router.find_once_elected
+
         seconds = terms.timeout_ms / 2000
-        partition: Partition = yield Wait(partial(self._router.find_once_open, name, topic_id, index, began, seconds))
+        partition: Partition = yield Wait(partial(find, name, topic_id, index, began, seconds))
         return partition
 
     def _append(
@@ -319,6 +339,13 @@ class ProduceHandlers(ApiHandlers):
                     ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} may have a new leader; {refusal.message}"
                 ) from None
             raise
+
+
+def _await_handover(partition: Partition) -> Generator[Step, Any, None]:
+    """Holds a batch until a handover has ended. Raises `ApiError` if the leadership has moved."""
+    while (hold := partition.replica.hold) is not None:
+        yield Wait(hold.wait)
+    partition.replica.reject_if_following()
 
 
 def _write_if_lone_producer(partition: Partition, connection_id: int) -> None:

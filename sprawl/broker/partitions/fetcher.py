@@ -102,6 +102,7 @@ class ReplicaFetcher:
     def add(self, partition: Partition) -> None:
         """Starts following a partition, or continues in a new role."""
         self._followed.add(fetch_key(partition.topic_id, partition.index), partition)
+        self._followed.expect_new_leader()
 
     def remove(self, partition: Partition) -> None:
         key = fetch_key(partition.topic_id, partition.index)

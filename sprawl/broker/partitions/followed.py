@@ -41,12 +41,20 @@ class FollowedPartitions(Generic[P]):
         """Partitions that must not be fetched before the given time; the earliest first."""
         self._changes: dict[FetchKey, P] = {}
         self._added = asyncio.Event()
+        self._quick_retries_until = 0.0
 
     def add(self, key: FetchKey, partition: P) -> None:
         """Starts following a partition, or continues in a new role."""
         self.all[key] = self._changes[key] = partition
         self.paused.pop(key, None)
         self._added.set()
+
+    def expect_new_leader(self) -> None:
+        """Shortens the backoff for a moment, because a new leader may get the metadata just after its followers."""
+        self._quick_retries_until = self._clock.monotonic() + self._backoff
+
+    def _retry_delay(self) -> float:
+        return self._backoff / 10 if self._clock.monotonic() < self._quick_retries_until else self._backoff
 
     def remove(self, key: FetchKey) -> None:
         for known in (self.all, self._changes, self.paused):
@@ -60,7 +68,7 @@ class FollowedPartitions(Generic[P]):
 
     def pause(self, key: FetchKey) -> None:
         """Retries a partition later. Retries are staggered, because a starting leader rejects thousands at once."""
-        self.paused[key] = self._clock.monotonic() + self._backoff + len(self.paused) * _PAUSE_EACH
+        self.paused[key] = self._clock.monotonic() + self._retry_delay() + len(self.paused) * _PAUSE_EACH
         self.paused.move_to_end(key)
 
     def take_changes(self) -> dict[FetchKey, P]:
@@ -73,7 +81,7 @@ class FollowedPartitions(Generic[P]):
 
     async def back_off(self) -> None:
         """Waits until the next attempt is due, or until a partition is added."""
-        await set_within(self._added, self._backoff if self.all else None)
+        await set_within(self._added, self._retry_delay() if self.all else None)
 
     def answered(self, answer: FetchResponse) -> Iterator[tuple[FetchKey, P, FetchPartition, PartitionData]]:
         """Yields the response's partitions that are still followed, with their requested positions."""

@@ -23,11 +23,12 @@ from sprawl.base.runtime.interface import is_out_of_files
 from sprawl.base.runtime.pauses import set_within
 from sprawl.base.runtime.tasks import cancel_all, until_first_ends
 from sprawl.broker.partitions.fetcher import ReplicaFetchers
+from sprawl.broker.partitions.handover import LeaderHandover
+from sprawl.broker.partitions.leader_moves import LeaderMoves
 from sprawl.broker.partitions.open_partitions import OpenPartitions
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica import Replica, ReplicaEvents
 from sprawl.broker.partitions.unified_log import RemoteLog
-from sprawl.broker.partitions.waiting import Commit
 from sprawl.cluster.metadata.deleted_topics import find_kept
 from sprawl.cluster.metadata.growth_minimum import changed_minima
 from sprawl.cluster.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
@@ -39,6 +40,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log_ = logging.getLogger("sprawl.partitions.manager")
 T = TypeVar("T")
+_Assignments = dict[TopicIdPartition, tuple[TopicImage, PartitionImage]]
 
 _RETRY_SECONDS: Final = 5.0
 _AT_ONCE: Final = 8
@@ -57,6 +59,9 @@ class DisklessLeaders(Protocol):
         """Called for each changed partition, regardless of its leader."""
 
     def remove(self, topic_id: UUID, index: int, why: ApiError) -> None: ...
+
+    async def until_taken_over(self, key: TopicIdPartition, seconds: float) -> None:
+        """Waits up to `seconds` for a takeover that has started recently."""
 
     async def until_led(self) -> None:
         """Returns when all assigned partitions are open, or after a few seconds."""
@@ -94,7 +99,13 @@ class PartitionManager:
         self._config_from = config_from
         self._kept = kept
         self._fetchers = fetchers
-        self._events = ReplicaEvents(self.unconfirmed, isr_due, damaged, self._log_changed)
+        self.moves = LeaderMoves(node_id)
+        self.queued_appends: set[asyncio.Future[None]] = set()
+        """The produce requests that are waiting in an `AppendQueue`."""
+        self._handover = LeaderHandover(self.moves, self.queued_appends, isr_due)
+        self._events = ReplicaEvents(
+            self.unconfirmed, isr_due, damaged, self._log_changed, self._handover.drain_for_reassignment
+        )
         self._damaged = damaged
         self._cold = cold
         self._holds_lease = holds_lease
@@ -213,20 +224,11 @@ class PartitionManager:
         for replica in unconfirmed:
             replica.leadership_confirmed()
 
-    async def hand_over(self, partitions: Iterable[TopicIdPartition]) -> None:
-        """Returns once other replicas can lead these partitions without losing records, even those with acks=1."""
-        commits = []
-        async for key in cooperatively(partitions):
-            partition = self.find_by_id(*key)
-            if partition is None or not partition.leading:
-                continue
-            commit = Commit(partition.replica.hand_over() - 1)
-            if partition.replica.takes_records(all_replicas=True):
-                partition.replica.settle_when_safe(commit, all_replicas=True)
-                commits.append(commit)
-        for commit in commits:
-            with suppress(ApiError):  # it leads no more
-                await commit.wait()
+    async def hand_over(self, partitions: Iterable[TopicIdPartition]) -> list[TopicIdPartition]:
+        """Drains partitions before a leadership transfer. Returns those that could not be drained in time."""
+        local = (self.find_by_id(*key) for key in partitions)
+        undrained = await self._handover.drain(partition.replica for partition in local if partition is not None)
+        return [(replica.log.topic_id, replica.log.partition) for replica in undrained]
 
     async def give_up_lost_leaderships(self) -> None:
         """Redirects clients to the new leaders while changes are waiting for the disk, for example to create a log."""
@@ -258,9 +260,13 @@ class PartitionManager:
 
         It also returns after `seconds`, or if there are no image changes left to apply.
         """
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + seconds
         if self._applied is not self._wanted:
-            opened = self._awaited.setdefault((topic_id, index), asyncio.get_running_loop().create_future())
+            opened = self._awaited.setdefault((topic_id, index), loop.create_future())
             await asyncio.wait({opened}, timeout=seconds)
+        if (leaders := self._diskless()) is not None:
+            await leaders.until_taken_over((topic_id, index), deadline - loop.time())
 
     def _wake(self, key: TopicIdPartition) -> None:
         opened = self._awaited.pop(key, None)
@@ -277,6 +283,7 @@ class PartitionManager:
 
     async def stop(self) -> None:
         await cancel_all([self._worker])
+        await self._handover.stop()
         self._wake_all()
         reason = ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this broker is shutting down")
         for partition in self:
@@ -319,6 +326,7 @@ class PartitionManager:
             if former is not None and (present is None or present.id != former.id):
                 await self._remove_topic(image, former)
         mine: list[tuple[TopicImage, PartitionImage]] = []
+        moved_away: list[Partition] = []
         topics = [image.topics[name] for name in changed if name in image.topics]
         for topic in topics:
             self._deleted.pop(topic.id, None)  # it may have been undeleted
@@ -337,16 +345,24 @@ class PartitionManager:
                 mine.append((topic, partition))
             else:
                 why = f"{topic.name}-{partition.index} has moved to other brokers"
-                await self._remove(topic, partition.index, ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, why))
+                closed = self._close(topic, partition.index, ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, why))
+                if closed is not None:
+                    moved_away.append(closed)
         named = {(topic.id, partition.index) for topic, partition in mine} if self._unopenable else ()
         for topic_id, index in self._unopenable:
             holds = image.topics_by_id.get(topic_id)
             if holds is not None and (topic_id, index) not in named:
                 mine.append((holds, holds.partitions[index]))
-        await self._ensure_all(image, mine)
 
-    async def _ensure_all(self, image: MetadataImage, mine: list[tuple[TopicImage, PartitionImage]]) -> None:
-        to_open: dict[TopicIdPartition, tuple[TopicImage, PartitionImage]] = {}
+        # Roles change before any disk I/O, because a handover holds producers until then.
+        to_open = await self._change_roles(image, mine)
+        for removed in moved_away:
+            await self._delete(removed, may_return=True)
+        await self._open_all(image, to_open)
+
+    async def _change_roles(self, image: MetadataImage, mine: list[tuple[TopicImage, PartitionImage]]) -> _Assignments:
+        """Applies the roles of open partitions. Returns the partitions that must wait for the disk."""
+        to_open: _Assignments = {}
         async for topic, partition in cooperatively(mine, _ROLES_AT_ONCE):
             key = (topic.id, partition.index)
             known = self.find_by_id(*key)
@@ -354,6 +370,9 @@ class PartitionManager:
                 to_open[key] = topic, partition
             else:
                 await self._ensure(image, topic, partition)
+        return to_open
+
+    async def _open_all(self, image: MetadataImage, to_open: _Assignments) -> None:
         if not to_open:
             return
 
@@ -432,10 +451,13 @@ class PartitionManager:
         async for index in cooperatively(range(len(topic.partitions)), _ROLES_AT_ONCE):
             if (leaders := self._diskless()) is not None:
                 leaders.remove(topic.id, index, gone)
-            if not self._may_return_here(image, topic.id, index):
-                await self._remove(topic, index, gone)
-            elif (partition := self._close(topic, index, gone)) is not None:
+            partition = self._close(topic, index, gone)
+            if partition is None:
+                continue
+            if self._may_return_here(image, topic.id, index):
                 to_keep.append(partition)
+            else:
+                await self._delete(partition, may_return=False)
 
         async def keep() -> None:
             while to_keep:
@@ -451,11 +473,9 @@ class PartitionManager:
         partition = image.partition(topic_id, index)
         return find_kept(image, topic_id) is not None if partition is None else self._node_id in partition.replicas
 
-    async def _remove(self, topic: TopicImage, index: int, why: ApiError) -> None:
-        partition = self._close(topic, index, why)
-        if partition is not None:
-            async with partition.replica.lock:
-                await self._logs.delete(partition.log, may_return=why.code is ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    async def _delete(self, partition: Partition, *, may_return: bool) -> None:
+        async with partition.replica.lock:
+            await self._logs.delete(partition.log, may_return=may_return)
 
     def _close(self, topic: TopicImage, index: int, why: ApiError) -> Partition | None:
         """Stops serving a partition, and returns it if it was open. Its log stays open."""

@@ -50,6 +50,8 @@ class ReplicaEvents:
     """A read found damage in a log."""
     log_changed: Callable[[Replica], None] = lambda _: None
     """The log changed in a way that leaders and followers tell each other (`LogOwner.log_changed`)."""
+    handover_due: Callable[[Replica], None] = lambda _: None
+    """The next ISR change may complete a reassignment that removes this leader, so it must be drained first."""
 
 
 class Replica(LogOwner):
@@ -97,10 +99,13 @@ class Replica(LogOwner):
         """True if the present move removes this replica."""
         self._adding: tuple[int, ...] = ()
         """Replicas that the present move adds."""
-        self._alone_again = 0.0
-        """Time until which other replicas must have what producers with acks=1 get acknowledged."""
-        self._alone_end = 0
-        """End of the records that may have been acknowledged without other replicas."""
+        self.hold: asyncio.Event | None = None
+        """Exists while a handover holds new batches, and is set when the hold ends."""
+        self._hold_timer: asyncio.TimerHandle | None = None
+        self._lease_suspended_until = 0.0
+        """Time until which a handover may replace this leader, so that acks=1 also waits for the ISR."""
+        self._drain_offset: int | None = None
+        """Log end offset at the start of the latest handover, if a reassignment was removing this replica then."""
         self.lock = asyncio.Lock()
         """Held while the log is truncated or replaced, and while the role changes."""
         self._node_id = node_id
@@ -146,7 +151,8 @@ class Replica(LogOwner):
             self._accept()
             self.leader = self._node_id
             self.leader_epoch = image.leader_epoch
-            self._alone_again = 0.0
+            self._lease_suspended_until = 0.0
+            self.end_hold()
             self.epoch_start = self.log.log_end_offset
             self.log.epochs.assign(image.leader_epoch, self.epoch_start)
             self.high_watermark = max(self.high_watermark, self.log.local_start_offset)
@@ -177,6 +183,7 @@ class Replica(LogOwner):
         self._accept()
         self.leader = image.leader
         self.leader_epoch = image.leader_epoch
+        self.end_hold()
         self.waiting.reject(_moved(self, image.leader_epoch))
         self.watchers.changed()
 
@@ -193,6 +200,7 @@ class Replica(LogOwner):
         self.insync = None
         self._accept()
         self.log.owner = LogOwner()
+        self.end_hold()
         self.waiting.reject(reason)
         self.waiting.recheck()
         self.watchers.changed()
@@ -317,7 +325,7 @@ class Replica(LogOwner):
     @property
     def _is_confirmed(self) -> bool:
         """Returns True if the controller has confirmed this broker as the leader, and no change is pending."""
-        if self._alone_again and self._clock.monotonic() < self._alone_again:
+        if self._lease_suspended_until and self._clock.monotonic() < self._lease_suspended_until:
             return False
         insync = self.insync
         may_end = insync is not None and insync.pending is not None and (self._leaves or insync.giving_up)
@@ -361,17 +369,45 @@ class Replica(LogOwner):
             self.waiting.committed(self.high_watermark, established=self.established)
         self.watchers.changed()
 
-    def hand_over(self) -> int:
-        """Prepares a leadership transfer by acknowledging only committed records for a few seconds.
+    def hand_over(self, hold_seconds: float) -> Commit:
+        """Prepares a leadership transfer: holds new batches, and suspends the lease for a few seconds.
 
-        Returns the end offset of the records that were acknowledged before. Once those are committed, another replica
-        may lead.
+        The result completes once the appended records are committed, or immediately if the ISR cannot commit any.
         """
+        self._lease_suspended_until = self._clock.monotonic() + HANDED_OVER_SECONDS
+        self._drain_offset = self.log.log_end_offset if self._leaves else None
+
+        has_successor = not self.alone or self.log.config.diskless_enable
+        if self.insync is not None and has_successor:
+            if self._hold_timer is not None:
+                self._hold_timer.cancel()
+            self.hold = self.hold or asyncio.Event()
+            self._hold_timer = asyncio.get_running_loop().call_later(hold_seconds, self.end_hold)
+
+        drained = Commit(self.log.log_end_offset - 1)
+        if self.takes_records(all_replicas=True):
+            self.settle_when_safe(drained, all_replicas=True)
+        else:
+            drained.settle(None)
+        return drained
+
+    def end_hold(self) -> None:
+        """Releases the held batches, which are appended only if this replica still leads."""
+        if self.hold is not None and self._hold_timer is not None:
+            self._hold_timer.cancel()
+            self.hold.set()
+        self.hold = None
+        self._hold_timer = None
+
+    def _is_ready_for_transfer(self) -> bool:
+        """Returns True if a handover has committed the records that preceded it. Requests one if there is none."""
         now = self._clock.monotonic()
-        if now >= self._alone_again:
-            self._alone_end = self.log.log_end_offset
-        self._alone_again = now + HANDED_OVER_SECONDS
-        return self._alone_end
+        if self._drain_offset is None or now >= self._lease_suspended_until:
+            self._events.handover_due(self)
+            return False
+
+        self._lease_suspended_until = now + HANDED_OVER_SECONDS
+        return self.high_watermark >= self._drain_offset
 
     def fetched_by(self, follower: int, broker_epoch: int, offset: int, start: int = 0) -> None:
         """Records that a follower has everything from its `start` up to `offset`. Raises `ApiError`."""
@@ -419,9 +455,8 @@ class Replica(LogOwner):
         if wanted is not None:
             isr = self.insync.isr
             staying = tuple(each for each in wanted if each in isr)
-            # With a new member the move may end, and so this leadership.
-            may_end = self._leaves and len(staying) < len(wanted) and self.may_commit
-            if not may_end or self.high_watermark >= self.hand_over():
+            completes_move = len(staying) < len(wanted) and set(self._adding) <= set(wanted)
+            if not (self._leaves and completes_move and self.may_commit) or self._is_ready_for_transfer():
                 return wanted
             return staying if len(staying) < len(isr) else None
         return self.insync.with_room(

@@ -120,7 +120,9 @@ class PendingFetch(Later):
     # -- looking and waiting ----------------------------------------------------------------------------------------
 
     def begin(self) -> FetchResponse | Awaitable[FetchResponse] | Later:
-        wait_ms = self.request.max_wait_ms
+        return self.begin_with_wait(self.request.max_wait_ms)
+
+    def begin_with_wait(self, wait_ms: int) -> FetchResponse | Awaitable[FetchResponse] | Later:
         outcome = self._proceed(wait_ms <= 0 or not self.session.partitions)
         if outcome is not None:
             return outcome

@@ -19,6 +19,10 @@ from sprawl_protocol.messages import (
     TopicProduceResponse,
 )
 
+NOT_APPENDED: Final = -2
+"""The base offset with which a leader assures a forwarding broker that a rejected batch is not in its log.
+
+The error code does not show that, because appended batches also fail with NOT_LEADER_OR_FOLLOWER after a failover."""
 _TIMED_OUT: Final = ApiError(
     ErrorCode.REQUEST_TIMED_OUT, "the records were appended, but not replicated within the request's timeout"
 )
@@ -27,7 +31,16 @@ _SHORTEST_TIMEOUT: Final = 0.05
 
 
 class ProduceAnswer(Later):
-    __slots__ = ("_context", "_hints", "_read_scheduler", "_request", "_request_timeouts", "_timeout", "batches")
+    __slots__ = (
+        "_context",
+        "_hints",
+        "_is_routed",
+        "_read_scheduler",
+        "_request",
+        "_request_timeouts",
+        "_timeout",
+        "batches",
+    )
 
     def __init__(
         self,
@@ -36,6 +49,7 @@ class ProduceAnswer(Later):
         request_timeouts: RequestTimeouts,
         read_scheduler: ReadScheduler,
         hints: LeaderHints | None,
+        is_routed: bool = False,
     ) -> None:
         Later.__init__(self)
         self._context = context
@@ -43,13 +57,14 @@ class ProduceAnswer(Later):
         self._request_timeouts = request_timeouts
         self._read_scheduler = read_scheduler
         self._hints = hints
+        self._is_routed = is_routed
         self.batches: list[Appended] = []
         """The outcome of each batch, in the order of the request."""
         self._timeout: RequestTimeout | None = None
 
     def reject_batch(self, error: ApiError) -> None:
         error.__traceback__ = error.__context__ = None  # their frames would keep this answer in a cycle
-        refused = Appended(-1, -1, -1, -1)
+        refused = Appended(NOT_APPENDED, -1, -1, -1)
         refused.settle(error)
         self.batches.append(refused)
 
@@ -111,6 +126,8 @@ class ProduceAnswer(Later):
                 else:
                     has_errors = True
                     row = _refusal(data.index, batch.error or _TIMED_OUT)
+                    if self._is_routed and batch.base_offset == NOT_APPENDED:
+                        row.base_offset = NOT_APPENDED
                 rows.append(row)
             topics.append(TopicProduceResponse(name=topic.name, topic_id=topic.topic_id, partition_responses=rows))
         response = ProduceResponse(responses=topics)

@@ -59,6 +59,13 @@ class RequestTimeouts:
         line[timeout] = None
         return timeout
 
+    def expire_all(self) -> None:
+        """Ends all current timeouts in the next event loop iteration."""
+        for line in self._lines.values():
+            for timeout in line:
+                asyncio.get_running_loop().call_soon(timeout.expire)
+            line.clear()
+
     def _scan(self, seconds: float) -> None:
         loop, line = asyncio.get_running_loop(), self._lines[seconds]
         now = loop.time()

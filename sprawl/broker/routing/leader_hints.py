@@ -23,7 +23,7 @@ from sprawl_protocol.messages import (
     ShareFetchResponse,
 )
 
-_PRODUCE_SINCE: Final = 10
+PRODUCE_HINTS_SINCE: Final = 10
 _FETCH_SINCE: Final = 16
 _WRONG_LEADER: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH})
 
@@ -37,7 +37,7 @@ class LeaderHints:
         self._endpoints = endpoints
 
     def add_to_produce(self, context: RequestContext, response: ProduceResponse) -> None:
-        if context.api_version >= _PRODUCE_SINCE:
+        if context.api_version >= PRODUCE_HINTS_SINCE:
             topics = ((topic.name, topic.topic_id, topic.partition_responses) for topic in response.responses)
             response.node_endpoints = self._add(context, topics, "index")
 

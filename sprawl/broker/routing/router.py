@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 from uuid import UUID
 
+from sprawl.broker.partitions.leader_moves import partition_key
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.gossip.digest import Digest
@@ -28,6 +29,10 @@ _BUSY_LAG_MS: Final = (100.0, 250.0)
 
 class NotYetServed(ApiError):
     """This node is about to lead the partition, or may have to learn of it. `find_once_open` waits for both."""
+
+
+class PossiblyElected(ApiError):
+    """This replica does not lead, but the client may have newer metadata. `find_once_elected` waits for it."""
 
 
 class Router:
@@ -84,6 +89,23 @@ class Router:
                 await self._partitions.until_open(known.id, index, began + seconds - clock())
             return self.find(topic, topic_id, index)
 
+    async def find_once_elected(
+        self, topic: str, topic_id: UUID, index: int, began: float, seconds: float
+    ) -> Partition:
+        """Like `find_once_open`, but first waits briefly for metadata that makes this broker the leader.
+
+        Otherwise a new leader could reject a producer's batch and accept the next one, which reorders them.
+        """
+
+        def topic_if_leader() -> TopicImage | None:
+            known = self._topic_with(topic, topic_id, index)
+            return known if known is not None and known.partitions[index].leader == self._node_id else None
+
+        now = asyncio.get_running_loop().time()
+        if not self._partitions.moves.may_have_stale_clients(partition_key(topic, topic_id, index), now):
+            await self._partitions.until_told(topic_if_leader, began + min(seconds, _METADATA_SECONDS) - now)
+        return await self.find_once_open(topic, topic_id, index, began, seconds)
+
     def _topic_with(self, topic: str, topic_id: UUID, index: int) -> TopicImage | None:
         image = self._image()
         known = image.topics.get(topic) if topic else image.topics_by_id.get(topic_id)
@@ -130,7 +152,9 @@ class Router:
         leader = topic.partitions[index].leader
         if leader == self._node_id:
             return NotYetServed(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{index} is still opening: try again")
-        return ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{index} is led by broker {leader}")
+        is_candidate = leader >= 0 and self._node_id in topic.partitions[index].replicas and self._may_lag()
+        error = PossiblyElected if is_candidate else ApiError
+        return error(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{index} is led by broker {leader}")
 
 
 class NearestReplica:

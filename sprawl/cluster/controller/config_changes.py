@@ -54,7 +54,10 @@ _GROUP_CAPABILITIES: Final = {
     MAX_DELAY: Capability.MAX_DELAY,
 }
 _MIN_IN_SYNC: Final = "min.insync.replicas"
-_WINDOW_SWITCH: Final = "sprawl.produce.window.enable"
+_REQUIRED_CAPABILITIES: Final = {
+    "sprawl.produce.window.enable": Capability.WINDOW_SWITCH,
+    "sprawl.produce.forwarding.ms": Capability.PRODUCE_FORWARDING,
+}
 _PER_ADDRESS: Final = "max.connections.per.ip"
 
 
@@ -223,8 +226,9 @@ def _check_broker(image: MetadataImage, inherited: BrokerConfig, name: str, want
         raise ApiError(ErrorCode.INVALID_CONFIG, str(problem)) from None
     if after.sprawl_balancer_mode is BalancerMode.LEADERS and wanted.get(BALANCER_MODE) != present.get(BALANCER_MODE):
         require(image, Capability.LEADER_BALANCING)
-    if wanted.get(_WINDOW_SWITCH) not in (None, present.get(_WINDOW_SWITCH)):
-        require(image, Capability.WINDOW_SWITCH)
+    for name, capability in _REQUIRED_CAPABILITIES.items():
+        if wanted.get(name) not in (None, present.get(name)):
+            require(image, capability)
     _check_lets_clients_in(after, wanted)
     _check_wins(after, {key for key, value in wanted.items() if present.get(key) != value})
 

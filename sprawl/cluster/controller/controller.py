@@ -19,6 +19,7 @@ from typing import Final, TypeVar
 from uuid import UUID
 
 from sprawl.base.config.broker import BrokerConfig
+from sprawl.base.contract.nodes import DRAIN_SECONDS
 from sprawl.base.runtime import Clock, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.scram import DelegationToken
@@ -140,7 +141,7 @@ class Controller:
 
     async def elect_leaders(self, requests: Sequence[Election]) -> list[ApiError | None]:
         """Returns the results in the order of `requests`."""
-        return await self._after_handover(requests, elections.elect)
+        return await self._after_handover(requests, elections.elect, only_drained=True)
 
     async def relieve_slow_disks(self) -> None:
         """Takes leaderships and places in in-sync sets from brokers that have stepped aside. Raises `ApiError`."""
@@ -155,9 +156,16 @@ class Controller:
                 image = self._quorum.proposed
 
     async def _after_handover(
-        self, requests: Sequence[W], change: Callable[[MetadataImage, W, RulesOf], list[MetadataRecord]]
+        self,
+        requests: Sequence[W],
+        change: Callable[[MetadataImage, W, RulesOf], list[MetadataRecord]],
+        *,
+        only_drained: bool = False,
     ) -> list[ApiError | None]:
-        """Lets the leaders that the requests would replace hand over first."""
+        """Applies the requests once the leaders that they replace have handed over.
+
+        With `only_drained`, a request fails if its leader could not drain the partition.
+        """
 
         def decide(image: MetadataImage, request: W) -> list[MetadataRecord]:
             return change(image, request, leadership_rules(self._settings, image))
@@ -169,8 +177,18 @@ class Controller:
                     records += decide(self._quorum.proposed, request)
             return records
 
-        async with self.handovers.before(plan):
-            return await self._each(requests, decide, lambda _, __, ___: None)
+        def decide_if_drained(image: MetadataImage, request: W) -> list[MetadataRecord]:
+            records = decide(image, request)
+            if only_drained and not all(map(handed_over.is_drained, records)):
+                raise ApiError(
+                    ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE,
+                    f"The leader was not changed, because its in-sync replicas did not catch up within {DRAIN_SECONDS} "
+                    "s. Check that their brokers are healthy, and retry.",
+                )
+            return records
+
+        async with self.handovers.before(plan) as handed_over:
+            return await self._each(requests, decide_if_drained, lambda _, __, ___: None)
 
     # Settings
 
@@ -480,7 +498,7 @@ class PeriodicTasks:
 
     async def elect_preferred_leaders(self) -> int:
         """Runs automatic preferred leader election now, and returns the number of new leaders. Raises `ApiError`."""
-        return await self._handovers.commit(self._returning)
+        return await self._handovers.commit(self._returning, only_drained=True)
 
     def _leadership_changed(self, in_charge: bool) -> None:
         if not in_charge:

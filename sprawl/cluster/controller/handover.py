@@ -4,8 +4,8 @@ A leader that has not seen the change yet would acknowledge acks=1 records that 
 coordinators would return stale results. The controller therefore:
 
 1. stops renewing the leader's lease until the leader has seen the outcome;
-2. asks the leader to hand over, upon which it replicates what it has acknowledged and stops using the lease for those
-   partitions;
+2. asks the leader to hand over, upon which it drains those partitions and stops using the lease for them
+   (`broker/partitions/handover.py`);
 3. waits for the lease to expire if the leader does not respond.
 """
 
@@ -17,6 +17,7 @@ from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Set
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 
 from sprawl.base.contract.nodes import HANDOVER_SECONDS
 from sprawl.base.wire.client import ClientError
@@ -29,9 +30,24 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.quorum.handover")
 
-StepDown = Callable[[int, list[TopicIdPartition]], Awaitable[None]]
-"""Asks a broker to hand over partitions that it leads. Raises `ApiError`, `ClientError`."""
+StepDown = Callable[[int, list[TopicIdPartition]], Awaitable[list[TopicIdPartition]]]
+"""Asks a leader to drain partitions, and returns those that it could not drain. Raises `ApiError`, `ClientError`."""
 Decide = Callable[[MetadataImage], list[MetadataRecord]]
+
+
+@dataclass(frozen=True, slots=True)
+class HandedOver:
+    """A plan whose leaders have released their leases."""
+
+    records: list[MetadataRecord]
+    undrained: Set[TopicIdPartition]
+    """Partitions whose leader has resumed with uncommitted batches, so that a transfer would resemble a failover."""
+
+    def is_drained(self, record: MetadataRecord) -> bool:
+        return (
+            not isinstance(record, PartitionChangeRecord)
+            or (record.topic_id, record.partition_id) not in self.undrained
+        )
 
 
 class Handovers:
@@ -40,52 +56,57 @@ class Handovers:
         self._heartbeats = heartbeats
         self._step_down = step_down
 
-    async def commit(self, decide: Decide) -> int:
+    async def commit(self, decide: Decide, *, only_drained: bool = False) -> int:
         """Commits records that replace live leaders. Returns their number. Raises `ApiError`."""
 
         async def plan() -> list[MetadataRecord]:
             return decide(self._quorum.proposed)
 
-        async with self.before(plan) as records:
+        async with self.before(plan) as handed_over:
+            records = [record for record in handed_over.records if not only_drained or handed_over.is_drained(record)]
             if records:
                 await self._quorum.propose(records)
         return len(records)
 
     @asynccontextmanager
-    async def before(self, plan: Callable[[], Awaitable[list[MetadataRecord]]]) -> AsyncIterator[list[MetadataRecord]]:
+    async def before(self, plan: Callable[[], Awaitable[list[MetadataRecord]]]) -> AsyncIterator[HandedOver]:
         """Yields the latest plan once all leaders that it replaces have handed over. The block proposes the change."""
         withheld: list[int] = []
-        handed_over: set[tuple[int, TopicIdPartition]] = set()
+        asked: set[tuple[int, TopicIdPartition]] = set()
+        undrained: set[TopicIdPartition] = set()
         try:
-            while led := _replaced_leaders(records := await plan(), self._quorum.proposed, handed_over):
+            while led := _replaced_leaders(records := await plan(), self._quorum.proposed, asked):
                 for broker, partitions in led.items():
                     self._heartbeats.withhold_lease(broker)
                     withheld.append(broker)
-                    handed_over.update((broker, partition) for partition in partitions)
-                await asyncio.gather(*(self._ask(*leader) for leader in led.items()))
-            yield records
+                    asked.update((broker, partition) for partition in partitions)
+                undrained.update(*await asyncio.gather(*(self._ask(*leader) for leader in led.items())))
+            yield HandedOver(records, undrained)
         finally:
             for broker in withheld:
                 self._heartbeats.allow_lease(broker, self._quorum.proposed.offset)
 
-    async def _ask(self, broker: int, partitions: list[TopicIdPartition]) -> None:
-        times, loop = self._heartbeats.times, asyncio.get_running_loop()
+    async def _ask(self, broker: int, partitions: list[TopicIdPartition]) -> list[TopicIdPartition]:
+        """Waits until the broker has released its lease. Returns the partitions that it reports as undrained."""
+        times = self._heartbeats.times
+        loop = asyncio.get_running_loop()
         lease_ends = loop.time() + times.death
+        if times.death > HANDED_OVER_SECONDS:
+            await sleep(times.death)  # such a long lease would outlast its suspension
+
         try:
-            async with asyncio.timeout(2 * HANDOVER_SECONDS):
-                await self._step_down(broker, partitions)
+            async with asyncio.timeout(HANDOVER_SECONDS):
+                return await self._step_down(broker, partitions)
         except (ApiError, ClientError, TimeoutError) as problem:
-            reason = str(problem) or repr(problem)
             log.info(
                 "broker %d could not gracefully transfer the leadership of %d partitions: %s",
                 broker,
                 len(partitions),
-                reason,
+                str(problem) or repr(problem),
             )
-        else:
-            if times.death <= HANDED_OVER_SECONDS:
-                return
+
         await sleep(max(lease_ends - loop.time(), 0.0))
+        return []
 
 
 def _replaced_leaders(

@@ -148,6 +148,12 @@ class Watch:
             disk_pressure=services.logs.volume.pressure,
         )
         services.monitoring.history.load = self.load.latest
+        registry.counter(
+            "sprawl_produce_forwarded_batches_total",
+            "Batches that the broker forwarded to a new leader after a planned move, because their producers cannot "
+            "retry safely.",
+            lambda: 0 if services.records.former_leader is None else services.records.former_leader.forwarded_batches,
+        )
         self.partitions = PartitionMetrics(
             registry,
             lambda: services.records.partitions,

@@ -54,7 +54,7 @@ class LaterFeatures(Protocol):
 
 
 class MetadataFeature(NodeFeature):
-    def __init__(self, node: NodeParts, later: LaterFeatures) -> None:
+    def __init__(self, node: NodeParts) -> None:
         self._node = node
         config, runtime, quorum = node.config, node.runtime, node.quorum
         weight = config.sprawl_weight
@@ -65,7 +65,6 @@ class MetadataFeature(NodeFeature):
         self.controller_client = ControllerClient(quorum, node.peers, node.serve_here, runtime.clock)
         self.any_controller = AnyController(quorum, self.controller, self.controller_client)
         self.calls = NodeCalls(quorum, node.peers, self.controller_client)
-        self.calls.serve(HANDOVER, lambda _, query: later.records.partitions.hand_over(query.partitions))
         self.calls.serve(RESERVE_NODE_IDS, self._reserve_node_ids)
         self.endpoints = Endpoints(
             node.image, any_node_listeners=config.any_node_listeners, advertised=_advertised(config)
@@ -106,9 +105,10 @@ class MetadataFeature(NodeFeature):
             TopicHandlers(controller, image, node.settings, access, settled, mutations, check_may_grow),
         )
 
-    async def _step_down(self, leader: int, partitions: list[TopicIdPartition]) -> None:
-        """Raises `ApiError`, `ClientError`."""
-        await self.calls.ask_node(leader, HANDOVER, HandedPartitions(partitions))
+    async def _step_down(self, leader: int, partitions: list[TopicIdPartition]) -> list[TopicIdPartition]:
+        """Returns the partitions that the leader could not drain. Raises `ApiError`, `ClientError`."""
+        undrained = await self.calls.ask_node(leader, HANDOVER, HandedPartitions(partitions))
+        return [] if undrained is None else undrained.partitions
 
     async def _reserve_node_ids(self, requester: Requester, query: WantedNodeIds) -> int:
         """Returns the first id. The joining machine knows only this node. Raises `ApiError`, `ClientError`."""

@@ -5,15 +5,18 @@ Broker registration is also here, because heartbeats report the roles that the p
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Coroutine, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.cluster import ReplicaSelector
-from sprawl.base.contract.nodes import RELAY, RELAY_WITH_WINDOWS
+from sprawl.base.contract.nodes import HANDOVER, RELAY, RELAY_WITH_WINDOWS, HandedPartitions
+from sprawl.base.security.access import Requester
 from sprawl.base.wire.dispatch import Handler
 from sprawl.broker.any_node.fetch import AnyNodeFetches
+from sprawl.broker.any_node.former_leader import FormerLeaderProduce
 from sprawl.broker.any_node.leader_sessions import FetchRelays
 from sprawl.broker.any_node.pieces import PieceWindows
 from sprawl.broker.any_node.produce import AnyNodeProduce
@@ -42,7 +45,9 @@ from sprawl.cluster.controller.cluster_control import HeartbeatTimes
 from sprawl.cluster.controller.lifecycle import BrokerLifecycle
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.features import REGISTERED
-from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
+from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, MetadataImage
+from sprawl.cluster.metadata.records import NO_CHANGE, PartitionChangeRecord
+from sprawl.cluster.raft.history import Step
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.feature_hooks import FeatureHooks, UnwrittenRecords
 from sprawl.node.wiring.metadata_feature import MetadataFeature
@@ -99,6 +104,9 @@ class RecordsFeature(NodeFeature):
             config.max_incremental_fetch_session_cache_slots, _SESSION_EVICTION_SECONDS, node.runtime.rng
         )
         self.read_scheduler = ReadScheduler()
+        self.former_leader: FormerLeaderProduce | None = None
+        """None if no listener routes directly."""
+        metadata.calls.serve(HANDOVER, self._hand_over)
         metadata.calls.serve(RELAY, partial(open_relay, False))
         metadata.calls.serve(RELAY_WITH_WINDOWS, partial(open_relay, True))
         self._by_rack = config.replica_selector_class is ReplicaSelector.RACK_AWARE
@@ -245,6 +253,7 @@ class RecordsFeature(NodeFeature):
             ),
             check_schemas=hooks.check_schemas,
             harm=node.listeners.harm,
+            queued_appends=self.partitions.queued_appends,
         )
         return (
             self._fetch,
@@ -253,17 +262,57 @@ class RecordsFeature(NodeFeature):
             self._produce,
         )
 
+    def direct_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
+        """Returns the handlers for `sprawl.routing=direct` that replace those of `handlers`."""
+        relays = partial(NodeRelays, self._node.peers, forwarder)
+        self.former_leader = FormerLeaderProduce(
+            self._produce.produce_locally,
+            forwarder,
+            relays("relay-moved"),
+            relays("relay-moved-bulk"),
+            self._metadata.leader_hints,
+            self.partitions.moves,
+        )
+        return {ApiKey.PRODUCE: self.former_leader.handle}
+
     def any_node_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
         """Batches and fetched records have two relays each, so that large transfers do not hold up small ones."""
         relays, hints = partial(NodeRelays, self._node.peers, forwarder), self._metadata.leader_hints
-        produce = AnyNodeProduce(self._produce.produce, forwarder, relays("relay-produce"), relays("relay-bulk"), hints)
+        produce = AnyNodeProduce(
+            self._produce.produce_locally,
+            forwarder,
+            relays("relay-produce"),
+            relays("relay-bulk"),
+            hints,
+            self.partitions.moves,
+        )
         windows = PieceWindows(self._node.listeners.answers)
         fetch = AnyNodeFetches(
             self._fetch, forwarder, FetchRelays(relays("relay-fetch"), relays("relay-pieces"), windows)
         )
         return {ApiKey.PRODUCE: produce.handle, ApiKey.FETCH: fetch.handle}
 
+    async def _hand_over(self, _: Requester, query: HandedPartitions) -> HandedPartitions | None:
+        undrained = await self.partitions.hand_over(query.partitions)
+        return HandedPartitions(undrained) if undrained else None
+
+    def _record_leader_changes(self, step: Step) -> None:
+        now = asyncio.get_running_loop().time()
+        for record in step.batch.records:
+            if not isinstance(record, PartitionChangeRecord) or record.leader == NO_CHANGE:
+                continue
+            if (topic := step.before.topics_by_id.get(record.topic_id)) is not None:
+                self.partitions.moves.leader_changed(topic.name, topic.id, record.partition_id, record.leader, now)
+            if record.leader == self._node.identity.node_id:
+                self._fetch.expect_followers()
+
+    def _apply_forwarding_time(self, *_: MetadataImage | None) -> None:
+        self.partitions.moves.handed_over.seconds = self._node.present().sprawl_produce_forwarding_ms / 1000
+
     async def start(self) -> None:
+        self._node.quorum.witness(self._record_leader_changes)
+        self._node.quorum.subscribe(self._apply_forwarding_time)
+        self._apply_forwarding_time()
         self._node.quorum.subscribe(self.partitions.image_changed)
         self._node.quorum.subscribe(self._isr_keeper.image_changed)
         self._isr_keeper.image_changed(None, self._node.image())

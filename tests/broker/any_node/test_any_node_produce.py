@@ -15,6 +15,8 @@ from sprawl.base.wire.dispatch import Hangup, Later, RequestContext, answer_of
 from sprawl.broker.any_node.produce import AnyNodeProduce
 from sprawl.broker.any_node.relay import Answered
 from sprawl.broker.handlers.forwarder import NOBODY
+from sprawl.broker.partitions.leader_moves import LeaderMoves
+from sprawl.broker.pending.produce_answer import NOT_APPENDED
 from sprawl.broker.routing.isolation import Isolation
 from sprawl_protocol.batches import stamp_log_append_time
 from sprawl_protocol.errors import ErrorCode
@@ -42,8 +44,10 @@ class Sent:
     def batch(self) -> Any:
         return self.request.topic_data[0].partition_data[0].records
 
-    def answer(self, error: int = 0, throttle_ms: int = 0) -> None:
-        topic = TopicProduceResponse(name="t", partition_responses=[PartitionProduceResponse(error_code=error)])
+    def answer(self, error: int = 0, throttle_ms: int = 0, base_offset: int = 0) -> None:
+        topic = TopicProduceResponse(
+            name="t", partition_responses=[PartitionProduceResponse(error_code=error, base_offset=base_offset)]
+        )
         self.answered(ProduceResponse(responses=[topic], throttle_time_ms=throttle_ms))
 
 
@@ -57,9 +61,10 @@ class OnePartition:
         self.isolation = Isolation()
         self.sent: asyncio.Queue[Sent] = asyncio.Queue()
         self.connection = RequestContext(0, "", "10.0.0.9", ANONYMOUS, "PLAINTEXT", 1)
+        self.moves = LeaderMoves(HERE)
         hints = SimpleNamespace(add_to_produce=lambda *_: None)
         self._routing = AnyNodeProduce(
-            lambda *_: None, cast(Any, self), cast(Any, self), cast(Any, self), cast(Any, hints)
+            lambda *_: None, cast(Any, self), cast(Any, self), cast(Any, self), cast(Any, hints), self.moves
         )
 
     def leaders_of(self, name, topic_id, indexes):
@@ -226,3 +231,29 @@ async def test_a_refused_batch_without_acks_ends_its_connection() -> None:
     partition.sent.get_nowait().answer(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     with pytest.raises(Hangup, match="TOPIC_AUTHORIZATION_FAILED"):
         await answer_of(outcome)
+
+
+async def test_batch_that_was_not_appended_is_retried_alone_before_later_ones() -> None:
+    partition = OnePartition(1)
+    outcomes = [partition.produce(batch_of(value)) for value in (b"first", b"second")]
+    partition.leader = 2
+    for _ in outcomes:
+        partition.sent.get_nowait().answer(ErrorCode.NOT_LEADER_OR_FOLLOWER, base_offset=NOT_APPENDED)
+
+    for value in (b"first", b"second"):
+        retry = partition.sent.get_nowait()
+        assert (retry.node, retry.batch) == (2, batch_of(value))
+        assert partition.sent.empty()
+        retry.answer()
+    assert [await error_of(outcome) for outcome in outcomes] == [0, 0]
+
+
+async def test_batch_is_not_retried_after_a_later_one_was_appended() -> None:
+    partition = OnePartition(1)
+    first = partition.produce(batch_of(b"first"))
+    partition.produce(batch_of(b"second"))
+    partition.sent.get_nowait().answer(ErrorCode.NOT_LEADER_OR_FOLLOWER, base_offset=NOT_APPENDED)
+    partition.sent.get_nowait().answer()
+
+    assert await error_of(first) == ErrorCode.LEADER_NOT_AVAILABLE
+    assert partition.sent.empty()

@@ -57,7 +57,7 @@ async def test_leader_without_a_lease_does_not_answer_offset_out_of_range(tmp_pa
 async def test_leader_that_hands_over_does_not_answer_offset_out_of_range(tmp_path):
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         assert await verdict_by(Router([led])) == ErrorCode.OFFSET_OUT_OF_RANGE
-        led.replica.hand_over()
+        led.replica.hand_over(hold_seconds=1)
         assert await verdict_by(Router([led])) == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 

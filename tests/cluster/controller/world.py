@@ -43,6 +43,7 @@ class Spread:
 
 async def _step_down(_broker, _partitions):
     """The only broker has no leaders elsewhere."""
+    return []
 
 
 @dataclass(slots=True)
