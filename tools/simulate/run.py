@@ -22,6 +22,7 @@ from tools.simulate.operators.pauses import PauseStory
 from tools.simulate.operators.repairs import RepairStory
 from tools.simulate.stories.faults import DisklessStory, FaultsStory, FirewallsStory, LimpingStory, MachinesStory
 from tools.simulate.stories.flow import FlowStory
+from tools.simulate.stories.handovers import HandoverStory
 from tools.simulate.stories.links import LinkStory, MoveStory
 from tools.simulate.stories.restore import RestoreStory
 from tools.simulate.stories.rotations import AddressesStory, SecretStory
@@ -72,6 +73,7 @@ STORIES: Final[dict[str, type[Story]]] = {
         AddressesStory,
         ScalingStory,
         FlowStory,
+        HandoverStory,
     )
 }
 WORKLOADS: Final[dict[str, type[Workload]]] = {

@@ -61,7 +61,9 @@ def request_memory(broker: Services) -> RequestMemory:
 
 def relay_queues(broker: Services) -> list[NodeRelays | PieceWindows]:
     """Returns the relays and their windows. The broker must have started inside `tracked_relays`."""
-    return _tracked_queues(broker.records)
+    former_leader = broker.records.former_leader
+    after_moves = [] if former_leader is None else [former_leader._relays, former_leader._bulk_relays]
+    return _tracked_queues(broker.records) + after_moves
 
 
 def tracked_relays() -> AbstractContextManager[object]:
