@@ -1,7 +1,7 @@
 """A plain TCP proxy that spreads connections over several addresses, in turn: what a load balancer is to a client.
 
-It looks at nothing that passes. An address that refuses is passed over; a connection that breaks on one side is closed
-on the other.
+It looks at nothing that passes. An address that refuses is passed over; a connection that is closed or reset on one
+side ends in the same way on the other.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from types import TracebackType
 from typing import Self
+
+from sprawl.base.runtime.resets import reset_on_close
 
 _PIECE = 65_536
 
@@ -92,7 +94,9 @@ async def _join(
 
 
 async def _pour(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
-    with suppress(OSError):
+    try:
         while piece := await source.read(_PIECE):
             sink.write(piece)
             await sink.drain()
+    except OSError:
+        reset_on_close(sink.transport)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -56,6 +57,17 @@ def go_program(name: str) -> Path:
         _run_go(["build", "-tags", name, *QUICK_GO_BUILD, "-o", str(where), "."], _SOURCES / "go")
 
     return built_once(_CACHE, sorted((_SOURCES / "go").iterdir()), build_with_go, about=name) / "compat"
+
+
+def pip_installed(requirement: str) -> Path:
+    """Returns a directory for PYTHONPATH with another version of a Python package."""
+
+    def install(where: Path) -> None:
+        done = _run([sys.executable, "-m", "pip", "install", "--no-deps", "--target", str(where), requirement], where)
+        if done.returncode != 0:
+            pytest.skip(f"pip could not get {requirement}: {done.stderr.splitlines()[-1:]}")
+
+    return built_once(_CACHE, (), install, about=requirement)
 
 
 def spring_classpath() -> str:

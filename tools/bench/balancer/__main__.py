@@ -23,6 +23,7 @@ from tools.bench.capacity.quotas import QuotasUnavailableError
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tools.bench.balancer", description=__doc__)
     parser.add_argument("--scenarios", nargs="+", choices=SCENARIOS, default=list(SCENARIOS))
+    parser.add_argument("--no-forecast", action="store_true", help="omit the runs with a replayed history")
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--cores", type=float, default=0.15, help="CPU share of each broker (default: %(default)s)")
     options = parser.parse_args()
@@ -34,6 +35,8 @@ def main() -> None:
         scenario = SCENARIOS[name]
         trials = ScenarioTrials(scenario, options.cores, _progress)
         for variant in scenario.variants * options.rounds:
+            if options.no_forecast and scenario.recurs and variant is BalancerVariant.DEFAULT:
+                continue
             _progress(f"{name}, balancer {variant.value}")
             with tempfile.TemporaryDirectory(prefix="sprawl-balancer-") as directory:
                 try:
