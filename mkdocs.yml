@@ -53,6 +53,7 @@ nav:
           - http-api.md
   - Concepts:
       - cluster.md
+      - leader-moves.md
       - storage.md
       - tiers.md
       - hotspots.md
