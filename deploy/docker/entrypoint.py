@@ -29,6 +29,9 @@ import sys
 import uuid
 from collections.abc import Mapping, Sequence
 from typing import NoReturn
+from urllib.parse import unquote, urlsplit
+
+from sprawl.base.config.jaas import JaasEntry, JaasError, format_jaas, parse_jaas_file
 
 DATA = "/var/lib/sprawl"
 CLUSTER_ID = "5L6g3nShT-eMCtK--X86sw"
@@ -56,8 +59,7 @@ OPEN_TO_NODES = (
     "brokers; generate it with `head -c 32 /dev/urandom | base64`"
 )
 _SCRAM_USER = re.compile(r"(?=.*\bname=([^,\]]+))(?=.*\bpassword=([^,\]]+))")
-_JAAS_FILE = "-Djava.security.auth.login.config="
-_JAAS_SECTION = re.compile(r"(?:[\w.]+\.)?KafkaServer\s*\{(.*?)\}\s*;", re.DOTALL)
+_JAAS_PROPERTY = "java.security.auth.login.config"
 _SPELLED = {".": "_", "_": "__", "-": "___"}
 
 
@@ -110,28 +112,60 @@ def with_users(given: Mapping[str, str]) -> dict[str, str]:
     """Takes PLAIN passwords from the JAAS file that KAFKA_OPTS names, or else from Bitnami's variables, which hold the
     passwords for SCRAM, too."""
     env = dict(given)
-    file = next((word for word in shlex.split(env.get("KAFKA_OPTS", "")) if word.startswith(_JAAS_FILE)), "")
+    properties = system_properties(env.get("KAFKA_OPTS", ""))
     users = bitnami_users(env)
     for name in list(env):
         if re.fullmatch(r"KAFKA_(CLIENT|INTER_BROKER|CONTROLLER)_(USERS?|PASSWORDS?)", name):
             del env[name]
-    if file:
-        with open(file.removeprefix(_JAAS_FILE), encoding="utf-8") as opened:
-            section = _JAAS_SECTION.search(opened.read())
-        if section is None:
-            sys.exit(f"{file.removeprefix(_JAAS_FILE)} (from KAFKA_OPTS) has no section KafkaServer {{ ... }};")
-        env.setdefault("KAFKA_SASL_JAAS_CONFIG", escaped(section[1].strip()))
+    if _JAAS_PROPERTY in properties:
+        env = jaas_variables(properties) | env
     elif users:
         enabled = env.setdefault("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512")  # as there
         if "PLAIN" in enabled:
-            options = " ".join(f"user_{name}={quoted(password)}" for name, password in users.items())
+            options = {f"user_{name}": password for name, password in users.items()}
             module = "org.apache.kafka.common.security.plain.PlainLoginModule"
-            env.setdefault("KAFKA_SASL_JAAS_CONFIG", escaped(f"{module} required {options};"))
+            env.setdefault("KAFKA_SASL_JAAS_CONFIG", escaped(format_jaas([JaasEntry(module, options)])))
         if "SCRAM" in enabled and "SPRAWL_INITIAL_USERS_FILE" not in env:
             write_first_users(users)
     if os.path.exists(FIRST_USERS):
         env.setdefault("SPRAWL_INITIAL_USERS_FILE", FIRST_USERS)
     return env
+
+
+def system_properties(java_options: str) -> dict[str, str]:
+    """Returns the properties that `-DNAME=VALUE` sets. As in Java, the last value of a name counts."""
+    definitions = [word[2:].partition("=") for word in shlex.split(java_options) if word.startswith("-D")]
+    return {name: value for name, _, value in definitions}
+
+
+def jaas_variables(properties: Mapping[str, str]) -> dict[str, str]:
+    """Converts the JAAS file's sections `KafkaServer` and `LISTENER.KafkaServer` to settings, or exits."""
+    path = properties[_JAAS_PROPERTY].removeprefix("=")  # with `==`, Java ignores its default files
+    if path.startswith("file:"):
+        path = unquote(urlsplit(path).path)
+
+    try:
+        with open(path, encoding="utf-8", errors="replace", newline="") as file:
+            sections = parse_jaas_file(file.read(), properties)
+    except OSError as error:
+        sys.exit(f"{path} (from KAFKA_OPTS) cannot be read: {error.strerror}")
+    except JaasError as error:
+        sys.exit(f"{path} (from KAFKA_OPTS) is not a valid JAAS file: {error}")
+
+    variables = {}
+    for name, entries in sections.items():
+        listener, separator, context = name.rpartition(".")
+        if context != "KafkaServer":
+            continue
+        if listener != listener.lower():
+            print(f"{path}: section {name} is ignored, as in Kafka. Write the listener in lower case", file=sys.stderr)
+            continue
+        prefix = f"listener.name.{listener}." if separator else ""
+        variables[variable(f"{prefix}sasl.jaas.config")] = escaped(format_jaas(entries))
+
+    if not variables:
+        sys.exit(f"{path} (from KAFKA_OPTS) has no section KafkaServer {{ ... }};")
+    return variables
 
 
 def write_first_users(users: Mapping[str, str]) -> None:
@@ -154,11 +188,6 @@ def bitnami_users(env: Mapping[str, str]) -> dict[str, str]:
         if env.get(f"KAFKA_{role}_PASSWORD"):
             users[env.get(f"KAFKA_{role}_USER") or "user"] = env[f"KAFKA_{role}_PASSWORD"]
     return users
-
-
-def quoted(text: str) -> str:
-    """A value in a JAAS entry."""
-    return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
 def escaped(text: str) -> str:
@@ -226,11 +255,13 @@ def from_file(path: str) -> dict[str, str]:
     from sprawl.base.config.loading import parse_file
     from sprawl.server.options import read
 
-    def variable(key: str) -> str:
-        spelled = "".join(_SPELLED.get(char, char.upper()) for char in key)
-        return spelled if key.startswith("sprawl.") else f"KAFKA_{spelled}"
-
     return {variable(each.key): written(each.key, each.value) for each in parse_file(path, read(path))}
+
+
+def variable(key: str) -> str:
+    """Returns the name of the environment variable for a setting."""
+    spelled = "".join(_SPELLED.get(char, char.upper()) for char in key)
+    return spelled if key.startswith("sprawl.") else f"KAFKA_{spelled}"
 
 
 def written(key: str, value: str) -> str:

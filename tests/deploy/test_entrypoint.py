@@ -13,7 +13,7 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.base.config.access import parse_jaas
+from sprawl.base.config.jaas import parse_jaas
 from sprawl.base.config.loading import load
 from sprawl_protocol.identifiers import text_of
 
@@ -114,6 +114,37 @@ def test_plain_users_come_from_the_jaas_file_that_kafka_opts_names(container: Co
     file.write_text("Client { x.Y required; };\n")
     refused = container.run("entrypoint.py", KAFKA_OPTS=f"-Djava.security.auth.login.config={file}")
     assert "has no section KafkaServer" in refused.stderr
+
+
+def test_a_listener_gets_only_the_users_of_its_jaas_section(container: Container, tmp_path: Path) -> None:
+    file = tmp_path / "jaas.conf"
+    file.write_text(
+        '/* KafkaServer { PlainLoginModule required user_shop="retired"; }; */\n'
+        'in_side.KafkaServer { PlainLoginModule required "user_a@b"="${secret}"; };\n'
+        'OUT.KafkaServer { PlainLoginModule required user_ignored="a"; };\n'
+        'own.KafkaServer { PlainLoginModule required user_overridden="a"; };\n'
+        'KafkaServer { // users\n PlainLoginModule required user_shop="};";\n'
+        ' PlainLoginModule required user_shop="second"; };\n'
+    )
+    _, environment = container.started(
+        "entrypoint.py",
+        KAFKA_OPTS=f"-Dsecret=hush -Djava.security.auth.login.config=={file.as_uri()}",
+        KAFKA_LISTENERS="IN_SIDE://127.0.0.1:1,OUT://127.0.0.1:2,OWN://127.0.0.1:3",
+        KAFKA_LISTENER_SECURITY_PROTOCOL_MAP="IN_SIDE:SASL_PLAINTEXT,OUT:SASL_PLAINTEXT,OWN:SASL_PLAINTEXT",
+        KAFKA_SASL_ENABLED_MECHANISMS="PLAIN",
+        KAFKA_LISTENER_NAME_OWN_PLAIN_SASL_JAAS_CONFIG='PlainLoginModule required user_own="a";',
+    )
+    users = {name: logins.users for name, logins in load(environment=environment).config.logins.items()}
+    assert users == {"IN_SIDE": {"a@b": "hush"}, "OUT": {"shop": "};"}, "OWN": {"own": "a"}}
+
+
+def test_an_invalid_jaas_file_stops_the_start_with_its_line(container: Container, tmp_path: Path) -> None:
+    file = tmp_path / "jaas.conf"
+    file.write_text("/* two\r\nlines */ KafkaServer {\n PlainLoginModule required user_a=hush hush;\n};\n")
+    done = container.run("entrypoint.py", KAFKA_OPTS=f"-Djava.security.auth.login.config={file}")
+    assert (done.returncode, done.stdout) == (1, "")
+    assert "line 3:" in done.stderr
+    assert "hush" not in done.stderr
 
 
 def test_users_come_from_bitnamis_variables(container: Container) -> None:

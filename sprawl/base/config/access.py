@@ -23,6 +23,7 @@ from sprawl.base.config.definitions import (
     at_least,
     setting,
 )
+from sprawl.base.config.jaas import JaasError, parse_jaas
 from sprawl.base.config.listeners import ListenerEndpoint, is_loopback
 
 _URL: Final = "sasl.oauthbearer.jwks.endpoint.url"
@@ -268,7 +269,7 @@ def logins_on(
 
 
 def _users(jaas: str, endpoint: ListenerEndpoint, names: Callable[[str], str]) -> Mapping[str, str]:
-    """Raises `ConfigError`, which does not show the text."""
+    """Returns the PLAIN passwords by user name. Raises `ConfigError`, which does not show the text."""
     try:
         modules = parse_jaas(jaas)
     except JaasError as problem:
@@ -279,7 +280,7 @@ def _users(jaas: str, endpoint: ListenerEndpoint, names: Callable[[str], str]) -
             passwords = {
                 name.removeprefix(_USER): value for name, value in module.options.items() if name.startswith(_USER)
             }
-            users.update(passwords)
+            users = passwords | users  # as in Kafka, the first entry that has the user counts
     if not users:
         raise ConfigError(
             names("sasl.jaas.config"),
@@ -288,83 +289,6 @@ def _users(jaas: str, endpoint: ListenerEndpoint, names: Callable[[str], str]) -
             f'sasl.jaas.config to `{_PLAIN_MODULE} required user_alice="PASSWORD";`.',
         )
     return users
-
-
-_FLAGS: Final = frozenset({"required", "requisite", "sufficient", "optional"})
-_SPACE: Final = re.compile(r"(?:\s+|//[^\n]*|/\*.*?\*/)*", re.DOTALL)
-_WORD: Final = re.compile(r"""[^\s=;"'{}]+""")
-_VALUE: Final = re.compile(r""""((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;"']+)""", re.DOTALL)
-_ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
-_ESCAPES: Final = {"n": "\n", "t": "\t", "r": "\r"}
-
-
-class JaasError(ValueError):
-    """Text that is no JAAS configuration. The message names the place, and never a value."""
-
-
-@dataclass(frozen=True, slots=True)
-class JaasEntry:
-    module: str
-    options: Mapping[str, str] = field(repr=False)
-
-
-def parse_jaas(text: str) -> list[JaasEntry]:
-    """Parses JAAS entries, by which Kafka's settings name users. Raises `JaasError`.
-
-        org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" user_alice="secret";
-
-    A module is only a name here: no class is loaded.
-    """
-    reader = _JaasReader(text)
-    entries = []
-    while not reader.at_end:
-        entries.append(_entry(reader))
-    return entries
-
-
-def _entry(reader: _JaasReader) -> JaasEntry:
-    module = reader.word("the name of a login module")
-    if reader.word("`required`").lower() not in _FLAGS:
-        raise JaasError(f"`required` must follow {module}")
-    options: dict[str, str] = {}
-    while not reader.take(";"):
-        if reader.at_end:
-            raise JaasError("a semicolon must end the entry")
-        name = reader.word("an option, or a semicolon")
-        if not reader.take("="):
-            raise JaasError(f"`=` must follow the option {name}")
-        options[name] = reader.value(name)
-    return JaasEntry(module, options)
-
-
-class _JaasReader:
-    def __init__(self, text: str) -> None:
-        self._text = text
-        self._at = 0
-        self.take(_SPACE)
-
-    @property
-    def at_end(self) -> bool:
-        return self._at >= len(self._text)
-
-    def take(self, pattern: re.Pattern[str] | str) -> re.Match[str] | None:
-        """Moves behind the match and the space that follows it."""
-        matched = re.compile(pattern).match(self._text, self._at)
-        if matched is not None:
-            self._at = (_SPACE.match(self._text, matched.end()) or matched).end()
-        return matched
-
-    def word(self, expected: str) -> str:
-        word = self.take(_WORD)
-        if word is None:
-            raise JaasError(f"{expected} is missing at character {self._at + 1}")
-        return word[0]
-
-    def value(self, option: str) -> str:
-        value = self.take(_VALUE)
-        if value is None:
-            raise JaasError(f"the option {option} has no value, or a quote is not closed")
-        return value[3] or _ESCAPE.sub(lambda escape: _ESCAPES.get(escape[1], escape[1]), value[1] or value[2] or "")
 
 
 _AUTHORIZERS: Final = frozenset(

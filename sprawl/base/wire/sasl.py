@@ -9,11 +9,11 @@ from __future__ import annotations
 import base64
 import hashlib
 import hmac
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from sprawl.base.config.jaas import jaas_options
 from sprawl_protocol.messages import (
     SaslAuthenticateRequest,
     SaslAuthenticateResponse,
@@ -31,9 +31,6 @@ AWS_MSK_IAM: Final = "AWS_MSK_IAM"
 _NONCE_BYTES: Final = 24
 _MAX_ITERATIONS: Final = 1_000_000
 _VERSION: Final = 1
-
-
-_JAAS_OPTION: Final = re.compile(r"""([A-Za-z_.]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'([^']*)'|([^\s;"']+))""")
 _DEFAULT_MECHANISM: Final = "GSSAPI"
 
 
@@ -47,13 +44,6 @@ class Credentials:
     username: str
     password: str = field(repr=False)
     """For OAUTHBEARER: the pairs of RFC 7628, with the token. For AWS_MSK_IAM: the signed message."""
-
-
-def jaas_options(given: Mapping[str, str]) -> dict[str, str]:
-    return {
-        name: re.sub(r"\\(.)", r"\1", double) if double else single or bare
-        for name, double, single, bare in _JAAS_OPTION.findall(given.get("sasl.jaas.config", ""))
-    }
 
 
 def credentials_in(given: Mapping[str, str]) -> Credentials:

@@ -11,11 +11,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from sprawl.base.config.jaas import format_options, jaas_options
 from sprawl.base.config.librdkafka_settings import java_settings
 from sprawl.base.config.properties import parse_properties
 from sprawl.base.config.text_files import decode_text
 from sprawl.base.security.key_stores import KeyStoreError, pem_of, read_key_store, read_trust_store
-from sprawl.base.wire.sasl import AWS_MSK_IAM, OAUTHBEARER, jaas_options
+from sprawl.base.wire.sasl import AWS_MSK_IAM, OAUTHBEARER
 from sprawl.cluster.metadata.link_settings import LINK_DEFINITIONS, in_usual_case
 from sprawl.features.links.login import EXTENSION
 
@@ -66,12 +67,8 @@ def _login(client: Mapping[str, str]) -> dict[str, str]:
             raise ValueError(f"sasl.oauthbearer.extensions: {pair!r} is not NAME=VALUE")
         added[EXTENSION + name] = value
     if added:
-        settings[_JAAS] = " ".join([jaas, *(f"{name}={_quoted(value)}" for name, value in added.items())]).strip()
+        settings[_JAAS] = format_options(options | added)
     return settings
-
-
-def _quoted(value: str) -> str:
-    return '"{}"'.format(value.replace("\\", "\\\\").replace('"', '\\"'))
 
 
 def _trusted(store: bytes, client: Mapping[str, str]) -> str:

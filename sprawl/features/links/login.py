@@ -12,12 +12,13 @@ from urllib.parse import quote_plus, urlencode, urlsplit
 
 import h11
 
+from sprawl.base.config.jaas import jaas_options
 from sprawl.base.config.listeners import is_loopback
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.http_get import http_request
 from sprawl.base.security.key_stores import client_context
 from sprawl.base.wire.client import KafkaClient
-from sprawl.base.wire.sasl import AWS_MSK_IAM, OAUTHBEARER, Credentials, SaslError, credentials_in, jaas_options, prove
+from sprawl.base.wire.sasl import AWS_MSK_IAM, OAUTHBEARER, Credentials, SaslError, credentials_in, prove
 from sprawl.cluster.metadata.link_settings import LinkSettings
 from sprawl_protocol.errors import ApiError, ErrorCode
 

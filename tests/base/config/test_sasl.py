@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.base.config.access import JaasError, parse_jaas
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.ignored_settings import custom_definition
+from sprawl.base.config.jaas import JaasError, jaas_options, parse_jaas
 from sprawl.base.config.loading import load
 
 PLAIN = {"sasl.enabled.mechanisms": "PLAIN", "sprawl.insecure": "true"}
@@ -32,6 +32,19 @@ def test_users_stand_in_settings_as_tutorials_write_them(text: str) -> None:
     assert entry.module == PLAIN_MODULE
     assert (entry.options["user_admin"], entry.options["user_alice"]) == ("a", "alice-secret")
     assert "alice-secret" not in repr(entry)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'Module required username=me password="1/a+b=" /* password="retired" */;',
+        'username="me", password=\'1/a+b=\' // password="retired"',
+        "Module required username=me password=1/a+b=;",
+        'Module required username=me; password="1/a+b="',
+    ],
+)
+def test_a_client_skips_comments_and_accepts_the_forms_of_earlier_releases(text: str) -> None:
+    assert jaas_options({"sasl.jaas.config": text}) == {"username": "me", "password": "1/a+b="}
 
 
 def test_a_quoted_value_may_hold_anything() -> None:

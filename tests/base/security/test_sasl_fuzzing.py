@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sprawl.base.config.access import JaasError, parse_jaas
+from sprawl.base.config.jaas import JaasError, parse_jaas
 from sprawl.base.security.bearer_tokens import token_in
 from sprawl.base.security.logins import LoginRefused, PlainExchange
 from sprawl.base.security.scram import ScramMechanism, ScramServer, unknown_user

@@ -9,6 +9,7 @@ from tools.fuzz.targets import (
     batches,
     coordinators,
     gossip,
+    jaas,
     logins,
     messages,
     metadata,
@@ -25,6 +26,7 @@ from tools.fuzz.verdicts import FuzzTarget
 _MODULES: Final = (
     messages,
     batches,
+    jaas,
     logins,
     proxy_headers,
     rows,
