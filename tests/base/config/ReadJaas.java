@@ -55,6 +55,9 @@ public class ReadJaas {
     }
 
     static String hex(Object text) {
+        if (text == null) {
+            throw new IllegalArgumentException("Kafka has taken a symbol for a name");
+        }
         return '"' + HexFormat.of().formatHex(text.toString().getBytes(StandardCharsets.UTF_8)) + '"';
     }
 }
