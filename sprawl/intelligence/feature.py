@@ -39,8 +39,8 @@ from sprawl.node.services import OptionalFeature, Services
 
 class IntelligenceFeature(OptionalFeature):
     def __init__(self, node: Services) -> None:
+        super().__init__(node)
         metadata, records, groups = node.metadata, node.records, node.groups
-        self._node = node
         topics, controller, events = metadata.topic_dependencies, metadata.controller, metadata.events
         settings, runtime = node.settings, node.runtime
         monitor = self.load_monitor = _load_monitor(node, topics, records.partitions, groups.consumer_lag)
@@ -83,13 +83,13 @@ class IntelligenceFeature(OptionalFeature):
     def hottest_partitions(self) -> Mapping[tuple[str, int], float]:
         """Returns the share of its leader's capacity that each of the busiest partitions is expected to need."""
         outlook = None if self.load_monitor is None else self.load_monitor.outlook()
-        return {} if outlook is None else expected_core_shares(outlook, self._node.image())
+        return {} if outlook is None else expected_core_shares(outlook, self.services.image())
 
     def register_metrics(self, registry: Registry) -> None:
         self.traffic_drops.register_metrics(registry)
         measure_balance(registry, self.balancer, self.scaling)
         if self.load_monitor is not None:
-            measure_forecast(registry, self.load_monitor, self._node.image, self._node.runtime.clock.wall_ms)
+            measure_forecast(registry, self.load_monitor, self.services.image, self.services.runtime.clock.wall_ms)
             measure_hottest(registry, self.hottest_partitions)
 
     def monitoring_tasks(self) -> Mapping[str, Callable[[], Coroutine[Any, Any, None]]]:

@@ -51,7 +51,9 @@ UNAUTHENTICATED: Final = frozenset(key for key, declared in APIS.items() if decl
 class OptionalFeature(NodeFeature):
     """A feature that the core does not import. Its constructor uses the core's services, and may set `hooks`."""
 
-    def __init__(self, node: Services) -> None: ...
+    def __init__(self, node: Services) -> None:
+        self.services = node
+        """As in `Watch`, so that an alert rule reaches the broker in the same way in the core and in a feature."""
 
     def register_metrics(self, registry: Registry) -> None:
         """Called once before clients are served, if the broker is monitored."""

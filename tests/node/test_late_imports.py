@@ -45,7 +45,7 @@ async def test_the_first_table(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "sprawl.features.tables.node_tables", raising=False)
     runtime = SimpleNamespace(in_thread=thread_for("sprawl.features.tables.node_tables"))
     feature = object.__new__(TablesFeature)
-    feature._node = SimpleNamespace(runtime=runtime)  # type: ignore[assignment]
+    feature.services = SimpleNamespace(runtime=runtime)  # type: ignore[assignment]
     with pytest.raises(ImportedError):
         await feature._write()
 

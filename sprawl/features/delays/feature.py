@@ -25,8 +25,8 @@ log: Final = logging.getLogger("sprawl.node.delays_feature")
 
 class DelaysFeature(OptionalFeature):
     def __init__(self, node: Services) -> None:
+        super().__init__(node)
         metadata, records, groups = node.metadata, node.records, node.groups
-        self._node = node
         self._store_path = f"{node.config.data_dir}/delays.rocksdb"
         self._partitions = records.partitions
         self._coordinators = groups.coordinators
@@ -63,7 +63,7 @@ class DelaysFeature(OptionalFeature):
 
     async def _remove_store(self) -> None:
         """Removes the index of delayed records, because its files keep deleted records for a long time."""
-        runtime = self._node.runtime
+        runtime = self.services.runtime
         try:
             if runtime.files.exists(self._store_path):
                 await runtime.in_disk_thread(lambda: runtime.files.remove_tree(self._store_path))
@@ -71,7 +71,7 @@ class DelaysFeature(OptionalFeature):
             log.warning("%s: cannot be removed, and may still contain deleted records: %s", self._store_path, problem)
 
     async def _run(self) -> None:
-        node = self._node
+        node = self.services
         await self._remove_store()
         await node.until_topic(DELIVER_TO, lambda own: own.delivers_to)
         await import_in_thread(node.runtime.in_thread, "sprawl.features.delays.service")

@@ -30,7 +30,7 @@ _WAIT_SECONDS: Final = 30.0
 
 class ErasureFeature(OptionalFeature):
     def __init__(self, node: Services) -> None:
-        self._node = node
+        super().__init__(node)
         self._metadata = node.metadata
         self._tiers = node.tiers
         self._partitions = node.records.partitions
@@ -40,18 +40,18 @@ class ErasureFeature(OptionalFeature):
 
     async def search(self, user: Requester, query: StoredKeyQuery) -> KeyInFiles:
         """Raises `ApiError`."""
-        search = ClusterKeySearch(self._metadata.calls, self._node.image, self._node.runtime.clock, user, query)
+        search = ClusterKeySearch(self._metadata.calls, self.services.image, self.services.runtime.clock, user, query)
         return await search.run(self._readable(user, query.topic))
 
     def _readable(self, user: Requester, name: str) -> TopicImage:
         check_access(self._metadata.authorizer, user, Operation.READ, access.topic(name))
-        topic = self._node.image().topics.get(name)
+        topic = self.services.image().topics.get(name)
         if topic is None:
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"the broker's metadata has no topic {name}")
         return topic
 
     async def _take_step(self, user: Requester, order: KeySearchOrder) -> KeyInFiles:
-        node, topic = self._node, self._readable(user, order.query.topic)
+        node, topic = self.services, self._readable(user, order.query.topic)
         if topic.id != order.topic_id:
             raise ApiError(
                 ErrorCode.UNKNOWN_TOPIC_ID, f"topic ID mismatch for {topic.name}: the topic may have been re-created"
@@ -80,12 +80,14 @@ class ErasureFeature(OptionalFeature):
         from sprawl.features.erasure.old_versions import erase_segment_versions, search_journal_versions
         from sprawl.features.erasure.places import search_bucket, search_disk, search_journals
 
-        node, tier, store = self._node, self._tiers.service, self._node.tier_store
+        node, tier, store = self.services, self._tiers.service, self.services.tier_store
         config = node.settings.topic(node.image(), topic.name)
         match order.step:
             case KeySearchStep.JOURNAL if config.diskless_enable and store is not None:
                 await search_journals(findings, store, topic.id)
                 await self._tiers.verify_buckets()
+            case KeySearchStep.JOURNAL if config.diskless_enable:
+                findings.record_gap("the journal was not searched, because this broker has no bucket configured")
             case KeySearchStep.DISK:
                 for index in order.partitions:
                     if (partition := self._partitions.find_by_id(topic.id, index)) is not None:
@@ -124,7 +126,7 @@ class ErasureFeature(OptionalFeature):
         self, findings: KeyFindings, topic: TopicImage, *, is_written: bool, old_versions: bool = False
     ) -> None:
         """A table stays after `sprawl.table.mode=off`, so each topic may have one."""
-        node = self._node
+        node = self.services
         if not can_write_tables():
             if is_written:
                 findings.record_gap("the table was not searched, because this broker lacks the libraries for tables")

@@ -67,8 +67,11 @@ _ORDER_SECONDS: Final = 10.0
 
 class LinksFeature(OptionalFeature):
     def __init__(self, node: Services) -> None:
+        super().__init__(node)
         metadata = node.metadata
-        self._node, self._metadata, self._records, self._groups = node, metadata, node.records, node.groups
+        self._metadata = metadata
+        self._records = node.records
+        self._groups = node.groups
         self.service: LinkService | None = None
         """Follows other clusters; None if this cluster has no links."""
         self.verifier: LinkVerifier | None = None
@@ -109,7 +112,7 @@ class LinksFeature(OptionalFeature):
     def link_secrets(self) -> LinkSecrets:
         from sprawl.features.links.secrets import LinkSecrets  # imports `cryptography`, and few clusters have links
 
-        return LinkSecrets(self._node.secrets, self._node.identity.cluster_id, self._node.runtime.token_bytes)
+        return LinkSecrets(self.services.secrets, self.services.identity.cluster_id, self.services.runtime.token_bytes)
 
     def resealing_records(self, image: MetadataImage) -> Iterator[MetadataRecord]:
         """Encrypts the passwords of all links with the signing secret."""
@@ -127,7 +130,7 @@ class LinksFeature(OptionalFeature):
         return {"links": self._run()}
 
     async def _run(self) -> None:
-        node = self._node
+        node = self.services
         if node.config.sprawl_follow or node.config.sprawl_follow_config:
             await self._create_first()
         await node.quorum.until(lambda image: any(image.configured(ConfigKind.LINK)))
@@ -189,7 +192,7 @@ class LinksFeature(OptionalFeature):
 
     async def _create_first(self) -> None:
         """Creates the link that the settings ask for, unless the cluster has had a link before."""
-        node = self._node
+        node = self.services
         try:
             settings = await node.runtime.in_thread(self._first_settings)
         except (OSError, ValueError) as problem:
@@ -215,7 +218,7 @@ class LinksFeature(OptionalFeature):
 
     def _first_settings(self) -> dict[str, str]:
         """Reads the settings of the first link. Raises `OSError`, `ValueError`."""
-        config, read = self._node.config, self._node.runtime.files.read_bytes
+        config, read = self.services.config, self.services.runtime.files.read_bytes
         settings: dict[str, str] = {}
         if config.sprawl_follow_config:
             from sprawl.features.links.client_file import link_settings_of
@@ -243,7 +246,7 @@ class LinksFeature(OptionalFeature):
         self._metadata.calls.serve(call, answer)
 
     async def _link_orders(self) -> LinkOrders:
-        node = self._node
+        node = self.services
         if self._orders is None:
             await import_in_thread(node.runtime.in_thread, "sprawl.features.links.orders")
             from sprawl.features.links.orders import LinkOrders
@@ -266,7 +269,7 @@ class LinksFeature(OptionalFeature):
         method: Callable[[VerifyOrders], Callable[[Requester, Q], Awaitable[A]]],
     ) -> None:
         async def answer(requester: Requester, order: Q) -> A:
-            if any(self._node.image().configured(ConfigKind.LINK)):
+            if any(self.services.image().configured(ConfigKind.LINK)):
                 await self._running.wait()
             if self._verify_orders is None:
                 check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, CLUSTER)
@@ -275,7 +278,7 @@ class LinksFeature(OptionalFeature):
             check_access(self._metadata.authorizer, requester, right, CLUSTER)
             if not call.cancellable:
                 return await method(self._verify_orders)(requester, order)
-            budget = self._node.long_requests
+            budget = self.services.long_requests
             async with budget.admit(requester), budget.slot(WorkKind.VERIFICATION, requester, _VERIFY_QUEUE_SECONDS):
                 return await method(self._verify_orders)(requester, order)
 
@@ -321,7 +324,7 @@ class LinksFeature(OptionalFeature):
 
     async def _written(self, link: str) -> dict[tuple[str, int], int]:
         ends: dict[tuple[str, int], int] = {}
-        for node in [broker.id for broker in self._node.image().brokers.values() if not broker.fenced]:
+        for node in [broker.id for broker in self.services.image().brokers.values() if not broker.fenced]:
             try:
                 answer = await self._ask_leader(node, link_calls.WRITTEN_ENDS, LinkQuery(link))
             except (ApiError, ClientError) as problem:  # `link verify` names the groups whose positions wait
@@ -347,7 +350,7 @@ class LinksFeature(OptionalFeature):
         self._metadata.events.record(event, partition.topic, reason)
 
     def _follows_start(self, topic: str) -> bool:
-        return topic_settings(self._node.image(), topic).follows_retention
+        return topic_settings(self.services.image(), topic).follows_retention
 
     def pass_on(
         self,
@@ -363,7 +366,7 @@ class LinksFeature(OptionalFeature):
         is_held = partition.replica.holds_producers
         if not partition.leading or not (config.sprawl_link or is_held) or config.sprawl_link_stopped:
             return None
-        image, link = self._node.image(), config.sprawl_link
+        image, link = self.services.image(), config.sprawl_link
         if link and not (has_link(image, link) and link_settings(image, link).forwards):
             return None
         if config.sprawl_link and header.is_transactional:
@@ -375,6 +378,6 @@ class LinksFeature(OptionalFeature):
         forwarder = None if self.service is None else self.service.forwarder_of(partition)
         if forwarder is None:
             refusal = ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{partition}: the link is not running: retry")
-            partition.rejected.observe(header, refusal, self._node.runtime.clock.monotonic())
+            partition.rejected.observe(header, refusal, self.services.runtime.clock.monotonic())
             raise refusal
         return forwarder.pass_on(partition, records, header, append_here, seconds, context)

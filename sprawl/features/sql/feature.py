@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
 class SqlFeature(OptionalFeature):
     def __init__(self, node: Services) -> None:
+        super().__init__(node)
         self._runtime, self._registry, self._tables = node.runtime, node.registry, node.feature(TablesFeature)
         self._budget = node.long_requests
         self._made: SqlService | None = None

@@ -37,6 +37,7 @@ _LISTING_SECONDS: Final = 300.0
 
 class TablesFeature(OptionalFeature):
     def __init__(self, node: Services) -> None:
+        super().__init__(node)
         metadata = node.metadata
         self.service: NodeTables | None = None
         """Writes the tables of topics; None if this node writes none."""
@@ -44,7 +45,6 @@ class TablesFeature(OptionalFeature):
         """On the controller: locations of the tables that a recovery or a restore has left behind, by name."""
         self._watching: asyncio.Task[None] | None = None
         self._begun = asyncio.Event()
-        self._node = node
         self.node_id = node.identity.node_id
         self._registry = node.registry
         self._record_event = metadata.events.record
@@ -62,7 +62,7 @@ class TablesFeature(OptionalFeature):
         return {"tables": self._run()}
 
     async def start(self) -> None:
-        node = self._node
+        node = self.services
         if recoveries_of(node.image()) and node.config.table_url and can_write_tables():
             self._watching = restarting(self._watch_former, "former tables")
 
@@ -71,7 +71,7 @@ class TablesFeature(OptionalFeature):
 
     async def _watch_former(self) -> None:
         """Lists the tables again while there are former ones, so that the alert ends after their deletion."""
-        node = self._node
+        node = self.services
         may_have_some = True
         while may_have_some:
             await sleep(_LISTING_SECONDS if self.former else _SECONDS)
@@ -85,7 +85,7 @@ class TablesFeature(OptionalFeature):
 
     async def _list_former(self) -> dict[str, str]:
         """Raises `StoreError`."""
-        node = self._node
+        node = self.services
         await import_in_thread(node.runtime.in_thread, "sprawl.features.tables.former_tables")
         from sprawl.features.tables.former_tables import former_tables  # few clusters had a recovery
         from sprawl.features.tables.iceberg.table_store import open_table_store
@@ -100,7 +100,7 @@ class TablesFeature(OptionalFeature):
             await store.close()
 
     async def _run(self) -> None:
-        node = self._node
+        node = self.services
         if not node.runtime.files.exists(f"{node.config.data_dir}/{TABLES_FILE}"):
             await node.until_topic(TABLE_MODE, lambda own: own.has_table)
         async with asyncio.TaskGroup() as tasks:
@@ -111,7 +111,7 @@ class TablesFeature(OptionalFeature):
                 tasks.create_task(self._write())
 
     async def _write(self) -> None:
-        node = self._node
+        node = self.services
         await import_in_thread(node.runtime.in_thread, "sprawl.features.tables.node_tables")  # takes 80 ms
         from sprawl.features.tables.iceberg.table_store import open_table_store
         from sprawl.features.tables.node_tables import NodeTables  # most nodes write no tables
@@ -132,7 +132,7 @@ class TablesFeature(OptionalFeature):
 
     async def begun(self) -> NodeTables | None:
         """Returns `service` once the first table of the cluster has begun, which takes a moment."""
-        node = self._node
+        node = self.services
         if (
             not self._begun.is_set()
             and node.config.sprawl_table_worker

@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 
 class ValidationFeature(OptionalFeature):
     def __init__(self, node: Services) -> None:
+        super().__init__(node)
         metadata = node.metadata
-        self._node = node
         self._registry = node.registry
         self._authorizer = metadata.authorizer
         self._validator: SchemaValidator | None = None
@@ -75,19 +75,19 @@ class ValidationFeature(OptionalFeature):
         return rules
 
     def _config_of(self, name: str) -> TopicConfig:
-        return self._node.settings.topic(self._node.image(), name)
+        return self.services.settings.topic(self.services.image(), name)
 
     async def _check(self, batch: ProducedBatch, client: RequestContext) -> None:
         await (self._validator or await self._new_validator()).check(batch, client)
 
     async def _new_validator(self) -> SchemaValidator:
-        await import_in_thread(self._node.runtime.in_thread, "sprawl.features.validation.validator")
+        await import_in_thread(self.services.runtime.in_thread, "sprawl.features.validation.validator")
         from sprawl.features.validation.subjects import SubjectLookup
         from sprawl.features.validation.validator import SchemaValidator  # compiles large patterns
 
         if self._validator is None:  # another producer may have been quicker
             lookup = SubjectLookup(self._registry.addresses(), self._registry.record_schemas())
-            self._validator = SchemaValidator(lookup, self.refusals, self._node.runtime)
+            self._validator = SchemaValidator(lookup, self.refusals, self.services.runtime)
             self._in_use.set()
         return self._validator
 
@@ -101,7 +101,7 @@ class ValidationFeature(OptionalFeature):
 
     async def _latest_refusals(self, requester: Requester, query: OneTopic) -> list[NodeSchemaRefusal]:
         check_access(self._authorizer, requester, Operation.DESCRIBE, topic(query.topic))
-        node_id = self._node.identity.node_id
+        node_id = self.services.identity.node_id
         return [NodeSchemaRefusal(**structs.asdict(refusal), node=node_id) for refusal in self.refusals.of(query.topic)]
 
     def _forget_deleted_topics(self, before: MetadataImage, after: MetadataImage) -> None:
