@@ -53,6 +53,8 @@ class Bucket:
     """Unfinished ones are listed by their whole key only, as by a MinIO that was restarted."""
     versioning: bool = False
     soft_delete: bool = False
+    soft_delete_ms: int = 0
+    """If set, the bucket behaves like Google's: it lists soft-deleted objects only while `soft_delete` is on."""
     object_lock: bool = False
     """Old versions cannot be deleted."""
     old_versions: dict[OldVersion, bytes] = field(default_factory=dict)
@@ -146,10 +148,21 @@ class InMemory:
 
     async def describe(self) -> StoreDescription:
         bucket = self._bucket
-        return StoreDescription(bucket.versioning, bucket.soft_delete, bucket.object_lock, bare_etags=False)
+        return StoreDescription(
+            bucket.versioning,
+            bucket.soft_delete,
+            bucket.object_lock,
+            bare_etags=False,
+            versions_outlast_settings=bool(bucket.soft_delete_ms),
+        )
 
     async def old_versions(self, prefix: str, after: str | None) -> VersionPage:
-        return VersionPage(tuple(old for old in self._bucket.old_versions if old.key.startswith(prefix)), None)
+        bucket = self._bucket
+        versions = tuple(old for old in bucket.old_versions if old.key.startswith(prefix))
+        noncurrent = tuple(old for old in versions if not old.is_soft_deleted)
+        if bucket.soft_delete_ms and not bucket.soft_delete:
+            return VersionPage(noncurrent, None, omits_soft_deleted=True)
+        return VersionPage(versions, None, bucket.soft_delete_ms if versions != noncurrent else 0)
 
     async def get_version(self, version: OldVersion, start: int, size: int) -> bytes:
         if version not in self._bucket.old_versions or version.is_soft_deleted:

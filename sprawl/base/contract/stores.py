@@ -21,12 +21,17 @@ class StoreDescription:
     bare_etags: Annotated[bool | None, "Conditional writes need the ETag without quotes, as in Ceph."] = None
     conditional_writes: Annotated[bool | None, "Exactly one of several concurrent conditional writes succeeds."] = None
     listing_order: Annotated[str | None, "`bytes` as in S3, `directories` as in SeaweedFS, or `none`."] = None
+    versions_outlast_settings: Annotated[
+        bool, "Old versions can remain although versioning and soft delete are off, as at Google and Azure."
+    ] = False
 
     @property
     def retains_deleted(self) -> bool | None:
         """True if a deleted object can remain in the bucket, and None if that is unknown."""
         settings = (self.versioning, self.soft_delete)
-        return True if any(settings) else None if None in settings else False
+        if any(settings):
+            return True
+        return None if None in settings or self.versions_outlast_settings else False
 
     @property
     def may_omit_objects(self) -> bool:

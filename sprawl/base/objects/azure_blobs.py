@@ -192,6 +192,7 @@ class AzureBlobs:
             object_lock=object_lock,
             unknown_reason="; ".join(reasons),
             bare_etags=False,
+            versions_outlast_settings=True,
         )
 
     async def old_versions(self, prefix: str, after: str | None) -> VersionPage:

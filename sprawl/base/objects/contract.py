@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import Final, Protocol, runtime_checkable
 
 from sprawl.base.contract.stores import StoreDescription
@@ -44,6 +45,8 @@ class ObjectInfo:
     """The `mark` of the put."""
     expiry: str = ""
     """The store's words if a lifecycle rule will delete the object. Only S3 announces that."""
+    is_archived: bool = False
+    """True in the archive tiers of S3 Intelligent-Tiering, which only `head` reports."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +58,8 @@ class ListedObject:
     """The store's own name for the class; empty if the store reports none."""
     is_archived: bool = False
     """True for a class such as Glacier, whose objects must be restored before they can be read."""
+    may_be_archived: bool = False
+    """True if the listing cannot show whether the object is archived, but `head` can."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +87,10 @@ class VersionPage:
     versions: tuple[OldVersion, ...]
     after: str | None
     """As in `Page`."""
+    soft_delete_ms: int = 0
+    """The longest retention period of these versions, if the store stops listing them when soft delete is off."""
+    omits_soft_deleted: bool = False
+    """True if the store rejected the listing of soft-deleted versions, because soft delete is off."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,9 +246,17 @@ class StoreObservations:
     description: StoreDescription = field(default_factory=StoreDescription)
 
 
+class PriceClass(Enum):
+    """How a store charges for a request. A listing costs as much as a write."""
+
+    FREE = auto()
+    READ = auto()
+    WRITE = auto()
+
+
 @dataclass(slots=True)
 class RequestCounts:
-    """Requests by their price class. Deletions cost nothing."""
+    """Requests by their price class. Deletions and aborted uploads cost nothing."""
 
     writes: int = 0
     """Puts, parts of uploads, and lists."""

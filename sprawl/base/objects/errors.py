@@ -18,7 +18,8 @@ UNRELIABLE_LISTINGS: Final = (
     "Use a bucket with ordered, complete listings. On SeaweedFS, that is a bucket that has never had versioning"
 )
 UNARCHIVE: Final = (
-    "Move the objects back to a readable storage class, and exclude this prefix from the bucket's lifecycle rule"
+    "Move the objects back to a readable storage class, and exclude this prefix from the bucket's lifecycle rule or "
+    "archive configuration"
 )
 """Next step for objects in an archive storage class."""
 MEND: Final = "Repair it from a replica or the second region; `sprawl-admin tier verify` lists other damaged objects"

@@ -69,6 +69,7 @@ _CONTINUED: Final = "?"
 """Begins and divides a continuation token: the key after which the listing starts, and Google's page token."""
 _NONCURRENT: Final = "noncurrent"
 _SOFT_DELETED: Final = "soft-deleted"
+_MAX_SOFT_DELETE_MS: Final = 90 * 86_400_000
 _CREDENTIALS: Final = (
     "Set the credentials as for any Google Cloud tool: a service account of the host or pod, "
     "GOOGLE_APPLICATION_CREDENTIALS, or `gcloud auth application-default login`"
@@ -231,13 +232,14 @@ class GoogleCloudStorage:
                     bucket.retention_period or bucket.default_event_based_hold or bucket.object_retention_mode
                 ),
                 bare_etags=False,
+                versions_outlast_settings=True,
             )
 
         try:
             return await self._ask("*", read_settings)
         except AccessDenied:
             reason = f"the credentials lack the permission storage.buckets.get on {self.url}"
-            return StoreDescription(unknown_reason=reason, bare_etags=False)
+            return StoreDescription(unknown_reason=reason, bare_etags=False, versions_outlast_settings=True)
         except NotFound:
             raise self._no_bucket() from None
 
@@ -252,20 +254,24 @@ class GoogleCloudStorage:
             blobs = self._bucket.list_blobs(
                 prefix=self._prefix + prefix, page_token=token or None, **selection, **_ONCE
             )
+            deleted = [
+                blob for blob in next(blobs.pages) if (blob.soft_delete_time if is_soft_deleted else blob.time_deleted)
+            ]
             versions = tuple(
                 OldVersion(blob.name.removeprefix(self._prefix), str(blob.generation), blob.size or 0, is_soft_deleted)
-                for blob in next(blobs.pages)
-                if (blob.soft_delete_time if is_soft_deleted else blob.time_deleted) is not None
+                for blob in deleted
             )
+            retention_ms = max(map(_retention_ms, deleted), default=0) if is_soft_deleted else 0
+
             if blobs.next_page_token:
-                return VersionPage(versions, kind + _CONTINUED + blobs.next_page_token)
-            return VersionPage(versions, None if is_soft_deleted else _SOFT_DELETED)
+                return VersionPage(versions, kind + _CONTINUED + blobs.next_page_token, retention_ms)
+            return VersionPage(versions, None if is_soft_deleted else _SOFT_DELETED, retention_ms)
 
         try:
             return await self._ask(prefix, list_page)
         except Unsupported as error:
             if is_soft_deleted and "soft delete policy" in error.what.lower():  # the bucket has none
-                return VersionPage((), None)
+                return VersionPage((), None, omits_soft_deleted=True)
             raise
 
     async def get_version(self, version: OldVersion, start: int, size: int) -> bytes:
@@ -368,6 +374,13 @@ def _generation(condition: Condition) -> int | None:
 
 def _time_ms(blob: Any) -> int:
     return int(blob.time_created.timestamp() * 1000)
+
+
+def _retention_ms(blob: Any) -> int:
+    """Returns the retention period of a soft-deleted object."""
+    if blob.hard_delete_time is None:
+        return _MAX_SOFT_DELETE_MS
+    return int((blob.hard_delete_time - blob.soft_delete_time).total_seconds() * 1000)
 
 
 def _encoded(crc32c: int) -> str:

@@ -2,13 +2,14 @@
 
 Failures are errors of `errors.py` with a next step: wrong credentials, no such bucket, a missing permission, a wrong
 clock, or a store without conditional writes or multipart uploads. The probe writes only after it has checked that it
-may delete, and leaves nothing behind. Every other user of conditional writes calls `check_conditions`.
+may delete, and removes its test data. Every other user of conditional writes calls `check_conditions`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import Final, TypeVar
@@ -25,6 +26,9 @@ from sprawl.base.objects.errors import (
     Unsupported,
 )
 from sprawl.base.objects.store import ObjectStore
+from sprawl.base.objects.streaming import list_old_versions
+
+log = logging.getLogger("sprawl.objects.probe")
 
 TRIALS: Final = "probe/"
 _RACED_NAMES: Final = ("a-b", "a/b", "b")
@@ -70,6 +74,17 @@ async def check_conditions(store: ObjectStore, trial: str) -> None:
         await store.delete_many(keys)
     if problem is not None:
         raise problem
+    if store.description.versions_outlast_settings:
+        await _observe_soft_delete(store, prefix)
+
+
+async def _observe_soft_delete(store: ObjectStore, prefix: str) -> None:
+    """Lists the probe's deleted objects, which records their retention period before anyone turns soft delete off."""
+    try:
+        async for _ in list_old_versions(store, prefix):
+            pass
+    except StoreError as error:  # the permission to list versions is optional
+        log.info("the old versions in %s are unknown: %s", store.url, error)
 
 
 async def _race(store: ObjectStore, key: str) -> None:

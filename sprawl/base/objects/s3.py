@@ -55,6 +55,8 @@ _BEHIND_THE_END: Final = frozenset({"InvalidRange", "416"})
 _CONTINUED: Final = "?"
 """Distinguishes a continuation token from a key, which cannot begin with it."""
 _ARCHIVE_CLASSES: Final = frozenset({"GLACIER", "DEEP_ARCHIVE"})
+_MIN_ARCHIVE_AGE_MS: Final = 89 * 86_400_000
+"""Intelligent-Tiering archives an object after at least 90 days without access. One day allows for clock skew."""
 _NO_OBJECT_LOCK: Final = "ObjectLockConfigurationNotFoundError"
 
 
@@ -193,12 +195,18 @@ class S3:
                 modified_ms=_milliseconds(row["LastModified"]),
                 storage_class=row.get("StorageClass", ""),
                 is_archived=row.get("StorageClass") in _ARCHIVE_CLASSES,
+                may_be_archived=self._may_be_archived(row),
             )
             for row in answer.get("Contents", ())
         )
         if len(objects) > limit:
             return Page(objects[:limit], objects[limit - 1].key)
         return Page(objects, _CONTINUED + answer["NextContinuationToken"] if answer.get("IsTruncated") else None)
+
+    def _may_be_archived(self, row: dict[str, Any]) -> bool:
+        if row.get("StorageClass") != "INTELLIGENT_TIERING":
+            return False
+        return self._runtime.clock.wall_ms() - _milliseconds(row["LastModified"]) >= _MIN_ARCHIVE_AGE_MS
 
     async def delete(self, key: str) -> None:
         with contextlib.suppress(NotFound):
@@ -309,7 +317,7 @@ class S3:
         try:
             async with self._asking("", "s3:GetBucketVersioning") as s3:
                 status = (await s3.get_bucket_versioning(Bucket=self._bucket)).get("Status")
-            versioning = status in ("Enabled", "Suspended")
+            versioning = self._writes_versions or status in ("Enabled", "Suspended")
         except (AccessDenied, Unsupported, NotFound) as error:
             if versioning is None:
                 reasons.append(error.what)
@@ -406,6 +414,7 @@ class S3:
             _decoded(own.get(_CHECKSUM)) if whole is None else whole,
             own.get(_MARK, ""),
             answer.get("Expiration", ""),
+            is_archived="ArchiveStatus" in answer,
         )
 
     def _translated(self, key: str, action: str) -> contextlib.AbstractContextManager[None]:

@@ -250,7 +250,8 @@ _ANSWERS: Final[tuple[tuple[Callable[[_S3Refusal], bool], Callable[[_S3Refusal],
         lambda it: it.code == _ARCHIVED,
         lambda it: Archived(
             f"{it.asked.key} in {it.url} is in an archive such as Glacier, and cannot be read ({it.said})",
-            "Restore it (aws s3api restore-object), and exclude this prefix from the bucket's lifecycle rule",
+            "Restore it (aws s3api restore-object), and exclude this prefix from the bucket's lifecycle rule "
+            "or archive configuration",
         ),
     ),
     (
@@ -286,6 +287,13 @@ _ANSWERS: Final[tuple[tuple[Callable[[_S3Refusal], bool], Callable[[_S3Refusal],
         lambda it: Unsupported(
             f"{it.url} does not support {it.asked.action} in the form that the cloud tier requires ({it.said})",
             OTHER_STORE,
+        ),
+    ),
+    (
+        lambda it: it.code == _DENIED and "kms:" in it.said,
+        lambda it: AccessDenied(
+            f"the credentials are not authorized for the KMS key of {it.place} at {it.url} ({it.said})",
+            "Grant kms:GenerateDataKey and kms:Decrypt on the bucket's key to the broker's user or role",
         ),
     ),
     (

@@ -29,6 +29,7 @@ from sprawl.base.objects.contract import (
     OldVersion,
     Page,
     Policy,
+    PriceClass,
     RequestCounts,
     StoreObservations,
     Upload,
@@ -53,8 +54,6 @@ from sprawl.base.runtime.tasks import side_by_side
 log = logging.getLogger("sprawl.objects.store")
 R = TypeVar("R")
 
-_FREE: Final = ("deleting", "giving up")
-"""Beginnings of the descriptions of requests that cost nothing."""
 _WARN_AFTER: Final = 5.0
 """Seconds for which a request must have failed before it is logged. The deadline would be too late for an operator."""
 _WARN_AGAIN: Final = 60.0
@@ -81,6 +80,7 @@ class ObjectStore:
         self.retries = 0
         self._backend = backend
         self._runtime = runtime
+        self.clock = runtime.clock
         self.in_thread = runtime.in_thread
         """For readers that parse large objects."""
         minimum, maximum = self.policy.attempt, self.policy.attempt * self.policy.timeout_factor
@@ -104,7 +104,7 @@ class ObjectStore:
 
     async def describe(self) -> StoreDescription:
         """Reads the bucket's settings again, because an operator can change them at any time. Writes nothing."""
-        settings = await self._try("reading the bucket's settings", self._backend.describe, reads=True)
+        settings = await self._try("reading the bucket's settings", self._backend.describe, price=PriceClass.READ)
         probed = self.description
         self._observations.description = replace(
             settings, conditional_writes=probed.conditional_writes, listing_order=probed.listing_order
@@ -252,11 +252,13 @@ class ObjectStore:
             return data
 
         much = size is None or size >= MIB
-        return await self._try(f"reading {key}", attempt, learnt=self._for_reads if much else None, reads=True)
+        return await self._try(
+            f"reading {key}", attempt, learnt=self._for_reads if much else None, price=PriceClass.READ
+        )
 
     async def head(self, key: str) -> ObjectInfo:
         check_key(key)
-        return await self._try(f"looking up {key}", lambda: self._backend.head(key), reads=True)
+        return await self._try(f"looking up {key}", lambda: self._backend.head(key), price=PriceClass.READ)
 
     async def list(self, prefix: str = "", *, after: str | None = None, limit: int = 1000) -> Page:
         check_prefix(prefix)
@@ -266,7 +268,7 @@ class ObjectStore:
 
     async def delete(self, key: str) -> None:
         check_key(key)
-        await self._try(f"deleting {key}", lambda: self._backend.delete(key))
+        await self._try(f"deleting {key}", lambda: self._backend.delete(key), price=PriceClass.FREE)
 
     async def delete_many(self, keys: Sequence[str]) -> None:
         for key in keys:
@@ -274,7 +276,9 @@ class ObjectStore:
         for at in range(0, len(keys), DELETED_AT_ONCE):
             some = keys[at : at + DELETED_AT_ONCE]
             try:
-                await self._try(f"deleting {len(some)} objects", partial(self._backend.delete_many, some))
+                await self._try(
+                    f"deleting {len(some)} objects", partial(self._backend.delete_many, some), price=PriceClass.FREE
+                )
             except Unsupported:  # each deletion has its own retries, and other work keeps half of the requests
                 await side_by_side(some, self.delete, (self.policy.requests_at_once + 1) // 2)
 
@@ -294,17 +298,23 @@ class ObjectStore:
                 raise StoreUnavailable(f"received {len(data)} bytes of {version.key} instead of {size}")
             return data
 
-        return await self._try(f"reading an old version of {version.key}", attempt, reads=True)
+        return await self._try(f"reading an old version of {version.key}", attempt, price=PriceClass.READ)
 
     async def delete_version(self, version: OldVersion) -> None:
-        await self._try(f"deleting an old version of {version.key}", lambda: self._backend.delete_version(version))
+        await self._try(
+            f"deleting an old version of {version.key}",
+            lambda: self._backend.delete_version(version),
+            price=PriceClass.FREE,
+        )
 
     async def uploads(self, prefix: str = "") -> Sequence[Upload]:
         check_prefix(prefix)
         return await self._try("listing unfinished uploads", lambda: self._backend.uploads(prefix))
 
     async def abort_upload(self, upload: Upload) -> None:
-        await self._try(f"aborting the upload of {upload.key}", lambda: self._backend.abort_upload(upload))
+        await self._try(
+            f"aborting the upload of {upload.key}", lambda: self._backend.abort_upload(upload), price=PriceClass.FREE
+        )
 
     async def abort_uploads(self, key: str) -> None:
         for upload in await self.uploads(key):
@@ -324,11 +334,13 @@ class ObjectStore:
         settle: Callable[[], Awaitable[R | None]] | None = None,
         timeout_factor: float = 1.0,
         learnt: AdaptiveTimeout | None = None,
-        reads: bool = False,
+        price: PriceClass = PriceClass.WRITE,
     ) -> R:
-        """`settle` finds the result of an earlier try that succeeded although its answer was lost. HTTP clients and
+        """Retries a request with jittered backoff until the policy's deadline.
+
+        `settle` finds the result of an earlier try that succeeded although its answer was lost. HTTP clients and
         proxies may have made that try on their own. `learnt`: the timeout of each try."""
-        policy, clock = self.policy, self._runtime.clock
+        policy, clock = self.policy, self.clock
         deadline = max(policy.deadline * timeout_factor, 0.0 if learnt is None else 2 * learnt.seconds)
         end = clock.monotonic() + deadline
         tries = damaged = 0
@@ -340,9 +352,9 @@ class ObjectStore:
                 async with asyncio.timeout(end - clock.monotonic()):
                     await self._requests.acquire()
                 try:
-                    if reads:
+                    if price is PriceClass.READ:
                         self.requests.reads += 1
-                    elif not what.startswith(_FREE):
+                    elif price is PriceClass.WRITE:
                         self.requests.writes += 1
                     return await self._attempt(attempt, min(given, end - clock.monotonic()), learnt)
                 finally:
@@ -359,7 +371,7 @@ class ObjectStore:
                     raise
                 error = corrupt
             except (PreconditionFailed, NotFound):
-                done = None if settle is None else await self._try(what, settle)
+                done = None if settle is None else await self._try(what, settle, price=PriceClass.READ)
                 if done is None:
                     raise
                 return done
@@ -380,7 +392,7 @@ class ObjectStore:
 
     async def _attempt(self, attempt: Callable[[], Awaitable[R]], seconds: float, learnt: AdaptiveTimeout | None) -> R:
         """Raises `TimeoutError`, and as `attempt`."""
-        began = self._runtime.clock.monotonic()
+        began = self.clock.monotonic()
         try:
             async with asyncio.timeout(seconds):
                 result = await attempt()
@@ -389,11 +401,11 @@ class ObjectStore:
                 learnt.missed(seconds)
             raise
         if learnt is not None:
-            learnt.kept(self._runtime.clock.monotonic() - began)
+            learnt.kept(self.clock.monotonic() - began)
         return result
 
     def _warn(self, what: str, error: StoreError, seconds: float) -> None:
-        now = self._runtime.clock.monotonic()
+        now = self.clock.monotonic()
         if seconds >= _WARN_AFTER and now - self._warned >= _WARN_AGAIN:
             self._warned = now
             log.warning("%s has been failing for %d s; retrying: %s", what, seconds, error)

@@ -13,6 +13,7 @@ from crc32c import crc32c as checksum
 
 from sprawl.base.objects.contract import Content, ListedObject, OldVersion
 from sprawl.base.objects.errors import AccessDenied, Unsupported, wrong_checksum
+from sprawl.base.objects.soft_delete import record_retention, require_expired
 from sprawl.base.objects.store import ObjectStore
 
 PIECE_BYTES: Final = 8 * 1024 * 1024
@@ -34,6 +35,7 @@ async def list_old_versions(store: ObjectStore, prefix: str) -> AsyncIterator[Ol
 
     Lists them even if versioning is off, because Google and Azure keep the versions from the time when it was on."""
     after = None
+    recorded_ms = 0
     while True:
         try:
             page = await store.old_versions(prefix, after)
@@ -41,8 +43,15 @@ async def list_old_versions(store: ObjectStore, prefix: str) -> AsyncIterator[Ol
             if after is None and (await store.describe()).retains_deleted is False:
                 return
             raise
+
+        if page.soft_delete_ms > recorded_ms:
+            await record_retention(store, page.soft_delete_ms)
+            recorded_ms = page.soft_delete_ms
         for version in page.versions:
             yield version
+
+        if page.omits_soft_deleted:
+            await require_expired(store)
         if page.after is None:
             return
         after = page.after

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 from typing import Final
 from uuid import UUID
@@ -39,10 +40,16 @@ async def search_versions(
     has_value: Callable[[OldVersion], Awaitable[bool]],
     remove: Callable[[OldVersion], Awaitable[str]] | None = None,
 ) -> None:
-    """`remove` returns the reason if the version has to remain. Without it, the search ends at the first value."""
-    if (await store.describe()).may_omit_objects:
-        findings.record_gap(f"listings of {store.url} can omit objects while the bucket has versioning")
+    """Records a gap for the old versions below `prefix` that may still have a value.
+
+    `remove` returns the reason if the version has to remain. Without it, the search ends at the first value.
+    """
+    description = await store.describe()
+    if replace(description, versioning=description.versioning is not False).may_omit_objects:
+        findings.record_gap(f"listings of {store.url} can omit objects if the bucket has versioning")
+
     removed: set[tuple[str, str]] = set()
+    not_found: set[tuple[str, str]] = set()
     has_soft_deleted = False
     async for version in list_old_versions(store, prefix):
         if not is_relevant(version.key):
@@ -60,7 +67,8 @@ async def search_versions(
             if not await has_value(version):
                 continue
         except NotFound:
-            continue  # expired since the listing
+            not_found.add((version.key, version.id))  # an expired version may be soft-deleted now
+            continue
         except (Archived, ProtocolError, BadJournalObject) as problem:
             findings.record_gap(f"{where} cannot be searched ({problem}): {_EXPIRE}")
             continue
@@ -70,9 +78,14 @@ async def search_versions(
                 return
         else:
             removed.add((version.key, version.id))
-    if removed:
+
+    if removed or not_found:
         async for version in list_old_versions(store, prefix):
-            if (version.key, version.id) in removed:
+            if (version.key, version.id) in not_found:
+                findings.record_gap(
+                    f"version {version.id} of {version.key} in {store.url} is listed but cannot be read: {_EXPIRE}"
+                )
+            elif (version.key, version.id) in removed:
                 cause = "it is soft-deleted now" if version.is_soft_deleted else "the store has not deleted it"
                 findings.record_gap(
                     f"version {version.id} of {version.key} in {store.url} still has a value for the erased key: "

@@ -79,6 +79,8 @@ class _Object:
     metadata: dict[str, str]
     crc32c: str | None
     modified: datetime
+    storage_class: str = "STANDARD"
+    archive_status: str = ""
 
 
 @dataclass
@@ -217,6 +219,8 @@ class StandIn:
             raise _Refused(412, "PreconditionFailed")
         headers = {"ETag": found.etag, "Last-Modified": found.modified.strftime("%a, %d %b %Y %H:%M:%S GMT")}
         headers |= {f"x-amz-meta-{name}": value for name, value in found.metadata.items()}
+        if found.archive_status:
+            headers["x-amz-archive-status"] = found.archive_status
         data, status = found.data, 200
         if "Range" in request.headers:
             first, _, last = request.headers["Range"].removeprefix("bytes=").partition("-")
@@ -260,6 +264,7 @@ class StandIn:
             token = f"0 {page[-1]}"
         listed = "".join(
             f"<Contents><Key>{each}</Key><Size>{len(self.objects[each].data)}</Size>"
+            f"<StorageClass>{self.objects[each].storage_class}</StorageClass>"
             f"<LastModified>{self.objects[each].modified.isoformat()}</LastModified></Contents>"
             for each in page
         )

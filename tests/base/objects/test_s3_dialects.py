@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from datetime import timedelta
 
 import pytest
 
+from sprawl.base.objects.contract import OldVersion, RequestCounts, Upload
 from sprawl.base.objects.errors import (
     AccessDenied,
     Corrupt,
@@ -20,6 +22,7 @@ from sprawl.base.objects.probe import probe
 from sprawl.base.objects.s3 import S3
 from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Runtime
+from sprawl.broker.tiers.backup.backup_pages import _confirm_archived
 from tests.base.objects.conftest import aws_environment
 from tests.base.objects.contract import PART, judge, keys, pattern, pieces
 from tests.base.objects.s3_stand_ins import (
@@ -35,6 +38,7 @@ from tests.base.objects.s3_stand_ins import (
     stand_in,
 )
 from tests.base.runtime.conftest import RealPlace
+from tools.simulate.planting import Mutant, planted
 
 POLICY = Policy(part_bytes=PART, deadline=10.0)
 USABLE = [AWS, R2, MINIO_2024, CEPH_SQUID, WITHOUT_MANY_DELETES]
@@ -195,5 +199,49 @@ def test_the_etag_form_is_detected_and_a_real_conflict_is_never_retried(
             await store.put("key", b"third", if_match=current.etag)
             assert await store.get("key") == b"third"
             assert (await store.describe()).bare_etags is dialect.bare_etags
+
+    real.run(run)
+
+
+def test_archive_tiers_of_intelligent_tiering_are_found_without_a_read(real, monkeypatch):
+    async def archived(store):
+        objects = await _confirm_archived(store, {listed.key: listed for listed in (await store.list()).objects})
+        return [key for key, listed in objects.items() if listed.is_archived]
+
+    async def run(runtime):
+        async with opened(AWS, runtime, monkeypatch) as (server, store):
+            for key, days, status in [("new", 1, ""), ("old", 90, ""), ("archived", 90, "ARCHIVE_ACCESS")]:
+                await store.put(key, b"x")
+                stored = server.objects[f"some/prefix/{key}"]
+                stored.storage_class = "INTELLIGENT_TIERING"
+                stored.archive_status = status
+                stored.modified -= timedelta(days=days)
+
+            server.asked.clear()
+            monkeypatch.delattr(S3, "get")
+            assert await archived(store) == ["archived"]
+            assert len(server.asked) == 3, "one listing, and one lookup for each old object"
+            with planted(
+                Mutant("status-ignored", "sprawl.base.objects.s3:S3._info", '"ArchiveStatus" in answer', "False")
+            ):
+                assert await archived(store) == []
+
+    real.run(run)
+
+
+def test_deletions_and_aborted_uploads_are_free(real, monkeypatch):
+    async def run(runtime):
+        async with opened(AWS, runtime, monkeypatch) as (_, store):
+            await store.put("a", b"x")
+            await store.get("a")
+            await store.delete("a")
+            await store.delete_many(["a"])
+            await store.delete_version(OldVersion("a", "1", 1))
+            await store.abort_upload(Upload("a", "1"))
+            assert store.requests == RequestCounts(writes=1, reads=1)
+
+            with planted(Mutant("paid-abort", "sprawl.base.objects.store:ObjectStore.abort_upload", "FREE", "WRITE")):
+                await store.abort_upload(Upload("a", "1"))
+            assert store.requests.writes == 2
 
     real.run(run)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from botocore.exceptions import ClientError
 
-from sprawl.base.objects.errors import StoreError, StoreUnavailable, Unsupported, WrongCredentials
+from sprawl.base.objects.errors import AccessDenied, StoreError, StoreUnavailable, Unsupported, WrongCredentials
 from sprawl.base.objects.s3_errors import Asked, translated
 
 
@@ -26,3 +26,11 @@ def test_an_answer_names_the_next_step(status: int, code: str, kind: type[StoreE
     with pytest.raises(kind) as told, translated(asked, 0):
         raise ClientError(answer, "GetObject")  # type: ignore[arg-type]
     assert words in str(told.value)
+
+
+def test_a_denial_by_kms_asks_for_the_permissions_on_the_key() -> None:
+    error = {"Code": "AccessDenied", "Message": "User: a is not authorized to perform: kms:Decrypt on resource: b"}
+    asked = Asked(lambda: "s3://bucket", "bucket", "tier/key", "s3:GetObject")
+    with pytest.raises(AccessDenied) as raised, translated(asked, 0):
+        raise ClientError({"Error": error, "ResponseMetadata": {"HTTPStatusCode": 403}}, "GetObject")
+    assert "kms:GenerateDataKey" in raised.value.do

@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from sprawl.base.objects.errors import AccessDenied
+from sprawl.base.objects.errors import AccessDenied, NotFound
 from sprawl.base.security.access import Operation
 from sprawl.broker.tiers.catalog.segments import LOG
 from tests.broker.tiers.world import tell
@@ -63,6 +63,47 @@ async def only_copy_is_kept(world):
     assert version in world.bucket.old_versions, "the only copy of a needed segment was deleted"
 
 
+async def soft_delete_is_turned_off(world):
+    """No check runs while soft delete is on, as when an operator follows the doctor's advice."""
+    vars(world.bucket).update(soft_delete=True, soft_delete_ms=60_000)
+    await write(world, COMPACTED)
+    await produce(world, KEY, None)
+    while any(ERASED in data for data, _ in world.bucket.objects.values()):
+        await asyncio.sleep(5)
+
+    world.bucket.soft_delete = False
+    while (result := await check(world)).values:
+        await asyncio.sleep(10)
+    assert holders(world, ERASED)
+    assert result.unsearched, "all-clear despite a soft-deleted value"
+
+    await asyncio.sleep(60)
+    world.bucket.old_versions.clear()
+    assert (await check(world)).unsearched == []
+
+
+async def listing_is_denied_after_versioning(world):
+    vars(world.bucket).update(versioning=True, soft_delete_ms=60_000)
+    with mock.patch.object(InMemory, "old_versions", side_effect=AccessDenied("denied")):
+        await erase(world)
+        world.bucket.versioning = False
+        assert holders(world, ERASED)
+        assert (await check(world)).unsearched, "all-clear despite a denied listing"
+
+
+async def listed_version_is_not_found(world):
+    world.bucket.versioning = True
+    with mock.patch.object(InMemory, "get_version", side_effect=NotFound("version")):
+        assert (await erase(world)).unsearched, "all-clear despite an unread version"
+
+
+@pytest.mark.parametrize(
+    "story", [soft_delete_is_turned_off, listing_is_denied_after_versioning, listed_version_is_not_found]
+)
+def test_a_failed_query_does_not_count_as_an_empty_result(story):
+    tell(1, story, settings=SETTINGS)
+
+
 def test_the_check_removes_the_old_versions_with_the_value_in_both_regions():
     tell(1, versions_are_removed, settings=SETTINGS)
 
@@ -81,6 +122,27 @@ def test_the_old_version_of_a_segment_that_another_program_has_deleted_is_kept()
             "yield KeySearchStep.SEGMENT_VERSIONS, led",
             "pass",
             "all-clear despite",
+        ),
+        (
+            soft_delete_is_turned_off,
+            "base.objects.streaming:list_old_versions",
+            "page.omits_soft_deleted",
+            "False",
+            "despite a soft-deleted value",
+        ),
+        (
+            listing_is_denied_after_versioning,
+            "base.contract.stores:StoreDescription.retains_deleted",
+            "self.versions_outlast_settings",
+            "False",
+            "despite a denied listing",
+        ),
+        (
+            listed_version_is_not_found,
+            "features.erasure.old_versions:search_versions",
+            "removed or not_found",
+            "removed",
+            "despite an unread version",
         ),
         (
             only_copy_is_kept,

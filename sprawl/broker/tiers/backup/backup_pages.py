@@ -123,7 +123,15 @@ def listed_defects(
 
 
 async def _confirm_archived(store: ObjectStore, objects: dict[str, ListedObject]) -> dict[str, ListedObject]:
-    """Clears `is_archived` for objects that can be read, because a restored object keeps its storage class."""
+    """Corrects `is_archived`, because a restored object keeps its storage class, as do all in Intelligent-Tiering."""
+
+    async def look_up(listed: ListedObject) -> None:
+        try:
+            info = await store.head(listed.key)  # a read would move the object to the most expensive access tier
+        except NotFound:
+            del objects[listed.key]
+        else:
+            objects[listed.key] = replace(listed, is_archived=info.is_archived)
 
     async def try_to_read(listed: ListedObject) -> None:
         with suppress(Archived, NotFound):
@@ -132,6 +140,8 @@ async def _confirm_archived(store: ObjectStore, objects: dict[str, ListedObject]
 
     if archived := [listed for listed in objects.values() if listed.is_archived]:
         await side_by_side(archived, try_to_read, _TRIAL_READS_AT_ONCE)
+    if uncertain := [listed for listed in objects.values() if listed.may_be_archived]:
+        await side_by_side(uncertain, look_up, _TRIAL_READS_AT_ONCE)
     return objects
 
 
