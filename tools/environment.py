@@ -119,8 +119,8 @@ def _exclusively(lock_file: Path) -> Iterator[None]:
 
 def _install(arguments: Sequence[str]) -> None:
     uv = [str(Path(sysconfig.get_path("scripts"), "uv")), "pip", "install", "--quiet", "--python", sys.executable]
-    if Path(uv[0]).exists():
-        if _succeeds([*uv, *_LOCKED, "--build-constraints", _LOCKED[1], *arguments], **index_for_uv()):
+    if Path(uv[0]).exists() and (index := index_for_uv()) is not None:
+        if _succeeds([*uv, *_LOCKED, "--build-constraints", _LOCKED[1], *arguments], **index):
             return
         print("uv failed. Retrying with pip, which takes longer.", file=sys.stderr)
     if not _succeeds([*_pip_install(), "--use-pep517", *arguments]):
@@ -151,16 +151,36 @@ def _pip() -> list[str]:
     return [sys.executable, "-m", "pip"]
 
 
-def index_for_uv() -> dict[str, str]:
-    """Returns the variable that points uv at pip's package index, because uv does not read pip's settings."""
+def index_for_uv() -> dict[str, str] | None:
+    """Returns the variables that point uv at pip's package sources, because uv does not read pip's settings.
+
+    Returns None if pip has to install, because its settings are unreadable or include `no-index`.
+    """
     if "UV_DEFAULT_INDEX" in os.environ or "UV_INDEX_URL" in os.environ:
         return {}
-    listing = subprocess.run([*_pip(), "config", "list"], stdout=subprocess.PIPE, text=True, check=False).stdout
-    settings = dict(line.partition("=")[::2] for line in listing.splitlines())
-    for section in (":env:", "install", "global"):
-        if index := settings.get(f"{section}.index-url"):
-            return {"UV_DEFAULT_INDEX": ast.literal_eval(index)}
-    return {}
+    listing = subprocess.run([*_pip(), "config", "list"], stdout=subprocess.PIPE, text=True, check=False)
+    if listing.returncode:
+        return None
+
+    settings: dict[str, str] = {}
+    for section in ("global", "install", ":env:"):  # later sections take precedence
+        for name, literal in re.findall(rf"^{section}\.([\w-]+)=(.*)", listing.stdout, re.MULTILINE):
+            if value := ast.literal_eval(literal):
+                settings[name] = value
+
+    if "no-index" in settings:
+        return None
+
+    # pip skips a missing directory, and chooses the best version among all indexes.
+    links = [link for link in settings.get("find-links", "").split() if not link.startswith("/") or Path(link).exists()]
+    extra_indexes = settings.get("extra-index-url", "").split()
+    variables = {
+        "UV_DEFAULT_INDEX": settings.get("index-url", ""),
+        "UV_FIND_LINKS": ",".join(links),
+        "UV_INDEX": " ".join(extra_indexes),
+        "UV_INDEX_STRATEGY": "unsafe-best-match" if extra_indexes else "",
+    }
+    return {name: value for name, value in variables.items() if value and name not in os.environ}
 
 
 def _succeeds(command: Sequence[str], **variables: str) -> bool:

@@ -77,11 +77,14 @@ def check_main_job(programs, directory):
 
 
 def test_the_wheel_works_when_uv_installs_it(tmp_path):
+    index = index_for_uv()
+    if index is None:
+        pytest.skip("uv cannot use pip's package sources; set UV_DEFAULT_INDEX")
     run(sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", tmp_path, cwd=TOP)
     (wheel,) = tmp_path.glob("*.whl")
     programs = new_environment(tmp_path)
     uv = [Path(sys.executable).with_name("uv"), "pip", "install", "--refresh", "--python", programs / "python"]
-    run(*uv, f"{wheel}[sql]", env=os.environ | index_for_uv())
+    run(*uv, f"{wheel}[sql]", env=os.environ | index)
     check_main_job(programs, tmp_path)
 
 

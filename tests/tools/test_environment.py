@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import sysconfig
 from contextlib import nullcontext
 from pathlib import Path
+from subprocess import CompletedProcess
 
 import pytest
 
@@ -95,3 +97,35 @@ def test_a_new_lock_file_updates_an_installed_extra_before_the_start(installers)
     environment.ensure_extra("sql")
     environment.install_project("")
     assert installers.libraries() == ["library-3"]
+
+
+def configure_pip(monkeypatch, listing, exit_code=0):
+    for name in [name for name in os.environ if name.startswith("UV_")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setattr(environment.subprocess, "run", lambda *_, **__: CompletedProcess([], exit_code, listing))
+
+
+@pytest.mark.parametrize(
+    ("listing", "exit_code", "installer"),
+    [("download.no-index='true'", 0, "uv"), (":env:.no-index='1'", 0, "pip"), ("", 2, "pip")],
+)
+def test_pip_installs_if_uv_might_use_a_forbidden_index(installers, monkeypatch, listing, exit_code, installer):
+    configure_pip(monkeypatch, listing, exit_code)
+    environment.install_project("")
+    assert [command[0] for command in installers.commands] == [installer]
+
+
+def test_uv_gets_all_package_sources_of_pip(monkeypatch, tmp_path):
+    settings = {
+        ":env:.index-url": "http://127.0.0.1:1",
+        "global.index-url": "http://127.0.0.1:2",
+        "global.extra-index-url": "\nhttp://127.0.0.1:3\nhttp://127.0.0.1:4",
+        "install.find-links": f"{tmp_path} {tmp_path}/missing http://127.0.0.1:5",
+    }
+    configure_pip(monkeypatch, "\n".join(f"{name}={value!r}" for name, value in settings.items()))
+    assert environment.index_for_uv() == {
+        "UV_DEFAULT_INDEX": "http://127.0.0.1:1",
+        "UV_INDEX": "http://127.0.0.1:3 http://127.0.0.1:4",
+        "UV_INDEX_STRATEGY": "unsafe-best-match",
+        "UV_FIND_LINKS": f"{tmp_path},http://127.0.0.1:5",
+    }
