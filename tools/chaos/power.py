@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import random
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -17,13 +18,14 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final
 from uuid import uuid4
 
 import typer
 
-from tools.chaos import isolation
+from tools.chaos import isolation, small_wal
 from tools.chaos.cluster import ChaosCluster
 from tools.chaos.network import Direct
 from tools.chaos.nodes import ChaosNode, NodeError
@@ -39,6 +41,23 @@ _ALARMING: Final = re.compile(r"damage|Traceback|records may be missing")
 _WITHOUT_POWER: Final = re.compile(r"Read-only file system|Input/output error|key-value store .*: File exists")
 """A node outlives its disk by a moment, and may log these errors then. RocksDB reports the last one if it cannot look
 at its directory."""
+
+
+@dataclass(frozen=True, slots=True)
+class PowerVariant:
+    plain_partitions: int
+    records_per_second: int
+    producers: int
+    flush_seconds: float
+    has_small_wal: bool
+
+
+_LIGHT_LOAD: Final = PowerVariant(
+    plain_partitions=12, records_per_second=200, producers=1, flush_seconds=0, has_small_wal=False
+)
+_WAL_PRESSURE: Final = PowerVariant(
+    plain_partitions=300, records_per_second=1000, producers=20, flush_seconds=0.005, has_small_wal=True
+)
 
 
 class _Rebooting(Direct):
@@ -60,12 +79,27 @@ class _Rebooting(Direct):
 
 
 class PowerTrial:
-    def __init__(self, cluster: ChaosCluster, network: _Rebooting, disks: dict[int, VolatileDisk], seed: int) -> None:
+    def __init__(
+        self,
+        cluster: ChaosCluster,
+        network: _Rebooting,
+        disks: dict[int, VolatileDisk],
+        seed: int,
+        variant: PowerVariant,
+    ) -> None:
         self._cluster = cluster
         self._network = network
         self._disks = disks
         self._rng = random.Random(seed)
-        self._load = PowerLoad(cluster.bootstrap, len(disks), seed)
+        self._variant = variant
+        self._load = PowerLoad(
+            cluster.bootstrap,
+            len(disks),
+            seed,
+            plain_partitions=variant.plain_partitions,
+            records_per_second=variant.records_per_second,
+            producers=variant.producers,
+        )
         self.counts: Counter[str] = Counter()
 
     def run(self, cuts: int) -> list[str]:
@@ -82,6 +116,11 @@ class PowerTrial:
             self.counts["compactions"] += sum("compacted up to" in line for line in lines)
             alarms = [line for line in lines if _ALARMING.search(line) and not _WITHOUT_POWER.search(line)]
             problems += [f"node {node.number}: {line}" for line in alarms[:3]]
+            if self._variant.has_small_wal:
+                waits = sum(small_wal.ROTATION_WAIT in line for line in lines)
+                self.counts["waits for a WAL rotation"] += waits
+                if not waits:
+                    problems.append(f"node {node.number}: no producer waited for a WAL rotation, so that is untested")
         return problems
 
     def _until_progress(self) -> None:
@@ -136,6 +175,13 @@ def _write_back_some(node: ChaosNode, rng: random.Random) -> None:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
+def _write_small_wal_launcher(directory: Path) -> Path:
+    launcher = directory / "sprawl"
+    launcher.write_text(f'#!/bin/sh\nexec {shlex.join([sys.executable, "-P", small_wal.__file__])} "$@"\n')
+    launcher.chmod(0o755)
+    return launcher
+
+
 def _until(condition: Callable[[], bool], seconds: float, *, pause: float = 0.1) -> bool:
     deadline = time.monotonic() + seconds
     while not condition():
@@ -159,6 +205,7 @@ def main(
     cuts: Annotated[int, typer.Option(help="Power cuts. Each struck node counts.", min=1)] = 20,
     file_system: Annotated[str, typer.Option(help=" or ".join(FILE_SYSTEMS))] = "ext4",
     seed: Annotated[int, typer.Option(help="Chooses records, moments and lost sectors.")] = 0,
+    wal_pressure: Annotated[bool, typer.Option(help="Makes producers wait for WAL rotations.")] = False,
 ) -> None:
     if file_system not in FILE_SYSTEMS:
         raise typer.BadParameter(f"use {' or '.join(FILE_SYSTEMS)}", param_hint="--file-system")
@@ -170,7 +217,7 @@ def main(
     subprocess.run(["mount", "--make-rshared", "/"], check=True)  # so that an unmount reaches the nodes' namespaces
     directory = Path(tempfile.mkdtemp(prefix="sprawl-power-"))
     counts: Counter[str] = Counter()
-    problems = _run(counts, directory, nodes, cuts, file_system, seed)
+    problems = _run(counts, directory, nodes, cuts, file_system, seed, _WAL_PRESSURE if wal_pressure else _LIGHT_LOAD)
     for problem in problems:
         print(f"- {problem}")
     if problems:
@@ -180,7 +227,9 @@ def main(
     shutil.rmtree(directory)
 
 
-def _run(counts: Counter[str], directory: Path, nodes: int, cuts: int, file_system: str, seed: int) -> list[str]:
+def _run(
+    counts: Counter[str], directory: Path, nodes: int, cuts: int, file_system: str, seed: int, variant: PowerVariant
+) -> list[str]:
     replicas = {"offsets.topic.replication.factor": str(nodes), "min.insync.replicas": str(min(nodes, 2))}
     with ExitStack() as stack:
         network = stack.enter_context(closing(_Rebooting(directory, range(1, nodes + 1))))
@@ -192,9 +241,15 @@ def _run(counts: Counter[str], directory: Path, nodes: int, cuts: int, file_syst
         }
         stack.callback(cluster.keep_disks)
         stack.callback(cluster.kill)
+
+        for node in cluster.nodes:
+            disks[node.number].delay_flushes(variant.flush_seconds)
+            if variant.has_small_wal:
+                node.program = _write_small_wal_launcher(node.directory)
+
         try:
             cluster.start()
-            trial = PowerTrial(cluster, network, disks, seed)
+            trial = PowerTrial(cluster, network, disks, seed, variant)
             problems = trial.run(cuts)
         except NodeError as problem:
             return [str(problem)]

@@ -1,6 +1,6 @@
 """The clients of a trial of power cuts: they remember what was acknowledged, and compare it with the logs at the end.
 
-An idempotent producer writes to a plain topic and to a compacted one with small segments and mostly distinct keys. A
+Idempotent producers write to a plain topic and to a compacted one with small segments and mostly distinct keys. A
 transactional producer writes to three partitions at a time, and aborts when answers are late.
 """
 
@@ -11,6 +11,8 @@ import random
 import threading
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Final
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
@@ -20,13 +22,12 @@ from tools.exactly_once.reading import committed_messages
 from tools.history.ledger import HistoryError
 from tools.history.transactions import TransactionHistory
 
-_PARTITIONS: Final = {"plain": 12, "compacted": 3, "ledger": 6}
+_PARTITIONS: Final = {"compacted": 3, "ledger": 6}
 _TOPIC_SETTINGS: Final = {
     "plain": {"segment.ms": "30000", "segment.jitter.ms": "20000", "retention.ms": "-1"},
     "compacted": {"cleanup.policy": "compact", "segment.ms": "3000", "min.cleanable.dirty.ratio": "0.001"},
     "ledger": {"segment.ms": "20000", "retention.ms": "-1"},
 }
-_RECORDS_PER_SECOND: Final = 200
 _LARGE: Final = 0.002
 """Share of the records that are too large for the write-ahead log."""
 _REPEATED_KEYS: Final = 0.3
@@ -34,11 +35,24 @@ _ABORTED: Final = 0.2
 _FLUSH_SECONDS: Final = (0.5, 3.0, 20.0)
 """Times after which a transaction is aborted whose records are not all acknowledged."""
 _PATIENCE_SECONDS: Final = 600
+_READERS: Final = 12
 _EXAMPLES: Final = 5
 
 
 class PowerLoad:
-    def __init__(self, bootstrap: str, replicas: int, seed: int) -> None:
+    def __init__(
+        self,
+        bootstrap: str,
+        replicas: int,
+        seed: int,
+        *,
+        plain_partitions: int,
+        records_per_second: int,
+        producers: int,
+    ) -> None:
+        self._partitions = {"plain": plain_partitions} | _PARTITIONS
+        self._records_per_second = records_per_second
+        self._producer_count = producers
         self._bootstrap = bootstrap
         self._settings = {
             "bootstrap.servers": bootstrap,
@@ -56,7 +70,9 @@ class PowerLoad:
         self._transactions = TransactionHistory()
         self._halt = threading.Event()
         self._threads = [threading.Thread(target=work, daemon=True) for work in (self._produce, self._transact)]
-        topics = [NewTopic(name, count, replicas, config=_TOPIC_SETTINGS[name]) for name, count in _PARTITIONS.items()]
+        topics = [
+            NewTopic(name, count, replicas, config=_TOPIC_SETTINGS[name]) for name, count in self._partitions.items()
+        ]
         admin = AdminClient(self._settings)
         for created in admin.create_topics(topics).values():
             created.result()
@@ -74,17 +90,24 @@ class PowerLoad:
     def _produce(self) -> None:
         rng = random.Random(f"records {self._seed}")
         wait_limit = {"message.timeout.ms": _PATIENCE_SECONDS * 1000}
-        producer = Producer(self._settings | wait_limit | {"enable.idempotence": True}, on_delivery=self._delivered)
+        settings = self._settings | wait_limit | {"enable.idempotence": True}
+        producers = [Producer(settings, on_delivery=self._delivered) for _ in range(self._producer_count)]
+
         while not self._halt.wait(0.05):
-            for _ in range(_RECORDS_PER_SECOND // 20 if len(producer) < _RECORDS_PER_SECOND else 0):
+            has_room = sum(map(len, producers)) < self._records_per_second
+            for _ in range(self._records_per_second // 20 if has_room else 0):
                 number = len(self._sent)
                 topic = rng.choice(("plain", "plain", "compacted"))
                 key = b"%d" % (rng.randint(max(number - 500, 0), number) if rng.random() < _REPEATED_KEYS else number)
                 size = rng.randrange(66_000, 90_000) if rng.random() < _LARGE else rng.randrange(20, 400)
                 self._sent.append((topic, key, size))
-                producer.produce(topic, _value(number, size), key)
-            producer.poll(0)
-        if left := producer.flush(_PATIENCE_SECONDS):
+                partition = int(key) % self._partitions[topic]
+                producer = producers[partition % len(producers)]  # one per partition, which defines the order
+                producer.produce(topic, _value(number, size), key, partition)
+            for producer in producers:
+                producer.poll(0)
+
+        if left := sum(producer.flush(_PATIENCE_SECONDS) for producer in producers):
             self._failures.append(f"{left} records got no answer")
 
     def _delivered(self, error: KafkaError | None, message: Message) -> None:
@@ -109,7 +132,7 @@ class PowerLoad:
         return producer
 
     def _transfer(self, producer: Producer, rng: random.Random) -> None:
-        partitions = rng.sample(range(_PARTITIONS["ledger"]), 3)
+        partitions = rng.sample(range(self._partitions["ledger"]), 3)
         number = self._transactions.begin(partitions)
         producer.begin_transaction()
         for partition in partitions:
@@ -147,8 +170,9 @@ class PowerLoad:
         return problems
 
     def _read(self, topic: str) -> Iterator[tuple[int, list[Message]]]:
-        for partition in range(_PARTITIONS[topic]):
-            yield partition, committed_messages(self._bootstrap, topic, partition)
+        with ThreadPoolExecutor(_READERS) as readers:
+            read = partial(committed_messages, self._bootstrap, topic)
+            yield from enumerate(readers.map(read, range(self._partitions[topic])))
 
     def _differences(self, topic: str) -> Iterator[tuple[str, int]]:
         """Yields a problem and the number of its record."""

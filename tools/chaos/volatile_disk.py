@@ -51,6 +51,7 @@ class VolatileImage:
         self.flushes_left: int | None = None
         """Flushes that succeed before the power fails; None if no failure is planned."""
         self.has_power = True
+        self.flush_seconds = 0.0
         self._rng = rng
         self._overwritten: list[tuple[int, bytes]] = []
         """Position and former bytes of each write since the last flush."""
@@ -102,6 +103,7 @@ def _answer(image: VolatileImage, opcode: int, body: bytes) -> bytes:
         image.write(position, body[TRANSFER.size :])
         return write_response(size)
     if opcode == FuseOpcode.FSYNC:
+        time.sleep(image.flush_seconds)
         image.flush()
         if image.has_power:
             return b""
@@ -151,6 +153,9 @@ class VolatileDisk:
     @property
     def has_power(self) -> bool:
         return bool(self._order(getattr, "has_power"))
+
+    def delay_flushes(self, seconds: float) -> None:
+        self._order(setattr, "flush_seconds", seconds)
 
     def fail_after(self, flushes: int) -> None:
         """Lets the power fail during a flush, once so many have succeeded."""
