@@ -17,8 +17,8 @@ COMPILED_BUILD := build=$$($(BIN)/python -m tools.compiled)
 WITH_BUILD := PYTHONPATH="$$build$${build:+$${PYTHONPATH:+:}}$$PYTHONPATH"
 CORES = $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 PYTEST_ARGS ?=
-# `make test` runs the QUICK tests, and `make test-all` adds all others except those marked `release`.
-QUICK := not needs and not long
+# `make test` collects only these paths, and `make test-all` adds all other tests except those marked `release`.
+QUICK_PATHS = $(shell grep '^[a-z]' tests/quick.txt)
 UNIT := $(BIN)/pytest -n auto --dist worksteal --timeout-method=thread
 COMPAT := $(BIN)/pytest compat_tests -n auto --dist loadgroup --no-loadscope-reorder
 # Simulated worlds follow from their seed and from the order of sets, which Python otherwise draws for each process.
@@ -74,8 +74,8 @@ hello: $(BROKER) ## produce a record to the running broker, and consume it
 check: lint test ## run lint and the quick tests
 
 # One worker takes the clients' tests, which mostly wait, while the others keep the cores busy.
-test: $(TOOLS) ## run the quick tests: logic, simulated clusters, stored formats, Python clients
-	$(STEADY) $(UNIT) compat_tests tests -m '$(QUICK)' $(PYTEST_ARGS)
+test: $(TOOLS) ## run tests/quick.txt: the core, Python clients, a failover, and each optional feature
+	@$(STEADY) $(UNIT) -m quick $(QUICK_PATHS) $(PYTEST_ARGS)
 
 test-all: ## run all CI checks; continues after a failure, and lists all failures at the end
 	@.ci/run --no-install
@@ -96,11 +96,11 @@ unit: $(TOOLS) ## run all of tests/
 	$(STEADY) $(UNIT) tests $(PYTEST_ARGS)
 
 unit-rest: $(TOOLS)
-	$(STEADY) $(UNIT) tests -m 'not ($(QUICK)) and not release and not cpu_bound' --durations=10
+	$(STEADY) $(UNIT) tests -m 'not quick and not release and not cpu_bound' --durations=10 $(PYTEST_ARGS)
 
 # CI runs these at the lowest priority, where they can wait for a core for many minutes.
 unit-cpu-bound: $(TOOLS)
-	$(STEADY) $(UNIT) tests -m 'not ($(QUICK)) and not release and cpu_bound' -n $(CORES) --timeout=3600
+	$(STEADY) $(UNIT) tests -m 'not quick and not release and cpu_bound' -n $(CORES) --timeout=3600 $(PYTEST_ARGS)
 
 search: export HYPOTHESIS_PROFILE := search
 search: $(TOOLS) ## run the property tests with new random examples
@@ -123,7 +123,7 @@ oldest: $(OLDEST) ## test with the oldest libraries that pyproject.toml allows
 	PYTHONPATH="$(CURDIR)/$(OLDEST)" $(BIN)/pytest -n auto tests/protocol/test_compression.py tests/protocol/test_records.py \
 		tests/storage/cleanup/test_compaction.py tests/storage/files/test_index_store.py tests/storage/log/test_log.py tests/storage/log/test_recovery.py \
 		tests/node/collectors/test_otel.py tests/base/schemas tests/base/security/test_bearer.py tests/base/wire/test_certificates.py \
-		tests/admin/test_every_command.py
+		tests/admin/test_every_command.py $(PYTEST_ARGS)
 
 kafka: $(TOOLS) ## download Apache Kafka for comparisons (needs Java and Maven)
 	$(BIN)/python -m tools.bench.kafka_dist --fetch
@@ -142,9 +142,9 @@ compiled: $(if $(filter trained,$(SPRAWL_COMPILE)),$(TOOLS),$(BROKER)) ## wait f
 compat: $(TOOLS) minio emulators ## run all of compat_tests/ with a compiled broker, and write the matrix
 	$(COMPILED_BUILD) && $(WITH_BUILD) $(COMPAT) $(or $(PYTEST_ARGS),--write-matrix)
 
-# The clients' features are tested again, because the broker of `make test` is not compiled.
+# The clients' quick tests run again, because the broker of `make test` is not compiled.
 compat-rest: $(TOOLS)
-	$(COMPILED_BUILD) && $(WITH_BUILD) $(COMPAT) -m '(feature or not ($(QUICK))) and not release' --durations=10
+	$(COMPILED_BUILD) && $(WITH_BUILD) $(COMPAT) -m '(feature or not quick) and not release' --durations=10 $(PYTEST_ARGS)
 
 kubernetes: $(TOOLS) ## drain and resize the Helm chart's pods under a producer (needs root; reports missing programs)
 	$(BIN)/python -m tools.kubernetes $(ARGS)

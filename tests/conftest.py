@@ -46,17 +46,18 @@ def pytest_collection(session: pytest.Session) -> Iterator[None]:
 
 
 def _compile_a_share(config: pytest.Config) -> None:
-    """Imports other modules first in each worker of a whole run.
+    """Imports other modules first in each worker.
 
     Each worker imports all modules. In a fresh clone, pytest rewrites the assertions of each module for 20 s in total.
     All workers would do so at once, if they imported the modules in the same order.
     """
     worker = getattr(config, "workerinput", None)
-    if worker is None or "tests" not in config.args:
+    if worker is None:
         return
     tests = Path(__file__).parent
-    modules = sorted(tests.rglob("test_*.py"))[int(worker["workerid"].removeprefix("gw")) :: worker["workercount"]]
-    for path in modules:
+    selected = {config.invocation_params.dir / argument.partition("::")[0] for argument in config.args}
+    modules = sorted(path for path in tests.rglob("test_*.py") if not selected.isdisjoint([path, *path.parents]))
+    for path in modules[int(worker["workerid"].removeprefix("gw")) :: worker["workercount"]]:
         with suppress(Exception, pytest.skip.Exception):  # collection reports it
             import_module(".".join(path.relative_to(tests.parent).with_suffix("").parts))
 

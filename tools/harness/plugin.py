@@ -1,4 +1,4 @@
-"""The pytest plugin of this repository: the markers `needs` and `cpu_bound`, skips, the worker count and shuffling."""
+"""The pytest plugin of this repository: its markers, skips, the worker count and shuffling."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import os
 import random
 import sys
 from collections.abc import Generator
+from pathlib import Path
 from typing import Final, TypeVar
 
 import pytest
@@ -18,6 +19,10 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
+_QUICK_LIST: Final = Path(__file__).parents[2] / "tests/quick.txt"
+QUICK_PATHS: Final = tuple(line for line in _QUICK_LIST.read_text("utf-8").splitlines() if line[:1].islower())
+_QUICK_PREFIXES: Final = tuple(path + separator for path in QUICK_PATHS for separator in ("/", "::", "["))
+_NEVER_QUICK: Final = ("needs", "long", "release")
 _MOST_WORKERS: Final = 12
 """Each worker imports all tests, and takes about half a gigabyte."""
 _EXCUSES: Final = (
@@ -46,6 +51,8 @@ def pytest_xdist_auto_num_workers() -> int:
 def pytest_itemcollected(item: pytest.Item) -> None:
     if item.path.name.endswith("_simulated.py"):
         item.add_marker("cpu_bound")
+    if f"{item.nodeid}::".startswith(_QUICK_PREFIXES) and not any(map(item.get_closest_marker, _NEVER_QUICK)):
+        item.add_marker("quick")
 
 
 @pytest.hookimpl(tryfirst=True)
