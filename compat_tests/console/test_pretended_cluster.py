@@ -132,7 +132,13 @@ def test_the_balancer_does_not_praise_loads_that_it_does_not_know(page: Browser)
     with served(cluster) as url:
         page.open(f"{url}/console/#/balancer")
         page.shows("Load is not measured yet")
-        assert "spread well" not in page.text()
+        unmeasured = page.text()
+
+        state["worst"] = 0.1
+        page.open(f"{url}/console/#/balancer")
+        praise = "Nothing needs to move"
+        page.shows(praise)
+        assert praise not in unmeasured
 
 
 def test_console_escapes_html_and_direction_marks_in_names(page: Browser) -> None:

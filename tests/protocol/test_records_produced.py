@@ -16,6 +16,7 @@ from sprawl_protocol.produced import check_records, read_produced
 from sprawl_protocol.produced_compression import decompress_produced
 from sprawl_protocol.records import BatchHeader, Record, build_batch, check_crc, read_header, records_of
 from sprawl_protocol.work_limit import WorkLimit
+from tests.api_errors import raises_code
 from tests.protocol import crafting
 from tests.protocol.crafting import NOW, around, batch, changed
 from tests.protocol.damaged_batches import trial_batches
@@ -226,7 +227,7 @@ def test_data_that_do_not_decompress_are_refused() -> None:
 def test_records_that_become_too_large_are_refused_so_that_producers_divide_them(monkeypatch) -> None:
     monkeypatch.setattr("sprawl_protocol.produced.MAX_DECOMPRESSED", 1000)
     data = batch(bytes(1001), compression=Codec.ZSTD)
-    with pytest.raises(ApiError, match="limit of 1000: send smaller batches") as refusal:
+    with raises_code(ErrorCode.MESSAGE_TOO_LARGE, "1000") as refusal:
         check(data)
     assert refusal.value.code == ErrorCode.MESSAGE_TOO_LARGE
 
@@ -241,7 +242,7 @@ def test_the_limit_of_decompressed_bytes_holds_for_each_compressed_record(compac
     for data in (records(*[900] * 400), records(fitting), records(5000, codec=Codec.NONE)):
         assert check(data, rules)[0] == data
     for data in (records(fitting + 1), records(1, 1, 1500, 1), records(5 << 20)):
-        with pytest.raises(ApiError, match=r"larger than max\.decompressed\.message\.bytes=1000") as refusal:
+        with raises_code(ErrorCode.INVALID_RECORD, "max.decompressed.message.bytes=1000") as refusal:
             check(data, rules)
         assert refusal.value.code == INVALID
 

@@ -17,7 +17,8 @@ from sprawl.cluster.controller.elections import leadership_rules
 from sprawl.cluster.metadata.deleted_topics import deleted_topics
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.features import SUPPORTED
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 from tests.broker.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
 from tools.simulate.cluster import DIRECTORY
@@ -101,7 +102,7 @@ def test_full_disks_free_deleted_topics_and_the_other_replicas_lead(full) -> Non
             member.machine.disk.capacity = member.machine.disk.used + 1_000_000
         await world.until(lambda: not any(map(kept_on, members)))
         if full == 3:
-            with pytest.raises(ApiError, match=r"partition 0: broker \d no longer has its records"):
+            with raises_code(ErrorCode.REPLICA_NOT_AVAILABLE, "partition 0"):
                 await order(world, UNDELETE_TOPIC)
             return
         await order(world, UNDELETE_TOPIC)

@@ -10,7 +10,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.base.client.topic_client import EARLIEST, Leader, TopicClient
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request
 from sprawl_protocol.messages import (
     FetchableTopicResponse,
@@ -26,6 +26,7 @@ from sprawl_protocol.messages import (
     ProduceResponse,
     TopicProduceResponse,
 )
+from tests.api_errors import raises_code
 
 ID = UUID(int=7)
 
@@ -92,12 +93,12 @@ def test_topics_have_ids_for_new_brokers_and_names_for_old_ones(topic_id: UUID |
 
 
 def test_a_partition_without_a_leader_is_named() -> None:
-    with pytest.raises(ApiError, match="t-1 has no leader"):
+    with raises_code(ErrorCode.LEADER_NOT_AVAILABLE, "t-1"):
         client_of(Brokers(1, -1), lambda client: client.write(1, b""))
 
 
 def test_a_refused_write_raises_the_error_of_the_partition() -> None:
     brokers = Brokers(1)
     brokers.refusal = ErrorCode.MESSAGE_TOO_LARGE
-    with pytest.raises(ApiError, match="MESSAGE_TOO_LARGE"):
+    with raises_code(ErrorCode.MESSAGE_TOO_LARGE):
         client_of(brokers, lambda client: client.write(0, b""))

@@ -17,7 +17,7 @@ from sprawl.broker.handlers.acls import AclHandlers
 from sprawl.cluster.controller.security_changes import AclChanges
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage
 from sprawl.cluster.metadata.security_image import SecurityImage
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request
 from sprawl_protocol.messages import (
     CreateAclsRequest,
@@ -33,6 +33,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.messages.fetch import ReplicaState
 from sprawl_protocol.records import Record, build_batch
+from tests.api_errors import raises_code
 from tests.broker.handlers.access_world import ROOT, GuardedBroker, codes, filled, guarded_broker
 from tests.broker.handlers.wired import ask, versions_of
 
@@ -247,7 +248,7 @@ async def test_acls_wait_until_all_brokers_can_read_them() -> None:
     class Quorum:
         proposed = MetadataImage("cluster", brokers={2: old})
 
-    with pytest.raises(ApiError, match="Broker 2 runs an older version") as refusal:
+    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "Broker 2") as refusal:
         await AclChanges(cast(Any, Quorum()), cast(Any, None)).create([cast(AclEntry, None)])
     assert refusal.value.code is ErrorCode.UNSUPPORTED_VERSION
 

@@ -21,6 +21,7 @@ from sprawl_protocol.messages import (
     GetTelemetrySubscriptionsResponse,
     PushTelemetryRequest,
 )
+from tests.api_errors import raises_code
 from tests.broker.client_metrics.payloads import gauge, payload
 
 NO_ID = UUID(int=0)
@@ -136,7 +137,7 @@ async def test_a_changed_subscription_is_told_at_once() -> None:
 def test_a_client_instance_lives_as_long_as_its_connection() -> None:
     world = World()
     first = world.get()
-    with pytest.raises(ApiError, match="THROTTLING_QUOTA_EXCEEDED"):
+    with raises_code(ErrorCode.THROTTLING_QUOTA_EXCEEDED):
         world.get(first.client_instance_id)
     for _ in range(3):
         world.get()

@@ -20,7 +20,8 @@ from sprawl.broker.quotas.long_requests import (
     WorkKind,
 )
 from sprawl.cluster.calls.node_calls import CallUser
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 from tools.simulate.planting import Mutant, planted
 
 ALICE, BOB, CAROL = (CallUser(Principal("User", name)) for name in ("alice", "bob", "carol"))
@@ -68,10 +69,10 @@ def test_a_free_slot_goes_to_the_user_with_the_fewest() -> None:
 async def test_open_requests_are_limited_per_user_and_in_total(budget: LongRequestBudget) -> None:
     whole_share = (MAX_OPEN_PER_USER - 1) * BYTES_PER_REQUEST
     async with budget.admit(ALICE, body_bytes=whole_share):
-        with pytest.raises(ApiError, match=r"User:alice has reached the limit of 1,200 .* Retry later"):
+        with raises_code(ErrorCode.THROTTLING_QUOTA_EXCEEDED, "User:alice", "1,200"):
             await budget.admit(ALICE).__aenter__()
         async with budget.admit(BOB, body_bytes=whole_share):
-            with pytest.raises(ApiError, match="limit of 2,400"):
+            with raises_code(ErrorCode.THROTTLING_QUOTA_EXCEEDED, "2,400"):
                 await budget.admit(CAROL).__aenter__()
     assert budget.open_requests == 0
 

@@ -8,7 +8,8 @@ from sprawl.base.client.topic_client import Leader, TopicClient
 from sprawl.broker.reading import cursor as cursor_module
 from sprawl.broker.reading.cursor import TopicCursor
 from sprawl_protocol import messages as m
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
+from tests.api_errors import raises_code
 
 PLACE = ("orders", 0)
 
@@ -72,5 +73,5 @@ async def test_a_later_topic_of_the_same_name_is_not_read(cluster):
     cursor = cluster.cursor()
     cluster.leader = 2
     cluster.topic_id = UUID(int=2)
-    with pytest.raises(ApiError, match="deleted and created again"):
+    with raises_code(ErrorCode.UNKNOWN_TOPIC_ID):
         await cursor.read_partition(PLACE, 12)

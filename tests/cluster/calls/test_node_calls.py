@@ -18,6 +18,7 @@ from sprawl.cluster.calls.envelopes import opened_answer
 from sprawl.cluster.calls.node_calls import CallUser, NodeCalls
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import EnvelopeRequest, EnvelopeResponse
+from tests.api_errors import raises_code
 
 
 class Word(Struct):
@@ -81,7 +82,7 @@ async def test_a_node_asks_in_its_own_name_without_a_user(calls: NodeCalls) -> N
 
 
 async def test_a_denial_is_no_silence(calls: NodeCalls) -> None:
-    with pytest.raises(ApiError, match="User:bob may not be greeted"):
+    with raises_code(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "User:bob"):
         await calls.ask(GREET, HELLO, BOB, nodes=[2])
 
 
@@ -103,7 +104,7 @@ async def test_a_refusal_comes_back_in_words(
 
 
 def test_a_node_that_starts_is_not_called_too_old() -> None:
-    with pytest.raises(ApiError, match="is starting"):
+    with raises_code(ErrorCode.BROKER_NOT_AVAILABLE):
         opened_answer(GREET, EnvelopeResponse(error_code=int(ErrorCode.BROKER_NOT_AVAILABLE)))
 
 
@@ -113,6 +114,6 @@ async def test_a_node_without_metadata_answers_only_the_calls_that_need_none() -
     starting.serve(early, greet)
     starting._quorum.has_metadata = False
     assert (await calls.ask(GREET, HELLO, nodes=[1, 2])).silent == [2]
-    with pytest.raises(ApiError, match="is not the controller"):
+    with raises_code(ErrorCode.NOT_CONTROLLER):
         await calls.ask_node(2, DECIDE, HELLO)
     assert await calls.ask_node(2, early, HELLO) == [Greeting("hello, Node:1")]

@@ -22,6 +22,7 @@ from sprawl.cluster.metadata.records import ConfigRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
+from tests.api_errors import raises_code
 from tests.cluster.controller.placed import at, placed, then
 from tests.cluster.controller.world import Spread
 
@@ -42,7 +43,7 @@ def test_no_group_gets_an_order_that_an_older_broker_would_ignore(name: str, val
     brokers = {number: BrokerImage(number, (), None, 0, fenced=False, incarnation=NO_ID) for number in (1, 2)}
     brokers[1] = replace(brokers[1], features=REGISTERED)
     image, target = MetadataImage("c", brokers=brokers), ConfigTarget(ConfigKind.GROUP, "mails")
-    with pytest.raises(ApiError, match=f"Broker 2 runs an older version, which would ignore {name}"):
+    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "Broker 2", name):
         alter(image, BrokerConfig(), target, [ConfigChange(name, ConfigOperation.SET, value)])
     assert alter(image, BrokerConfig(), target, [ConfigChange(name, ConfigOperation.SET, "off")])
     upgraded = replace(image, brokers={1: brokers[1]})
@@ -73,7 +74,7 @@ def test_no_topic_gets_a_setting_at_which_a_broker_of_the_first_version_would_st
 
     assert changed("retention.ms", (25, 29))
     assert changed("sprawl.table.retention.ms", REGISTERED["metadata.version"])
-    with pytest.raises(ApiError, match="runs an older version, which would fail on this setting: upgrade it"):
+    with raises_code(ErrorCode.UNSUPPORTED_VERSION):
         changed("sprawl.table.retention.ms", (25, 29))
 
 

@@ -24,6 +24,7 @@ from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.records import ConfigRecord, MetadataRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
+from tests.api_errors import raises_code
 
 LATER = {"sprawl.deliver.to": "orders"}
 
@@ -68,18 +69,18 @@ def test_partitions_follow_the_target(topics: Topics) -> None:
     assert len(topics.image.topics["orders.later"].partitions) == 3
     topics.take(create_partitions(topics.context, NewPartitions("orders", 5)))
     assert [len(each.partitions) for each in topics.image.topics.values()] == [5, 5]
-    with pytest.raises(ApiError, match="add the partitions to orders"):
+    with raises_code(ErrorCode.INVALID_PARTITIONS, "orders"):
         create_partitions(topics.context, NewPartitions("orders.later", 6))
-    with pytest.raises(ApiError, match="orders has 5, not 2"):
+    with raises_code(ErrorCode.INVALID_PARTITIONS, "orders", "5", "2"):
         topics.create("more", LATER, partitions=2)
 
 
 def test_no_record_is_too_old(topics: Topics) -> None:
     assert topics.image.config(ConfigKind.TOPIC, "orders.later")["retention.ms"] == "-1"
     for value in ("1000", None):
-        with pytest.raises(ApiError, match=r"retention\.ms of a delay topic must be -1"):
+        with raises_code(ErrorCode.INVALID_CONFIG, "retention.ms", "-1"):
             topics.alter("orders.later", "retention.ms", value)
-    with pytest.raises(ApiError, match=r"retention\.bytes of a delay topic must be -1"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "retention.bytes", "-1"):
         topics.create("more", {**LATER, "retention.bytes": "1000"})
 
 
@@ -103,16 +104,16 @@ def test_a_target_comes_back_with_its_partitions_and_not_as_a_delay_topic(topics
     orders = topics.image.topics["orders"]
     topics.create("invoices", partitions=3)
     topics.take(delete_topic(topics.context, orders.id))
-    with pytest.raises(ApiError, match=r"orders\.later delivers to it"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "orders.later"):
         topics.create("orders", {"sprawl.deliver.to": "invoices"})
-    with pytest.raises(ApiError, match=r"orders\.later has 3, not 4"):
+    with raises_code(ErrorCode.INVALID_PARTITIONS, "orders.later", "3", "4"):
         topics.create("orders", partitions=4)
     topics.create("orders")
     assert len(topics.image.topics["orders"].partitions) == 3
 
 
 def test_due_times_of_waiting_records_stay(topics: Topics) -> None:
-    with pytest.raises(ApiError, match="only when a topic is created|can be set only"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "sprawl.deliver.to"):
         topics.alter("orders", "sprawl.deliver.to", "orders.later")
     with pytest.raises(ApiError, match="cannot be removed"):
         topics.alter("orders.later", "sprawl.deliver.to", None)
@@ -136,5 +137,5 @@ def test_tools_that_reset_all_settings_keep_the_delay(topics: Topics) -> None:
 def test_no_delay_topic_beside_an_older_broker(topics: Topics) -> None:
     old = replace(topics.image.brokers[1], id=2, features={})
     topics.image = replace(topics.image, brokers={**topics.image.brokers, 2: old})
-    with pytest.raises(ApiError, match="Broker 2 runs an older version"):
+    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "Broker 2"):
         topics.create("more", LATER)

@@ -31,6 +31,7 @@ from sprawl.cluster.metadata.own_settings import setting_records, topic_settings
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl.features.links import changes as links
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 from tests.cluster.controller.placed import then
 from tests.cluster.controller.world import Spread
 
@@ -235,7 +236,7 @@ def test_mirror_grows_although_a_setting_of_its_source_is_refused():
     source = links.SourceTopic("orders", topics.image.topics["orders"].id, (0, 0), {})
     topics.take(links.follow_topic(topics.context, "old", source))
     assert topics.context.topic("orders").partitions == 2
-    with pytest.raises(ApiError, match="needs cleanup.policy=compact"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "cleanup.policy=compact"):
         links.follow_topic(topics.context, "old", source)
 
 

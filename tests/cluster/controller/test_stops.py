@@ -25,7 +25,8 @@ from sprawl.cluster.metadata.image import (
     TopicImage,
 )
 from sprawl.cluster.metadata.voters import ReplicaKey, Voters
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
+from tests.api_errors import raises_code
 
 PODS = (1, 2, 3)
 TWO_IN_SYNC = LeadershipRules(2, unclean_elections=False)
@@ -128,7 +129,7 @@ def test_a_pod_leaves_only_when_all_its_nodes_are_empty() -> None:
 
 def test_a_departure_is_refused_if_a_topic_needs_the_brokers() -> None:
     counted = census(partition((1, 2, 11, 12, 13), (1, 2)))
-    with pytest.raises(ApiError, match="5 replicas, but only 4 brokers would remain"):
+    with raises_code(ErrorCode.POLICY_VIOLATION, "5 replicas", "4 brokers"):
         departures.begin(counted.image, 3, counted, voters=1)
 
 

@@ -18,6 +18,7 @@ from sprawl.cluster.metadata.features import (
 )
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 
 
 def cluster(*features: dict[str, tuple[int, int]]) -> MetadataImage:
@@ -85,7 +86,7 @@ def test_unknown_releases_features_and_levels_are_refused(release: str, given: d
 
 def test_an_older_cluster_gets_version_2_of_transactions_once_all_nodes_know_it() -> None:
     mixed = cluster(dict(SUPPORTED), OLD)
-    with pytest.raises(ApiError, match="broker 2 supports") as refusal:
+    with raises_code(ErrorCode.INVALID_UPDATE_VERSION, "broker 2") as refusal:
         change(mixed, TRANSACTION_VERSION, 2)
     assert refusal.value.code is ErrorCode.INVALID_UPDATE_VERSION
     assert change(cluster(dict(SUPPORTED), dict(SUPPORTED)), TRANSACTION_VERSION, 2).features[TRANSACTION_VERSION] == 2
@@ -120,7 +121,7 @@ def test_impossible_levels_are_refused(name: str, level: int, downgrade: bool, r
 def test_metadata_version_is_lowered_as_far_as_its_records_stay_the_same() -> None:
     cluster_at_4_2 = MetadataImage("cluster", offset=10, features=initial_levels("4.2", {}))
     assert change(cluster_at_4_2, "metadata.version", 23, downgrade=True).features["metadata.version"] == 23
-    with pytest.raises(ApiError, match="cannot be lowered below 23"):
+    with raises_code(ErrorCode.INVALID_UPDATE_VERSION, "23"):
         change(cluster_at_4_2, "metadata.version", 22, downgrade=True)
 
 

@@ -22,7 +22,8 @@ from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.metadata_map import all_map_entries
 from sprawl.cluster.metadata.pinned_topics import pinned_topics
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
+from tests.api_errors import raises_code
 from tests.cluster.controller.placed import at, placed, rules, then
 from tests.cluster.controller.world import Spread
 
@@ -66,5 +67,5 @@ def test_mode_leaders_is_rejected_while_an_older_broker_is_registered() -> None:
     target = ConfigTarget(ConfigKind.BROKER, CLUSTER_WIDE)
     changes = [ConfigChange("sprawl.balancer.mode", ConfigOperation.SET, "leaders")]
     assert alter(IMAGE, BrokerConfig(), target, changes)
-    with pytest.raises(ApiError, match=r"older version, which would ignore sprawl\.balancer\.mode=leaders"):
+    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "sprawl.balancer.mode=leaders"):
         alter(WITH_OLDER_BROKERS, BrokerConfig(), target, changes)

@@ -10,7 +10,8 @@ from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.records import ConfigRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
+from tests.api_errors import raises_code
 
 EMPTY = MetadataImage("cluster")
 
@@ -25,7 +26,7 @@ def stored(kind: ConfigKind, name: str, **values: str) -> list[ConfigRecord]:
 def test_defaults_that_contradict_each_other_are_refused() -> None:
     keys = {"log.cleaner.min.compaction.lag.ms": "100", "log.cleaner.max.compaction.lag.ms": "50"}
     changes = [ConfigChange(key, ConfigOperation.SET, value) for key, value in keys.items()]
-    with pytest.raises(ApiError, match=r"must not be above log\.cleaner\.max\.compaction\.lag\.ms") as refusal:
+    with raises_code(ErrorCode.INVALID_CONFIG, "log.cleaner.max.compaction.lag.ms") as refusal:
         alter(EMPTY, BrokerConfig.of({}), ConfigTarget(ConfigKind.BROKER, CLUSTER_WIDE), changes)
     assert refusal.value.code is ErrorCode.INVALID_CONFIG
 

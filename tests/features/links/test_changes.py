@@ -30,6 +30,7 @@ from sprawl.features.links.changes import SourceTopic
 from sprawl.features.links.producer_ids import first_producer_id, has_older_ids
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import VotersRecord
+from tests.api_errors import raises_code
 from tests.cluster.controller.world import Spread
 
 SETTINGS = {"bootstrap.servers": "kafka-1:9092"}
@@ -95,7 +96,7 @@ def test_a_look_without_news_changes_nothing(cluster: Cluster) -> None:
 
 def test_an_existing_topic_is_not_followed(cluster: Cluster) -> None:
     cluster.change(lambda context: create_topic(context, WantedTopic("orders", 1, 1), UUID(int=9)))
-    with pytest.raises(ApiError, match="exists here"):
+    with raises_code(ErrorCode.TOPIC_ALREADY_EXISTS):
         cluster.follow(ORDERS)
 
 
@@ -112,7 +113,7 @@ def test_only_the_first_promotion_notes_the_earlier_topics(cluster: Cluster) -> 
 
 
 def test_a_delay_topic_is_not_followed_because_its_copy_would_deliver_nothing(cluster: Cluster) -> None:
-    with pytest.raises(ApiError, match="delivers them to invoices"):
+    with raises_code(ErrorCode.TOPIC_ALREADY_EXISTS, "invoices"):
         cluster.follow(replace(ORDERS, settings={"sprawl.deliver.to": "invoices"}))
 
 
@@ -212,7 +213,7 @@ def test_the_next_link_goes_on_with_the_copies_of_a_deleted_one(cluster: Cluster
 def test_two_links_do_not_share_a_topic(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     cluster.change(lambda context: changes.create_link(context.image, "new", SETTINGS))
-    with pytest.raises(ApiError, match="the link 'old' already mirrors"):
+    with raises_code(ErrorCode.TOPIC_ALREADY_EXISTS, "'old'"):
         cluster.follow(ORDERS, "new")
 
 
@@ -248,7 +249,7 @@ def test_leader_epochs_are_raised_only_where_they_are_too_low(cluster: Cluster) 
 def test_a_link_needs_all_brokers_to_know_links() -> None:
     old = replace(BROKER, id=2, features={})
     image = MetadataImage("here", offset=0, brokers={1: BROKER, 2: old})
-    with pytest.raises(ApiError, match="Broker 2 runs an older version"):
+    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "Broker 2"):
         changes.create_link(image, "old", SETTINGS)
 
 

@@ -18,8 +18,9 @@ from sprawl.features.tables.iceberg.table_store import TableDirectory, location
 from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.table_writer import TableWriter, WriterSettings
 from sprawl.features.tables.writer.topic_reader import TopicReader
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
 from tests import unguarded
+from tests.api_errors import raises_code
 from tests.cluster.controller.judged import judge
 from tests.features.tables.readers import by_duckdb, by_pyiceberg
 from tests.features.tables.writing import ConverterHere
@@ -188,9 +189,9 @@ async def test_other_engines_read_a_table_after_an_erasure(tmp_path):
 
 
 def test_setting_is_refused_where_it_would_erase_nothing():
-    with pytest.raises(ApiError, match=r"needs cleanup\.policy=compact"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "cleanup.policy=compact"):
         judge({SETTING: "60000"})
     compacted = {SETTING: "60000", "cleanup.policy": "compact"}
     judge(compacted)
-    with pytest.raises(ApiError, match="Broker 2 runs an older version, which would ignore"):
+    with raises_code(ErrorCode.UNSUPPORTED_VERSION, "Broker 2"):
         judge(compacted, features=SUPPORTED)

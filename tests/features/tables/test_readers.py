@@ -15,7 +15,8 @@ from sprawl.base.runtime.real import RealRuntime
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.iceberg.table_metadata import Position
 from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
+from tests.api_errors import raises_code
 from tests.features.tables.readers import by_duckdb, by_pyiceberg, duck
 from tests.features.tables.writing import written
 from tools.simulate.tables import SimulatedTopic
@@ -196,9 +197,9 @@ async def test_no_records_come_from_a_later_topic_of_the_same_name() -> None:
     reader = TopicReader(topic, "orders")
     await reader.open()
     topic.id = UUID(int=8)
-    with pytest.raises(ApiError, match="UNKNOWN_TOPIC_ID"):
+    with raises_code(ErrorCode.UNKNOWN_TOPIC_ID):
         await reader.fetch(position, 0)
-    with pytest.raises(ApiError, match="orders was deleted and created again"):
+    with raises_code(ErrorCode.UNKNOWN_TOPIC_ID, "orders"):
         await reader.refresh()
     await reader.open()
     assert len(await reader.fetch(position, 0)) == 1

@@ -27,6 +27,7 @@ from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
+from tests.api_errors import raises_code
 from tests.base.schemas.loopback_registry import loopback_registry
 from tests.cluster.controller.judged import judge
 from tests.server.api.asked import Asked, asked
@@ -310,7 +311,7 @@ async def test_a_delay_topic_refuses_what_its_target_would(tmp_path: Path) -> No
 
 
 def test_validation_is_refused_where_it_would_not_hold() -> None:
-    with pytest.raises(ApiError, match="Broker 2 runs an older version, which would not validate records"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "Broker 2"):
         judge(IDS, features=SUPPORTED)
     judge({**IDS, "retention.ms": "1"}, before=IDS, features=SUPPORTED)
     with pytest.raises(ApiError, match="do not use schemas"):

@@ -7,32 +7,14 @@ import pytest
 from sprawl.base.contract.diagnosis import Level
 from sprawl.base.contract.loads import WaitCause
 from sprawl.broker.partitions.replica import Replica
-from sprawl.node.alerts.catalog import NodeConditions
-from sprawl.node.collectors.watch import Watch
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
+from tests.node.collectors.cluster_watches import watch_brokers
 from tools.simulate import clients
 from tools.simulate.clients import TOPIC, ClientLinks, create
-from tools.simulate.cluster import OpenNode, SimulatedCluster
+from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.limping import hang
 from tools.simulated_runtime import Simulation
-
-
-@pytest.fixture
-def watches(monkeypatch):
-    started = {}
-    start = OpenNode.start
-
-    async def start_watched(node):
-        watch = Watch(node.metrics, node._runtime, NodeConditions())
-        node.on_built(watch.installed)
-        await start(node)
-        started[f"n{node.services.identity.node_id}"] = watch
-        watch.start()
-
-    monkeypatch.setattr(OpenNode, "start", start_watched)
-    monkeypatch.setattr(clients, "CLIENT_TIMEOUT", 120.0)
-    return started
 
 
 def stall_alerts(watch):
@@ -42,7 +24,10 @@ def stall_alerts(watch):
 @pytest.mark.parametrize(
     ("brokers", "reason"), [(1, WaitCause.DISK), pytest.param(3, WaitCause.REPLICATION, marks=pytest.mark.long)]
 )
-def test_hung_disk_or_stuck_high_watermark_raises_the_alert_until_it_recovers(watches, brokers, reason):
+def test_hung_disk_or_stuck_high_watermark_raises_the_alert_until_it_recovers(monkeypatch, brokers, reason):
+    watches = watch_brokers(monkeypatch)
+    monkeypatch.setattr(clients, "CLIENT_TIMEOUT", 120.0)
+
     async def story():
         cluster.start()
         await asyncio.sleep(10)
@@ -50,7 +35,7 @@ def test_hung_disk_or_stuck_high_watermark_raises_the_alert_until_it_recovers(wa
         await create(links, partitions=1, replicas=brokers, min_isr=brokers)
         await asyncio.sleep(5)
         leader = (await links.leaders(TOPIC))[0]
-        watch = watches[leader]
+        watch = watches[int(leader.removeprefix("n"))]
 
         if reason is WaitCause.DISK:
             hang(cluster.members[1], 40)

@@ -248,6 +248,11 @@ def test_advice_says_if_a_consumer_for_each_partition_is_too_few(speed: float, s
 
 @pytest.mark.parametrize("stuck", [1, 3])
 def test_a_crash_loop_suspects_no_later_record_and_no_system_that_works(stuck: int) -> None:
+    healthy = Application(1, 1, 1)
+    healthy.join()
+    keeping_up = healthy.run(40)
+    assert keeping_up.kind is VerdictKind.WELL
+
     app = Application(1, 1, 1)
     for log in app.logs[:stuck]:
         log.readable = 15
@@ -255,7 +260,7 @@ def test_a_crash_loop_suspects_no_later_record_and_no_system_that_works(stuck: i
         member = app.join()
         app.run(20)
         app.leave(member)
-        assert "keeps up" not in app.run(20).cause
+        assert app.run(20).cause != keeping_up.cause
     assert ("is down" in only_cause(app, VerdictKind.CRASH_LOOP).cause) is (stuck == 3)
     assert len({verdict.causes[0].offsets for _, verdict in app.troubles if verdict.causes[0].is_guess}) == 1
 

@@ -14,13 +14,12 @@ from sprawl.base.client.topic_client import LATEST
 from sprawl.base.contract.alerts import Alert
 from sprawl.base.contract.verdicts import Verdict, VerdictKind
 from sprawl.base.wire.client import ClientError
-from sprawl.node.alerts.catalog import NodeConditions
-from sprawl.node.collectors.watch import Watch
 from sprawl_protocol import messages as m
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch
+from tests.node.collectors.cluster_watches import watch_brokers
 from tools.simulate.clients import ClientLinks, create
-from tools.simulate.cluster import OpenNode, SimulatedCluster
+from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import Simulation
 
@@ -270,15 +269,7 @@ class Outcome(NamedTuple):
 
 
 def staged(monkeypatch: pytest.MonkeyPatch) -> Outcome:
-    watches: dict[int, Watch] = {}
-    start = OpenNode.start
-
-    async def start_watched(node: OpenNode) -> None:
-        watch = Watch(node.metrics, node._runtime, NodeConditions())
-        node.on_built(watch.installed)
-        await start(node)
-        watches[node.services.identity.node_id] = watch
-        watch.start()
+    watches = watch_brokers(monkeypatch)
 
     async def scene(world: Simulation, cluster: SimulatedCluster) -> Outcome:
         cluster.start()
@@ -308,7 +299,6 @@ def staged(monkeypatch: pytest.MonkeyPatch) -> Outcome:
         cluster.stop()
         return Outcome(verdicts, alerts, events, stage.jump)
 
-    monkeypatch.setattr(OpenNode, "start", start_watched)
     with Simulation(1, strict=False) as world:
         return world.run(scene(world, SimulatedCluster(world, 3, SETTINGS)), limit=400)
 

@@ -14,6 +14,7 @@ from sprawl.broker.groups.requests import JoinAnswer
 from sprawl.broker.groups.streams.members import StreamsHeartbeat, StreamsHeartbeatAnswer
 from sprawl.broker.groups.streams.topology import NO_TASKS
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 from tests.broker.groups.consumer.members import image_of
 from tests.broker.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, on_virtual_time, settle
 from tests.broker.groups.streams.members import COUNTING, IMAGE, SETTINGS
@@ -69,7 +70,7 @@ async def test_all_kinds_of_groups_share_their_names() -> None:
         answer = await it.beat()
         assert (await it.join()).error is ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         assert await refusal_of(it.commit(5)) is ErrorCode.UNKNOWN_MEMBER_ID
-        with pytest.raises(ApiError, match="is a streams group"):
+        with raises_code(ErrorCode.GROUP_ID_NOT_FOUND, "streams"):
             it.coordinator.classic_group(GROUP)
         assert await refusal_of(it.beat("m2", 3)) is ErrorCode.UNKNOWN_MEMBER_ID
         assert await it.delete() is not None

@@ -1,0 +1,12 @@
+"""Asserts on an `ApiError` without pinning the wording of its message."""
+
+import pytest
+
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+
+def raises_code(code: ErrorCode, *facts: str) -> pytest.RaisesExc[ApiError]:
+    """Expects an error with this code. `facts` are the names and numbers that its message must contain."""
+    return pytest.RaisesExc(
+        ApiError, check=lambda error: error.code is code and all(fact in error.message for fact in facts)
+    )
