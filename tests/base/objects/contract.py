@@ -87,7 +87,9 @@ async def without_versioning_a_deleted_object_leaves_no_old_version(store: Objec
     await store.put("v/kept", b"kept")
     await store.put("v/deleted", b"deleted")
     await store.delete("v/deleted")
-    assert (await store.describe()).retains_deleted is False
+    description = await store.describe()
+    assert (description.versioning, description.soft_delete) == (False, False)
+    assert description.retains_deleted is (None if store.url.startswith(("gs:", "az:")) else False)
     assert [version async for version in list_old_versions(store, "v/")] == []
 
 
