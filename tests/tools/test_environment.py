@@ -14,6 +14,7 @@ import pytest
 from sprawl.base.runtime.installation import is_installing
 from sprawl.extras import why_unavailable
 from tools import environment
+from tools.simulate.planting import Mutant, planted
 
 
 class Installers:
@@ -129,3 +130,9 @@ def test_uv_gets_all_package_sources_of_pip(monkeypatch, tmp_path):
         "UV_INDEX_STRATEGY": "unsafe-best-match",
         "UV_FIND_LINKS": f"{tmp_path},http://127.0.0.1:5",
     }
+
+
+def test_planted_bug_is_caught(installers, monkeypatch):
+    bug = Mutant("no-index-ignored", "tools.environment:index_for_uv", '"no-index" in settings', "False")
+    with planted(bug), pytest.raises(AssertionError):
+        test_pip_installs_if_uv_might_use_a_forbidden_index(installers, monkeypatch, ":env:.no-index='1'", 0, "pip")
