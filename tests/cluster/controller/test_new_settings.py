@@ -16,7 +16,7 @@ from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage
 from sprawl_protocol.errors import ApiError
 from tests.test_released_names import released
 
-EXAMPLE_VALUES = {"sprawl.traffic.drop.level": "warning"}
+EXAMPLE_VALUES = {"sprawl.produce.forwarding.ms": "0", "sprawl.traffic.drop.level": "warning"}
 """A valid value other than the default, for each new setting that is not a boolean."""
 DEFINITIONS = {
     ConfigKind.TOPIC: TOPIC_DEFINITIONS,
