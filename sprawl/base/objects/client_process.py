@@ -16,7 +16,7 @@ from sprawl.base.objects.errors import StoreError, StoreUnavailable
 from sprawl.base.objects.opening import new_client
 from sprawl.base.objects.urls import BucketAt, parse_url
 from sprawl.base.runtime.real import RealRuntime, run
-from sprawl.base.runtime.real.child_process import Exchange, converse
+from sprawl.base.runtime.real.child_process import Exchange, connect_to_parent
 
 log = logging.getLogger("sprawl.objects.client_process")
 
@@ -31,7 +31,7 @@ class _Calls:
 
     async def serve(self, url: str) -> None:
         """Runs until the node's process ends."""
-        self._exchange = await converse(self._heard)
+        self._exchange = await connect_to_parent(self._heard)
         location = parse_url(url)
         assert isinstance(location, BucketAt), "a directory needs no client"
         try:

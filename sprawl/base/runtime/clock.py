@@ -5,19 +5,22 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Collection
 
-from sprawl.base.runtime.own_past import AGREEMENT_MS, ClockMemory, OwnPast
+from sprawl.base.runtime.own_past import AGREEMENT_MS, ClockHistory, ClockMemory
 
 
 class Clock(ABC):
-    """Each clock has an offset: its wall time less the monotonic time of this machine. Only a jump changes the offset,
-    so a jump of this clock is noticed without news from other nodes."""
+    """A wall clock and a monotonic clock, with checks for a wrong wall time.
 
-    _majority_ms: int | None = None
-    """The offset on which most nodes agree, this one included or not."""
+    Clocks are compared by their *offset*: their wall time minus this host's monotonic time. Only a jump changes the
+    offset, so a local jump is detected without a message from other brokers.
+    """
+
+    _majority_offset_ms: int | None = None
+    """The offset on which a majority of the brokers agrees. That majority need not include this broker."""
     _disputed = False
-    """True if there is no such offset, or while this node has not compared its clock yet."""
-    past: OwnPast | None = None
-    """Judges the clock while this node is alone."""
+    """True if no majority agrees on an offset, or if this broker has not compared its clock yet."""
+    past: ClockHistory | None = None
+    """Checks the clock against its own history while this broker has no peers."""
     _memory: ClockMemory | None = None
 
     @abstractmethod
@@ -39,71 +42,78 @@ class Clock(ABC):
     @property
     def ahead_ms(self) -> int | None:
         """Returns the difference to the majority's time, negative if this clock is behind; None if it is unknown."""
-        return None if self._majority_ms is None else self.offset_ms - self._majority_ms
+        return None if self._majority_offset_ms is None else self.offset_ms - self._majority_offset_ms
 
     @property
     def in_doubt(self) -> bool:
-        """True if the nodes do not agree on the time, or on another one than this clock has."""
-        return self._doubts(self.wall_ms())
+        """True if no majority agrees on the time, or if this clock differs from the majority's."""
+        return self._is_in_doubt(self.wall_ms())
 
-    def _doubts(self, wall_ms: int) -> bool:
-        if self._majority_ms is None:
+    def _is_in_doubt(self, wall_ms: int) -> bool:
+        if self._majority_offset_ms is None:
             return self._disputed
-        return abs(wall_ms - int(self.monotonic() * 1000) - self._majority_ms) > AGREEMENT_MS
+        return abs(wall_ms - int(self.monotonic() * 1000) - self._majority_offset_ms) > AGREEMENT_MS
 
     def agreed_ms(self) -> int:
-        """The time for timestamps of records: as `wall_ms`, but the majority's while this clock is wrong."""
+        """Returns the time for record timestamps: `wall_ms`, or the majority's time while this clock is wrong."""
         wall_ms = self.wall_ms()
-        if self._majority_ms is None:
+        if self._majority_offset_ms is None:
             return wall_ms
-        majority_ms = self._majority_ms + int(self.monotonic() * 1000)
+        majority_ms = self._majority_offset_ms + int(self.monotonic() * 1000)
         return majority_ms if abs(wall_ms - majority_ms) > AGREEMENT_MS else wall_ms
 
     def latest_ms(self) -> int:
-        """The time for refusing timestamps of the future: the later one of `wall_ms` and the majority's.
+        """Returns the time for rejecting future timestamps: the later of `wall_ms` and the majority's time.
 
-        After a machine has slept, its clock jumps and is right, which the node learns from others some seconds later.
+        After a host was suspended, its clock jumps to the correct time, but peers confirm that only seconds later.
         """
         return max(self.agreed_ms(), self.wall_ms())
 
     def expiry_ms(self) -> int:
-        """The time for deletions by age: as `wall_ms`, but 0 while this clock is in doubt, so that nothing is old."""
+        """Returns the time for expiration: `wall_ms`, or 0 while this clock is in doubt, so that nothing expires."""
         wall_ms = self.wall_ms()
-        return 0 if self._doubts(wall_ms) else wall_ms
+        return 0 if self._is_in_doubt(wall_ms) else wall_ms
 
     @property
     def jumped_likely(self) -> bool:
-        """True if this clock is in doubt because of a jump that has a usual reason."""
+        """True if this clock is in doubt because of a jump that downtime or a suspended host can explain."""
         return self.past is not None and self._disputed
 
     @property
     def memory(self) -> ClockMemory | None:
-        """The state for the next process; None if other nodes know the time."""
+        """The state to persist for the next start, or None if there are peers to compare with."""
         return None if self.past is None else self.past.memory(self.wall_ms())
 
     def await_comparison(self, memory: ClockMemory | None = None) -> None:
-        """Keeps the clock in doubt until `compare`. `memory` is that of the last process."""
-        self._majority_ms, self._disputed = None, True
-        self.past, self._memory = None, memory
+        """Keeps the clock in doubt until `compare` is called.
+
+        `memory` is the state that the previous process stored.
+        """
+        self._majority_offset_ms = None
+        self._disputed = True
+        self.past = None
+        self._memory = memory
 
     def compare(self, others: Collection[int]) -> int | None:
-        """Takes the offsets of the other nodes' clocks. Returns the offset of the majority, if there is one.
+        """Compares this clock with the peers' offsets, and returns the majority's offset if there is one.
 
-        A node alone compares its clock with its own past.
+        A broker without peers compares its clock with its own history.
         """
         if not others:
             asleep_ms = self.asleep_ms()
             offset_ms = self.offset_ms - asleep_ms
             if self.past is None:
-                self.past = OwnPast(offset_ms, self.wall_ms(), self._memory)
-            judged_ms = self.past.judge(offset_ms, self.monotonic() + asleep_ms / 1000)
-            self._disputed = judged_ms != offset_ms and self.past.is_likely
-            self._majority_ms = None if self._disputed else judged_ms + asleep_ms
+                self.past = ClockHistory(offset_ms, self.wall_ms(), self._memory)
+
+            trusted_ms = self.past.judge(offset_ms, self.monotonic() + asleep_ms / 1000)
+            self._disputed = trusted_ms != offset_ms and self.past.is_jump_plausible
+            self._majority_offset_ms = None if self._disputed else trusted_ms + asleep_ms
             return None
+
         self.past = None
         offsets = sorted((self.offset_ms, *others))
-        middle = offsets[len(offsets) // 2]  # belongs to the majority, if there is one
-        agreeing = sum(abs(offset - middle) <= AGREEMENT_MS for offset in offsets)
-        self._majority_ms = middle if 2 * agreeing > len(offsets) else None
-        self._disputed = self._majority_ms is None
-        return self._majority_ms
+        median = offsets[len(offsets) // 2]  # belongs to the majority, if there is one
+        agreeing = sum(abs(offset - median) <= AGREEMENT_MS for offset in offsets)
+        self._majority_offset_ms = median if 2 * agreeing > len(offsets) else None
+        self._disputed = self._majority_offset_ms is None
+        return self._majority_offset_ms

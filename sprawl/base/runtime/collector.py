@@ -6,22 +6,25 @@ import gc
 from typing import Final
 
 _THRESHOLDS: Final = (50_000, 20, 50)
-_WHILE_STARTING: Final = 10_000_000
-"""Number of new objects before a starting process collects. The modules of a node have 100,000, and 10,000 partitions a
-million, which would take half a second of CPU time."""
+_STARTUP_THRESHOLD: Final = 10_000_000
+"""The number of allocations that triggers a collection during startup.
+
+A broker's modules have 100,000 objects and 10,000 partitions have a million, and collecting them would take half a
+second of CPU time.
+"""
 
 
 def expect_growth() -> None:
-    """Collects hardly ever until `calm`, because a starting process keeps nearly all that it creates."""
-    gc.set_threshold(_WHILE_STARTING)
+    """Defers garbage collection until `calm`, because a starting process keeps nearly all objects that it creates."""
+    gc.set_threshold(_STARTUP_THRESHOLD)
 
 
 def calm() -> None:
-    """Excludes all present objects from garbage collection: modules, classes, metadata.
+    """Excludes all existing objects, such as modules and metadata, from garbage collection, and sets the thresholds.
 
-    Requests and responses leave no cycles behind, so collections find almost nothing. With Python's own thresholds
-    they took a tenth of the time of a one-record produce request, and stopped the screens of a cluster of 10,000
-    partitions for 100 to 300 ms at a time. A last collection would find some hundred objects, and take 50 ms.
+    Requests and responses create no cycles, so collections find almost nothing. With Python's default thresholds, they
+    took a tenth of the time of a one-record Produce request, and froze the TUI for 100 to 300 ms on a cluster with
+    10,000 partitions. There is no final collection, because it would take 50 ms to free a few hundred objects.
     """
     gc.freeze()
     gc.set_threshold(*_THRESHOLDS)

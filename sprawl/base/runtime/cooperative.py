@@ -18,8 +18,8 @@ InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 """`Runtime.in_thread`, or `without_thread`."""
 
 ITEMS_PER_ITERATION: Final = 256
-"""Items per turn: a millisecond or two for most loops."""
-_REST_SECONDS: Final = 0.00005
+"""Items per event loop iteration, which take a millisecond or two in most loops."""
+_YIELD_SECONDS: Final = 0.00005
 _is_interrupted: Final[ContextVar[Callable[[], bool]]] = ContextVar("is_interrupted", default=lambda: False)
 
 
@@ -32,11 +32,12 @@ async def without_thread(work: Callable[[], R]) -> R:
 
 
 def rest() -> None:
-    """Lets the event loop go on when called in another thread.
+    """Releases the GIL briefly, so that a busy worker thread does not delay the event loop.
 
-    Python switches between busy threads only at its switch interval, and each event of the loop would wait so long.
-    Raises `StepInterrupted`, but only within `run_interruptibly`."""
-    time.sleep(_REST_SECONDS)
+    Otherwise each event would wait for Python's thread switch interval. Raises `StepInterrupted`, but only within
+    `run_interruptibly`.
+    """
+    time.sleep(_YIELD_SECONDS)
     if _is_interrupted.get()():
         raise StepInterrupted
 
@@ -73,7 +74,7 @@ async def finish_cooperatively(work: Generator[None, None, R]) -> R:
 
 
 def finish(work: Generator[None, None, R]) -> R:
-    """Runs a generator to its end in one turn."""
+    """Runs a generator to its end without yielding to the event loop, and returns its result."""
     while True:
         try:
             next(work)

@@ -12,19 +12,22 @@ from sprawl.base.runtime.interface import Runtime, SmallState
 
 
 class DeferredState(SmallState):
-    """A value counts as soon as it is set. It is durable after `until_stored`, unless a later one has replaced it."""
+    """A write-behind cache for a `SmallState`.
 
-    __slots__ = ("_runtime", "_state", "_storing", "_unstored", "_values", "failed")
+    A value is visible as soon as it is set. It is durable after `until_stored`, unless a later one has replaced it.
+    """
+
+    __slots__ = ("_dirty", "_runtime", "_state", "_values", "_write_task", "failed")
 
     def __init__(self, state: SmallState, runtime: Runtime) -> None:
         self._state = state
         self._runtime = runtime
         self._values = dict(state)
-        self._unstored: dict[str, None] = {}
+        self._dirty: dict[str, None] = {}
         """Names whose values have changed since their last write began."""
-        self._storing: asyncio.Task[None] | None = None
+        self._write_task: asyncio.Task[None] | None = None
         self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        """Gets the reason of the first failed write. The node must stop then."""
+        """Completes with the reason for the first failed write, after which the broker must stop."""
 
     def __getitem__(self, name: str) -> Any:
         return deepcopy(self._values[name])
@@ -50,22 +53,22 @@ class DeferredState(SmallState):
 
     async def until_idle(self) -> None:
         """Waits until no write is under way."""
-        while self._storing is not None and not self._storing.done():
-            await asyncio.wait({self._storing})
+        while self._write_task is not None and not self._write_task.done():
+            await asyncio.wait({self._write_task})
 
     def close(self) -> None:
-        """Call `until_idle` first."""
+        """Closes the underlying state. Call `until_idle` first."""
         self._state.close()
 
     def _store_soon(self, name: str) -> None:
-        self._unstored[name] = None
-        if self._storing is None or self._storing.done():
-            self._storing = asyncio.create_task(self._store(), name="store the broker's state")
+        self._dirty[name] = None
+        if self._write_task is None or self._write_task.done():
+            self._write_task = asyncio.create_task(self._store(), name="store the broker's state")
 
     async def _store(self) -> None:
-        while self._unstored and not self.failed.done():
-            name = next(iter(self._unstored))
-            del self._unstored[name]
+        while self._dirty and not self.failed.done():
+            name = next(iter(self._dirty))
+            del self._dirty[name]
             try:
                 if name in self._values:
                     await self._runtime.in_disk_thread(partial(self._state.update, {name: self._values[name]}))

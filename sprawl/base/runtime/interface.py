@@ -25,13 +25,13 @@ class ListeningSocket(Protocol):
     def port(self) -> int: ...
 
     def close(self) -> None:
-        """Stop accepting; open connections stay."""
+        """Stops accepting connections. Established connections stay open."""
 
     async def wait_closed(self) -> None: ...
 
 
 class AcceptedSocket(Protocol):
-    """A connection before TLS, and before it has a protocol."""
+    """An accepted connection, before the TLS handshake and before a protocol is attached."""
 
     @property
     def peer(self) -> tuple[str, int]: ...
@@ -45,56 +45,55 @@ class AcceptedSocket(Protocol):
 
 ProtocolFactory = Callable[[], asyncio.BaseProtocol]
 Preamble = Callable[[AcceptedSocket], Awaitable[ProtocolFactory]]
-"""Reads the first bytes of a connection, and returns its factory in place of the listener's. `OSError` closes it."""
+"""Reads a connection's first bytes, and returns the protocol factory to use for it. `OSError` closes the connection."""
 
 
 class Datagram(Protocol):
-    """An UDP endpoint."""
+    """A UDP endpoint."""
 
     @property
     def port(self) -> int: ...
 
     async def send(self, payload: bytes, host: str, port: int) -> None:
-        """Best effort: datagrams that cannot be sent are lost without an error. Not for empty payloads: asyncio drops
-        those.
+        """Sends a datagram, or silently drops it if it cannot be sent.
 
-        `host` is an address. Raises `ConnectionError` once closed.
+        `host` must be an IP address. The payload must not be empty, because asyncio drops empty datagrams. Raises
+        `ConnectionError` once closed.
         """
 
     async def receive(self) -> tuple[bytes, tuple[str, int]]:
-        """Payload and (host, port) of the sender. Raises `ConnectionError` once closed."""
+        """Returns the next payload, and its sender's host and port. Raises `ConnectionError` once closed."""
 
     def close(self) -> None: ...
 
 
 class FilePart(Protocol):
-    """Bytes of a file, for a transport that sends them without reading them (`Network.with_files`)."""
+    """A byte range of a file, for zero-copy transfer (`Network.with_files`)."""
 
     def __len__(self) -> int:
         """Returns the number of bytes that are left."""
 
     def read(self) -> bytes:
-        """Raises `OSError`."""
+        """Returns all remaining bytes. Raises `OSError`."""
 
     def take(self, size: int) -> bytes | None:
-        """Returns the next bytes, at most `size`, and forgets them; None if they must be loaded first. Raises
-        `OSError`."""
+        """Consumes up to `size` bytes, or returns None if `load` must be called first. Raises `OSError`."""
 
     async def load(self) -> None:
-        """Lets the system read the next bytes. Raises `OSError`."""
+        """Loads the next bytes into the page cache. Raises `OSError`."""
 
 
 class FileTransport(Protocol):
-    """An `asyncio.Transport` whose `writelines` takes parts of files, too."""
+    """An `asyncio.Transport` whose `writelines` also accepts a `FilePart`."""
 
     def lost(self) -> None:
-        """Must be called when the connection has ended."""
+        """Releases the transport's resources. It must be called when the connection is lost."""
 
 
 class Network(Protocol):
     @property
     def encrypts(self) -> bool:
-        """True if TLS is carried out. Simulated networks do not."""
+        """True if this network implements TLS, which simulated networks do not."""
 
     def with_files(self, transport: asyncio.Transport, connection: asyncio.BaseProtocol) -> FileTransport | None:
         """Returns a transport for the same connection that also sends parts of files; None if it cannot."""
@@ -123,7 +122,7 @@ class Network(Protocol):
 
 
 class File(Protocol):
-    """A file with appends and positioned reads. Not for concurrent appends from several tasks at one await."""
+    """A file with appends and positioned reads. Tasks must not append concurrently."""
 
     @property
     def path(self) -> str: ...
@@ -133,9 +132,9 @@ class File(Protocol):
         """Bytes written so far, synced or not."""
 
     def append(self, buffers: Sequence[Buffer]) -> int:
-        """Write all buffers at the end (one `writev`), into the page cache; return the bytes written.
+        """Appends all buffers to the page cache with one `writev`, and returns the number of bytes written.
 
-        All or nothing: on `OSError` (ENOSPC among them) the file is cut back to its former size.
+        The append is atomic: on `OSError`, including ENOSPC, the file is truncated to its previous size.
         """
 
     def is_end_cold(self) -> bool:
@@ -148,32 +147,35 @@ class File(Protocol):
         """Overwrites bytes, or adds them at the end. `offset` is at most `size`. On `OSError` a part may be written."""
 
     def read_now(self, offset: int, size: int) -> bytes | bytearray | None:
-        """Up to `size` bytes if they can be had without blocking on the disk, else None. Empty at end of file."""
+        """Reads up to `size` bytes, or returns None if that would block on the disk. The result is empty at EOF."""
 
     def part(self, offset: int, size: int) -> FilePart | None:
-        """Bytes that exist and can be had without blocking on the disk, for a `FileTransport`; None otherwise."""
+        """Returns a range for a `FileTransport`, or None if it exceeds the file or is not in the page cache."""
 
     async def read(self, offset: int, size: int) -> bytes | bytearray:
-        """Up to `size` bytes, off the event loop if the disk must be asked; short only at end of file."""
+        """Reads `size` bytes, or fewer at the end of the file. A page cache miss is served off the event loop."""
 
     def sync(self) -> Awaitable[None]:
-        """fdatasync, off the event loop: everything appended before the call is on stable storage after it.
+        """Runs fdatasync off the event loop, which makes everything appended before the call durable.
 
-        Raises `OSError`; after that nothing about the file's unsynced part may be believed.
+        Raises `OSError`, after which the state of the unsynced bytes is unknown.
         """
 
     async def rewrite(self, offset: int) -> None:
-        """Write the bytes from `offset` on once more, in place, off the event loop.
+        """Rewrites the bytes from `offset` onward in place, off the event loop.
 
-        After a sync that failed they may be in the page cache only, and clean there, so that no later sync would write
+        After a failed fsync, their pages may be marked clean without being on disk, so that no later fsync would write
         them. Nothing is durable before the next `sync`. Raises `OSError`.
         """
 
     def truncate(self, size: int) -> None:
-        """Cut the end off. `size` beyond the present size is a `ValueError`, as is anything done to a closed file."""
+        """Truncates the file.
+
+        Raises `ValueError` if `size` exceeds its size or, like all operations, if it is closed.
+        """
 
     def close(self) -> None:
-        """Reads and syncs under way still end well."""
+        """Closes the file. Reads and syncs in progress still complete normally."""
 
 
 class FileSystem(Protocol):
@@ -181,42 +183,42 @@ class FileSystem(Protocol):
     """Times each `File.sync`."""
 
     def open(self, path: str, *, create: bool = False) -> File:
-        """Open for appending and reading. Raises `FileNotFoundError` unless `create`."""
+        """Opens a file for appending and reading. A missing file raises `FileNotFoundError`, unless `create` is set."""
 
     def exists(self, path: str) -> bool: ...
 
     def list(self, directory: str) -> list[str]:
-        """Names (not paths) in `directory`, sorted. Raises `FileNotFoundError`."""
+        """Returns the sorted names, not paths, of a directory's entries. Raises `FileNotFoundError`."""
 
     def make_dirs(self, path: str) -> None:
-        """Creates a directory with all parents. An existing one is no error."""
+        """Creates a directory and its parents, unless they exist."""
 
     def rename(self, old: str, new: str) -> None:
-        """Atomic within one file system; replaces `new`. Durable once `sync_dir` of the parent has returned."""
+        """Renames atomically within one file system, replacing `new`. It is durable after `sync_dir` of the parent."""
 
     def remove(self, path: str) -> None:
-        """A file. Raises `FileNotFoundError`."""
+        """Removes a file. Raises `FileNotFoundError`."""
 
     def remove_tree(self, path: str) -> None:
-        """A directory with all that is in it. Raises `FileNotFoundError`."""
+        """Removes a directory recursively. Raises `FileNotFoundError`."""
 
     def sync_dir(self, path: str) -> None:
-        """Make creations, renames and removals in `path` durable (fsync of the directory). Blocks: use a thread.
+        """Fsyncs a directory, which makes creations, renames and removals in it durable. It blocks, so use a thread.
 
-        A file's own bytes are `File.sync`'s business; a file whose name was never made durable is gone after a crash.
+        File contents need `File.sync`. A file whose directory entry was never synced is lost in a crash.
         """
 
     def read_bytes(self, path: str) -> bytes:
-        """A small file, whole."""
+        """Returns the whole content of a small file."""
 
     def write_atomic(self, path: str, data: Buffer) -> None:
-        """Replace a small file so that a crash leaves the old or the new content, durable on return. Blocks."""
+        """Replaces a small file, so that a crash leaves the old or the new content. It blocks until that is durable."""
 
     def absolute(self, path: str) -> str:
-        """The path from the root on."""
+        """Returns the absolute path."""
 
     def may_open_many(self) -> bool:
-        """Returns False if less than an eighth of the allowed open files is left."""
+        """Returns True if at least an eighth of the file descriptor limit is free."""
 
     def free_bytes(self, path: str) -> int: ...
 
@@ -229,51 +231,61 @@ class FileSystem(Protocol):
     def modified_ms(self, path: str) -> int: ...
 
     def identity(self, path: str) -> str:
-        """Tells this very file from all others, and from its copies under the same name. Changes when the file is
-        written to, renamed, or gets another owner."""
+        """Returns an ID that distinguishes this file from all others, including copies under the same name.
+
+        It changes when the file is written, renamed or given a new owner.
+        """
 
     def lock(self, path: str) -> Callable[[], None]:
-        """Take an exclusive lock on `path`; return what releases it. Raises `BlockingIOError` if it is held."""
+        """Locks `path` exclusively, and returns a function that unlocks it.
+
+        Raises `BlockingIOError` if it is locked.
+        """
 
 
 class KeyValueStore(Protocol):
-    """An ordered map of bytes to bytes (RocksDB). `kill -9` takes nothing from it. A power failure may take writes
-    since the last flush, always from the end."""
+    """An ordered map of bytes to bytes (RocksDB).
+
+    `kill -9` loses nothing. A power failure may lose a suffix of the writes since the last flush.
+    """
 
     @property
     def is_behind(self) -> bool:
-        """True while writes pile up in memory, because the disk is slow. Writers must then write little."""
+        """True while writes accumulate in memory because the disk is slow. Writers must then throttle themselves."""
 
     def get(self, key: bytes) -> bytes | None: ...
 
     def write(self, changes: Sequence[tuple[bytes, bytes | None]]) -> None:
-        """Apply puts and deletes (None) as one batch, atomically. Never waits for a sync: raises `OSError` if the
-        memory for unflushed writes is full."""
+        """Applies puts and deletes (a value of None) as one atomic batch.
+
+        It never waits for an fsync, and raises `OSError` if the write buffers are full.
+        """
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Pairs with start <= key < end, ascending. Not a snapshot: writes during the scan may be seen or not."""
+        """Yields the pairs with start <= key < end in ascending order. Concurrent writes may or may not be visible."""
 
     def scan_back(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The same pairs, descending."""
+        """Like `scan`, but in descending order."""
 
     def delete_range(self, start: bytes, end: bytes) -> None: ...
 
     def flush(self) -> None:
-        """Everything written so far survives a power failure once this has returned. Blocks; cold path only."""
+        """Makes all earlier writes durable. It blocks, so use it only on cold paths."""
 
     def close(self) -> None: ...
 
 
 class SmallState(MutableMapping[str, Any]):
-    """JSON values by name, durable when set (SQLite). For what an operator may want to read with any SQLite tool.
+    """JSON values by name, which are durable once set. Operators can read them with any SQLite tool.
 
-    Blocks, so a serving node uses a `DeferredState`. Raises `OSError` if the file is damaged or the disk fails.
+    Access blocks, so a running broker uses a `DeferredState`. Raises `OSError` if the file is damaged or the disk
+    fails.
     """
 
     __slots__ = ()
 
     async def until_stored(self) -> None:
-        """Waits until all values are durable, for a state that stores them later. Raises `OSError`."""
+        """Waits until all values are durable, if the implementation defers its writes. Raises `OSError`."""
 
     @abstractmethod
     def close(self) -> None: ...
@@ -283,13 +295,16 @@ class Worker(Protocol):
     """A function from bytes to bytes in a process of its own."""
 
     async def ask(self, *message: Buffer) -> bytes:
-        """Asks a question, after those before it. `message`: its parts. Raises `OSError` once the process is gone."""
+        """Sends the buffers as one request, and returns the response.
+
+        Requests run in order. Raises `OSError` if the process has exited.
+        """
 
     def check(self) -> None:
-        """Raises `OSError` if the process is gone."""
+        """Checks that the process is running. Raises `OSError` if it has exited."""
 
     async def stop(self) -> None:
-        """Ends the process at once, also in the middle of its work."""
+        """Terminates the process immediately, even during a request."""
 
 
 class Runtime(Protocol):
@@ -308,44 +323,54 @@ class Runtime(Protocol):
 
     @property
     def boot_id(self) -> str:
-        """Id of the machine's present run. A changed id means that the machine was down, and that unsynced writes
-        may be lost. With the same id only processes died, and every write is still there. Empty if the system
-        reports none."""
+        """The ID of the host's current boot, or an empty string if the system reports none.
+
+        A changed ID means that the host has rebooted, so unsynced writes may be lost. With the same ID, only processes
+        have died, and all writes are intact.
+        """
 
     def token_bytes(self, size: int) -> bytes:
-        """Cryptographically strong under the real runtime; seeded under simulation."""
+        """Returns random bytes, which are cryptographically strong in production and seeded in simulations."""
 
     def open_kv(self, path: str) -> KeyValueStore:
-        """Raises `OSError` if the store is damaged beyond opening; the caller removes and rebuilds it."""
+        """Opens a key-value store.
+
+        Raises `OSError` if it is too damaged to open, in which case the caller removes and rebuilds it.
+        """
 
     def open_state(self, path: str) -> SmallState: ...
 
     async def in_thread(self, work: Callable[[], R]) -> R:
-        """Run blocking or CPU-heavy work off the event loop."""
+        """Runs blocking or CPU-heavy work off the event loop."""
 
     async def in_disk_thread(self, work: Callable[[], R]) -> R:
-        """Runs work that mostly waits for the disk. It has many threads of its own, because a disk serves many syncs
-        with one flush, and a slow one must not hold up `in_thread`."""
+        """Runs work that mostly waits for the disk.
+
+        It uses a large separate pool, because a disk serves many syncs with one flush, and a slow disk must not delay
+        `in_thread`.
+        """
 
     async def in_long_request_thread(self, work: Callable[[], R]) -> R:
         """Runs a step of a long request, on threads that Produce and Fetch never wait for. Only `LongRequestBudget`
         calls this, because it divides the threads among users."""
 
     async def run_command(self, arguments: Sequence[str], given: bytes, timeout: float) -> int:
-        """A program, without a shell; `given` is its standard input. Its exit code. Raises
-        `OSError` if it cannot be started, `TimeoutError` if it had to be killed."""
+        """Runs a program without a shell, with `given` as its standard input, and returns its exit code.
+
+        Raises `OSError` if it cannot be started, or `TimeoutError` if it had to be killed.
+        """
 
     async def start_worker(self, function: str, memory_bytes: int, resident_bytes: int | None = None) -> Worker:
-        """`function`: `module:name` of what, called without arguments, gives the function.
+        """Starts a worker process, for long computations or for libraries that a broker should not load.
 
-        For work that takes long, or libraries that a node should not have to load. The process has a low priority,
-        may reserve `memory_bytes`, and ends with this one. On Linux, it is killed if it uses more than `resident_bytes`
-        for an answer. Raises `OSError`.
+        `function` is the `module:name` of a factory that takes no arguments and returns the request handler. The
+        process has a low priority, may reserve `memory_bytes`, and exits with this one. On Linux, it is killed if it
+        uses more than `resident_bytes` during a request. Raises `OSError`.
         """
 
 
-_FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
-_IN_WORDS: Final = {
+_DISK_FULL_ERRNOS: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
+_ERRNO_BY_MESSAGE: Final = {
     "No space left on device": errno.ENOSPC,
     "disk is full": errno.ENOSPC,
     "Disk quota exceeded": errno.ENOSPC,
@@ -362,15 +387,15 @@ def is_directory(files: FileSystem, path: str) -> bool:
 
 
 def is_full(problem: OSError) -> bool:
-    return problem.errno in _FULL
+    return problem.errno in _DISK_FULL_ERRNOS
 
 
 def is_out_of_files(problem: Exception) -> bool:
     return isinstance(problem, OSError) and problem.errno in (errno.EMFILE, errno.ENFILE)
 
 
-def as_os_error(doing: str, problem: Exception) -> OSError:
-    """Converts an error of a library that reports the system's error only as text."""
-    error = OSError(f"{doing}: {problem}")
-    error.errno = next((number for words, number in _IN_WORDS.items() if words in str(problem)), None)
+def as_os_error(action: str, problem: Exception) -> OSError:
+    """Converts a library's exception to an `OSError`, and derives the errno from its message."""
+    error = OSError(f"{action}: {problem}")
+    error.errno = next((number for message, number in _ERRNO_BY_MESSAGE.items() if message in str(problem)), None)
     return error

@@ -17,72 +17,79 @@ from __future__ import annotations
 from typing import Final, TypedDict
 
 AGREEMENT_MS: Final = 60_000
-"""Clocks with a smaller difference agree. News of a node's clock may be some seconds old."""
+"""The tolerated clock skew. It allows for reports of a peer's clock being several seconds old."""
 _HOUR: Final = 3600.0
 _WEEK: Final = 7 * 86_400.0
-_PAUSE_MS: Final = 4 * 86_400_000
-"""Virtual machines on laptops sleep over long weekends, and their clocks do not count that."""
-_LONG_DOWN_MS: Final = 86_400_000
+_MAX_SUSPEND_MS: Final = 4 * 86_400_000
+"""The longest plausible suspension.
+
+Virtual machines on laptops sleep over long weekends, which their clocks do not count.
+"""
+_LONG_DOWNTIME_MS: Final = 86_400_000
 
 
 class ClockMemory(TypedDict):
-    """State that outlives the process."""
+    """The clock's state, which is persisted across restarts."""
 
     seen_ms: int
-    """The wall clock at that time."""
+    """The wall clock when the state was stored."""
     ahead_ms: int
-    """The jump that was not believed then; 0 if there was none."""
+    """The size of the jump that was still untrusted, or 0 if there was none."""
 
 
-class OwnPast:
-    """Takes offsets of the wall clock to a clock that never jumps, in milliseconds."""
+class ClockHistory:
+    """Detects jumps in the wall clock's offset from a monotonic clock. Offsets are in milliseconds."""
 
     def __init__(self, offset_ms: int, wall_ms: int, memory: ClockMemory | None = None) -> None:
-        """Begins with the present clock. `memory` is of an earlier process."""
-        self._newest_ms = offset_ms
-        """The largest offset that was believed."""
-        self._maximum = _WEEK
+        """Starts from the current clock, and the `memory` that a previous process stored."""
+        self._trusted_offset_ms = offset_ms
+        """The largest offset that has been trusted."""
+        self._max_doubt_seconds = _WEEK
         self._jump: tuple[int, float] | None = None
-        """Offset of a clock that is not believed, and the time at which it was noticed."""
+        """The offset after an untrusted jump, and the time at which the jump was detected."""
         if memory is None:
             return
-        seen_ms, ahead_ms = memory["seen_ms"], memory["ahead_ms"]
-        down_ms = wall_ms - (seen_ms - ahead_ms)
+
+        seen_ms = memory["seen_ms"]
+        ahead_ms = memory["ahead_ms"]
+        downtime_ms = wall_ms - (seen_ms - ahead_ms)
         if ahead_ms and wall_ms >= seen_ms:
-            self._newest_ms -= ahead_ms
-        elif down_ms < 0 or down_ms > _LONG_DOWN_MS:
-            self._newest_ms -= down_ms
-            self._maximum = _HOUR
+            self._trusted_offset_ms -= ahead_ms
+        elif downtime_ms < 0 or downtime_ms > _LONG_DOWNTIME_MS:
+            self._trusted_offset_ms -= downtime_ms
+            self._max_doubt_seconds = _HOUR
 
     @property
     def doubted_ms(self) -> int:
-        """The jump that is not believed; 0 if the clock is."""
-        return 0 if self._jump is None else self._jump[0] - self._newest_ms
+        """The size of the untrusted jump, or 0 if the clock is trusted."""
+        return 0 if self._jump is None else self._jump[0] - self._trusted_offset_ms
 
     @property
     def doubt_seconds(self) -> float:
-        """The time from the present jump until the clock is believed."""
-        return min(self.doubted_ms / 1000, self._maximum)
+        """How long after the current jump the clock is trusted again."""
+        return min(self.doubted_ms / 1000, self._max_doubt_seconds)
 
     @property
-    def is_likely(self) -> bool:
-        """True if the present jump has a usual reason."""
-        return self._maximum == _HOUR or self.doubted_ms <= _PAUSE_MS
+    def is_jump_plausible(self) -> bool:
+        """True if downtime or a suspended host can explain the current jump."""
+        return self._max_doubt_seconds == _HOUR or self.doubted_ms <= _MAX_SUSPEND_MS
 
     def memory(self, wall_ms: int) -> ClockMemory:
-        if self._maximum == _HOUR:
+        if self._max_doubt_seconds == _HOUR:
             return {"seen_ms": wall_ms - self.doubted_ms, "ahead_ms": 0}
         return {"seen_ms": wall_ms, "ahead_ms": self.doubted_ms}
 
     def judge(self, offset_ms: int, now: float) -> int:
-        """Returns the offset that counts at present: the given one, or that of the past."""
-        ahead_ms = offset_ms - self._newest_ms
+        """Returns the offset to use: `offset_ms` if it is trusted, and otherwise the last trusted one."""
+        ahead_ms = offset_ms - self._trusted_offset_ms
         if ahead_ms > AGREEMENT_MS:
             if self._jump is None or abs(offset_ms - self._jump[0]) > AGREEMENT_MS:
                 self._jump = offset_ms, now
             if now - self._jump[1] < self.doubt_seconds:
-                return self._newest_ms
+                return self._trusted_offset_ms
+
         self._jump = None
         if ahead_ms >= -AGREEMENT_MS:
-            self._newest_ms, self._maximum = max(self._newest_ms, offset_ms), _WEEK
+            self._trusted_offset_ms = max(self._trusted_offset_ms, offset_ms)
+            self._max_doubt_seconds = _WEEK
         return offset_ms

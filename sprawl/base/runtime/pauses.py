@@ -8,16 +8,16 @@ from random import Random
 
 
 def pause_after(failures: int, minimum: float, maximum: float, rng: Random | None = None) -> float:
-    """Doubles `minimum` with each failure. `rng` adds up to 50% of jitter, so that brokers do not retry together.
+    """Returns the backoff delay, which starts at `minimum` and doubles with each failure, up to `maximum`.
 
-    `minimum` and `maximum` are in any unit of time.
+    `rng` shortens it by a random amount of up to 50%, so that brokers do not retry together. Any unit of time works.
     """
-    pause = min(maximum, minimum * 2.0 ** min(failures, 60))
-    return pause if rng is None else pause * (0.5 + rng.random() / 2)
+    delay = min(maximum, minimum * 2.0 ** min(failures, 60))
+    return delay if rng is None else delay * (0.5 + rng.random() / 2)
 
 
 async def set_within(event: asyncio.Event, seconds: float | None) -> bool:
-    """Waits for an event, but no longer than this. Returns True if it is set."""
+    """Waits up to `seconds` for an event. Returns True if it is set."""
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             await event.wait()
@@ -28,14 +28,14 @@ class Backoff:
     """Computes the delay before a process is restarted. It grows with each restart, and resets after a long run."""
 
     def __init__(self, *, first: float = 1.0, longest: float = 60.0, healthy: float = 60.0) -> None:
-        self._first = first
-        self._longest = longest
-        self._healthy = healthy
+        self._min_delay = first
+        self._max_delay = longest
+        self._healthy_uptime = healthy
         self._restarts = 0
 
-    def after(self, lived: float) -> float:
-        """Seconds to wait after a process has ended that had lived so many."""
-        if lived >= self._healthy:
+    def after(self, uptime: float) -> float:
+        """Returns the seconds to wait before restarting a process that exited after `uptime` seconds."""
+        if uptime >= self._healthy_uptime:
             self._restarts = 0
         self._restarts += 1
-        return pause_after(self._restarts - 1, self._first, self._longest)
+        return pause_after(self._restarts - 1, self._min_delay, self._max_delay)

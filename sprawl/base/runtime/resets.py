@@ -12,7 +12,10 @@ _NO_LINGER: Final = struct.pack("ii", 1, 0)
 
 
 def reset_connection(transport: asyncio.Transport) -> None:
-    """`abort` alone drops only the event loop's buffer. The kernel would go on sending its own, for minutes."""
+    """Closes a connection with a TCP reset.
+
+    `abort` alone drops only the event loop's buffer, and the kernel would keep sending its own for minutes.
+    """
     reset_on_close(transport)
     transport.abort()
 

@@ -10,45 +10,46 @@ from typing import Any, Final, TypeVar
 from sprawl.base.runtime.cooperative import cooperatively
 
 T = TypeVar("T")
-_AFTER_BUG_SECONDS: Final = 5.0
+_RESTART_DELAY_SECONDS: Final = 5.0
 
 
 def restarting(work: Callable[[], Coroutine[Any, Any, object]], name: str) -> asyncio.Task[None]:
-    """Runs long-lived work until it returns or is cancelled. After an exception, reports it and begins again.
+    """Runs long-lived work until it returns or is canceled. After an exception, it logs that and restarts the work.
 
-    Work whose failure must end the node belongs into `NodeFeature.tasks`."""
+    Work whose failure must stop the broker belongs in `NodeFeature.tasks`.
+    """
 
     async def run() -> None:
         while True:
             try:
                 await asyncio.create_task(work(), name=name)  # a failed `TaskGroup` leaves its task `cancelling`
                 return
-            except Exception as problem:  # noqa: BLE001 - the event loop logs it
-                message = f"{name} failed, and restarts in {_AFTER_BUG_SECONDS:g} s; this is a bug"
-                asyncio.get_running_loop().call_exception_handler({"message": message, "exception": problem})
+            except Exception as error:  # noqa: BLE001 - the event loop logs it
+                message = f"{name} failed, and restarts in {_RESTART_DELAY_SECONDS:g} s; this is a bug"
+                asyncio.get_running_loop().call_exception_handler({"message": message, "exception": error})
             if task.cancelling():
                 raise asyncio.CancelledError  # the work has failed while it was ending
-            await sleep(_AFTER_BUG_SECONDS)
+            await sleep(_RESTART_DELAY_SECONDS)
 
     task = asyncio.create_task(run(), name=name)
     return task
 
 
 async def cancel_all(tasks: Iterable[asyncio.Future[Any] | None]) -> None:
-    """Cancels tasks and waits for their ends. Drops their errors. None stands for a task that never began."""
-    begun = [task for task in tasks if task is not None]
-    for task in begun:
+    """Cancels tasks and waits for them, ignoring their errors. None stands for a task that was never started."""
+    started = [task for task in tasks if task is not None]
+    for task in started:
         task.cancel()
-    if begun:  # without tasks, `gather` makes an event loop if none is running
-        await asyncio.gather(*begun, return_exceptions=True)
+    if started:  # without tasks, `gather` makes an event loop if none is running
+        await asyncio.gather(*started, return_exceptions=True)
 
 
 async def side_by_side(items: Iterable[T], work: Callable[[T], Awaitable[None]], at_once: int) -> None:
-    """Works on all items, on `at_once` at a time. The first error cancels the rest, and is raised."""
-    left = iter(items)
+    """Runs `work` for each item, with a concurrency of `at_once`. The first error cancels the rest, and is raised."""
+    remaining = iter(items)
 
     async def take_items() -> None:
-        async for item in cooperatively(left, 8):
+        async for item in cooperatively(remaining, 8):
             await work(item)
 
     workers = [asyncio.create_task(take_items()) for _ in range(at_once)]
@@ -59,7 +60,7 @@ async def side_by_side(items: Iterable[T], work: Callable[[T], Awaitable[None]],
 
 
 async def until_first_ends(*tasks: asyncio.Task[Any]) -> None:
-    """Raises the error of the task that ends first. The others go on."""
+    """Waits until one of the tasks ends, and raises its error if it failed. The others keep running."""
     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     for task in tasks:
         if task.done():
@@ -67,14 +68,17 @@ async def until_first_ends(*tasks: asyncio.Task[Any]) -> None:
 
 
 async def unless_stopped(work: Coroutine[object, object, object], stop: asyncio.Event) -> bool:
-    """Returns True if `work` ended first; raises its exception. Returns False after a stop, and cancels `work`."""
-    doing = asyncio.create_task(work)
-    waiting = asyncio.create_task(stop.wait())
+    """Runs `work` until it ends or `stop` is set, which cancels it.
+
+    Returns True if `work` ended first, and raises its exception if it failed.
+    """
+    work_task = asyncio.create_task(work)
+    stop_task = asyncio.create_task(stop.wait())
     try:
-        await asyncio.wait((doing, waiting), return_when=asyncio.FIRST_COMPLETED)
-        if doing.done():
-            doing.result()
+        await asyncio.wait((work_task, stop_task), return_when=asyncio.FIRST_COMPLETED)
+        if work_task.done():
+            work_task.result()
             return True
         return False
     finally:
-        await cancel_all((doing, waiting))
+        await cancel_all((work_task, stop_task))

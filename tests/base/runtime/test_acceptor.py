@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from sprawl.base.runtime.real.network import BURST, PER_SECOND, AcceptPace
+from sprawl.base.runtime.real.network import BURST, PER_SECOND, AcceptRateLimiter
 
 
 def test_a_burst_is_accepted_at_once_and_a_flood_at_a_limited_rate() -> None:
-    pace, now = AcceptPace(), 1000.0
+    pace, now = AcceptRateLimiter(), 1000.0
     assert pace.take(BURST, now) == 0
     accepted = 0
     while now < 1010.0:

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from sprawl.base.runtime.real import run
-from sprawl.base.runtime.real.child_process import ChildProcess, converse
+from sprawl.base.runtime.real.child_process import ChildProcess, connect_to_parent
 from tests.base.runtime.processes import ends_with_its_asker
 
 MODULE = "tests.base.runtime.test_companion"
@@ -25,7 +25,7 @@ async def echo() -> None:
     def answer(head: Any, body: bytearray) -> None:
         exchange.send({"heard": head}, body)
 
-    exchange = await converse(answer)
+    exchange = await connect_to_parent(answer)
     exchange.send(sys.argv[1:])
     await asyncio.Event().wait()
 

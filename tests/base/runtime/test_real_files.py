@@ -116,7 +116,7 @@ def test_failed_sync_is_reported(runtime: RealRuntime, tmp_path: Path, monkeypat
     def fail(fd: int) -> None:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
-    monkeypatch.setattr("sprawl.base.runtime.real.kernel_syncs._CALLS", {})
+    monkeypatch.setattr("sprawl.base.runtime.real.kernel_syncs._SYSCALL_NUMBERS", {})
     monkeypatch.setattr("sprawl.base.runtime.real.files.sync_data", fail)
     file = runtime.files.open(str(tmp_path / "log"), create=True)
 

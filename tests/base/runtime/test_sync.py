@@ -9,17 +9,17 @@ from unittest import mock
 
 import pytest
 
-from sprawl.base.runtime.real.files import strongest
+from sprawl.base.runtime.real.files import durable_sync_functions
 
 
 def test_linux_syncs_data_without_metadata_it_does_not_need():
-    assert strongest(os, SimpleNamespace()) == (os.fdatasync, os.fsync)
+    assert durable_sync_functions(os, SimpleNamespace()) == (os.fdatasync, os.fsync)
 
 
 def test_macos_reaches_the_disk():
     asked = []
     control = SimpleNamespace(F_FULLFSYNC=51, fcntl=lambda fd, command: asked.append((fd, command)))
-    data, whole = strongest(SimpleNamespace(fsync=None), control)
+    data, whole = durable_sync_functions(SimpleNamespace(fsync=None), control)
     data(3)
     whole(4)
     assert asked == [(3, 51), (4, 51)]
@@ -27,13 +27,13 @@ def test_macos_reaches_the_disk():
 
 def test_without_fdatasync_all_is_synced():
     system = SimpleNamespace(fsync=object())
-    assert strongest(system, None) == (system.fsync, system.fsync)
+    assert durable_sync_functions(system, None) == (system.fsync, system.fsync)
 
 
 def test_macos_syncs_a_network_share_as_far_as_it_can_but_hides_no_failed_sync():
     system = mock.Mock()
     answers = [OSError(errno.ENOTSUP, "not supported"), OSError(errno.EIO, "lost")]
-    data, _ = strongest(system, SimpleNamespace(F_FULLFSYNC=51, fcntl=mock.Mock(side_effect=answers)))
+    data, _ = durable_sync_functions(system, SimpleNamespace(F_FULLFSYNC=51, fcntl=mock.Mock(side_effect=answers)))
     data(3)
     with pytest.raises(OSError, match="lost"):
         data(4)

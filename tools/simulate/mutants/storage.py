@@ -32,7 +32,7 @@ MUTANTS: Final = (
     Mutant(
         "records-expire-by-a-wrong-clock",
         "sprawl.base.runtime.clock:Clock.expiry_ms",
-        "return 0 if self._doubts(wall_ms) else wall_ms",
+        "return 0 if self._is_in_doubt(wall_ms) else wall_ms",
         "return self.wall_ms()",
         kinds=(FaultKind.CLOCK,),
         world=_BUSY_LOGS,

@@ -21,34 +21,37 @@ R = TypeVar("R")
 
 
 class _BlockingCall:
-    """Each of its two threads sets its own field before it reads the other one. So one of them ends the call."""
+    """The state that a request's thread shares with the event loop, which may abort the request.
+
+    Each thread sets its own field before it reads the other's, so at least one of them ends an aborted call.
+    """
 
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
         self._is_aborted = False
 
-    def use(self, connected: socket.socket | None) -> None:
-        """Raises `OSError` if the caller has given up."""
-        self._socket = connected
+    def register(self, sock: socket.socket | None) -> None:
+        """Registers the request's socket. Raises `OSError` if the caller was canceled."""
+        self._socket = sock
         if self._is_aborted:
             raise ConnectionAbortedError("the caller has canceled the request")
 
     def abort(self) -> None:
         self._is_aborted = True
-        if (connected := self._socket) is not None:
+        if (sock := self._socket) is not None:
             with suppress(OSError):  # it is closed already
-                socket.socket.shutdown(
-                    connected, socket.SHUT_RDWR
-                )  # the method of TLS sockets is not for other threads
+                # The override in TLS sockets is not thread-safe.
+                socket.socket.shutdown(sock, socket.SHUT_RDWR)
 
 
-_call: Final[ContextVar[_BlockingCall]] = ContextVar("blocking call")
+_current_call: Final[ContextVar[_BlockingCall]] = ContextVar("blocking call")
 
 
 async def abortable(threads: Executor, work: Callable[[], R]) -> R:
     """Calls `work` in a thread. Its requests must go through an `AbortableAdapter`."""
-    call, context = _BlockingCall(), copy_context()
-    context.run(_call.set, call)
+    call = _BlockingCall()
+    context = copy_context()
+    context.run(_current_call.set, call)
     try:
         return await asyncio.get_running_loop().run_in_executor(threads, context.run, work)
     except asyncio.CancelledError:
@@ -56,16 +59,16 @@ async def abortable(threads: Executor, work: Callable[[], R]) -> R:
         raise
 
 
-def _use(connected: socket.socket | None) -> None:
-    if (call := _call.get(None)) is not None:
-        call.use(connected)
+def _register_socket(sock: socket.socket | None) -> None:
+    if (call := _current_call.get(None)) is not None:
+        call.register(sock)
 
 
 class _AbortableConnection(HTTPConnection):
     def request(self, *arguments: Any, **options: Any) -> None:
         if self.sock is None:
             self.connect()
-        _use(self.sock)
+        _register_socket(self.sock)
         super().request(*arguments, **options)
 
 

@@ -18,8 +18,8 @@ log = logging.getLogger("sprawl.runtime.real.datagrams")
 
 LIMIT: Final = 4096
 """Datagrams that may wait for `receive`; at 1,400 bytes each this is under 6 MB."""
-_MAPPED: Final = "::ffff:"
-"""Begins an address of IPv4 on a socket for both families."""
+_IPV4_MAPPED_PREFIX: Final = "::ffff:"
+"""The prefix of an IPv4 address on a dual-stack socket."""
 
 
 class RealDatagram:
@@ -28,14 +28,14 @@ class RealDatagram:
     def __init__(self, server: DatagramServer) -> None:
         self._server = server
         self.port: int = server.sockname[1]
-        self._ipv4_prefix = _MAPPED if server.sockname[0] == "::" else ""
+        self._ipv4_prefix = _IPV4_MAPPED_PREFIX if server.sockname[0] == "::" else ""
 
     async def send(self, payload: bytes, host: str, port: int) -> None:
         try:
             await self._server.send(payload, (host if ":" in host else self._ipv4_prefix + host, port))
         except TransportClosed:
             raise ConnectionError(f"the UDP endpoint on port {self.port} is closed") from None
-        except OSError as error:  # of an earlier datagram or of this one: lost, which UDP may do to any
+        except OSError as error:  # this or an earlier datagram was lost, which UDP permits
             log.debug("cannot send a datagram to %s, port %d: %s", host, port, error)
 
     async def receive(self) -> tuple[bytes, tuple[str, int]]:
@@ -48,22 +48,22 @@ class RealDatagram:
             except OSError as error:  # reported late for something sent earlier
                 log.debug("datagram reported lost: %s", error)
             else:
-                return payload, (address[0].removeprefix(_MAPPED), address[1])
+                return payload, (address[0].removeprefix(_IPV4_MAPPED_PREFIX), address[1])
 
     def close(self) -> None:
         self._server.close()
 
 
-class _Bounded(Protocol):
+class _BoundedProtocol(Protocol):
     """asyncio-dgram's protocol, with a limit on the datagrams and errors that wait."""
 
-    def __init__(self, waiting: asyncio.Queue[Any], errors: asyncio.Queue[Any], drained: asyncio.Event) -> None:
-        super().__init__(waiting, errors, drained)
-        self._waiting = waiting
+    def __init__(self, received: asyncio.Queue[Any], errors: asyncio.Queue[Any], drained: asyncio.Event) -> None:
+        super().__init__(received, errors, drained)
+        self._received = received
         self._errors = errors
 
     def datagram_received(self, data: bytes, addr: Any) -> None:
-        if self._waiting.qsize() < LIMIT:
+        if self._received.qsize() < LIMIT:
             super().datagram_received(data, addr)
 
     def error_received(self, exc: Exception) -> None:
@@ -72,27 +72,28 @@ class _Bounded(Protocol):
 
 
 async def bind(host: str, port: int) -> RealDatagram:
-    """An empty host means all addresses of IPv4 and IPv6. Raises `OSError`."""
-    waiting: asyncio.Queue[Any] = asyncio.Queue()
+    """Binds a UDP endpoint. An empty host means all IPv4 and IPv6 addresses. Raises `OSError`."""
+    received: asyncio.Queue[Any] = asyncio.Queue()
     errors: asyncio.Queue[Any] = asyncio.Queue()
     drained = asyncio.Event()
+
     transport: Any
     transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(
-        lambda: _Bounded(waiting, errors, drained),
+        lambda: _BoundedProtocol(received, errors, drained),
         local_addr=(host, port) if host else None,
         sock=None if host else _bind_both_families(port),
     )
-    return RealDatagram(DatagramServer(transport, waiting, errors, drained))
+    return RealDatagram(DatagramServer(transport, received, errors, drained))
 
 
 def _bind_both_families(port: int) -> socket.socket:
     has_ipv6 = socket.has_dualstack_ipv6()
-    bound = socket.socket(socket.AF_INET6 if has_ipv6 else socket.AF_INET, socket.SOCK_DGRAM)
+    sock = socket.socket(socket.AF_INET6 if has_ipv6 else socket.AF_INET, socket.SOCK_DGRAM)
     try:
         if has_ipv6:
-            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        bound.bind(("", port))
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        sock.bind(("", port))
     except OSError:
-        bound.close()
+        sock.close()
         raise
-    return bound
+    return sock

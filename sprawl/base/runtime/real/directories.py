@@ -68,10 +68,11 @@ class RealFileSystem:
         maximum, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         try:
             next_descriptor = os.open("/", os.O_RDONLY | os.O_CLOEXEC)
-        except OSError as problem:
-            if is_out_of_files(problem):
+        except OSError as error:
+            if is_out_of_files(error):
                 return False
             raise
+
         os.close(next_descriptor)
         return maximum == resource.RLIM_INFINITY or next_descriptor < maximum - maximum // 8
 
@@ -123,11 +124,11 @@ def sync_dir(path: str) -> None:
 
 
 def write_atomic(path: str, data: Buffer) -> None:
-    """For processes without a runtime, too. Raises `OSError`."""
-    draft = Path(f"{path}.tmp")
-    with draft.open("wb") as file:
+    """Implements `FileSystem.write_atomic`, and also serves processes without a runtime. Raises `OSError`."""
+    temporary = Path(f"{path}.tmp")
+    with temporary.open("wb") as file:
         file.write(data)
         file.flush()
         sync_file(file.fileno())
-    draft.replace(path)
-    sync_dir(str(draft.parent))
+    temporary.replace(path)
+    sync_dir(str(temporary.parent))

@@ -28,27 +28,27 @@ from sprawl.base.runtime.sync_meter import SyncMeter
 R = TypeVar("R")
 
 _REWRITE_CHUNK: Final = 4 * 1024 * 1024
-_MAX_ON_LOOP: Final = 4 * 1024 * 1024
+_MAX_INLINE_READ_BYTES: Final = 4 * 1024 * 1024
 """Reads beyond this size are copied in a thread, even if the page cache has the data."""
 _COLD_NANOSECONDS: Final = 15 * 10**9
-"""Longer than busy logs wait between two writes to their segments."""
+"""The idle time after which a file's last block may have been evicted. Busy logs write more often than this."""
 _IOV_MAX: Final = os.sysconf("SC_IOV_MAX") if hasattr(os, "sysconf") else 1024
 _NOWAIT: Final[int | None] = getattr(os, "RWF_NOWAIT", None)
 _ONE_BYTE: Final = bytearray(1)
-_UNSUPPORTED: Final = frozenset({errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS})
+_NOWAIT_UNSUPPORTED: Final = frozenset({errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS})
 
 
 class RealFile:
     __slots__ = (
-        "_busy",
         "_closed",
-        "_cut",
         "_fd",
         "_kernel",
         "_lock",
         "_meter",
+        "_needs_rollback",
         "_nowait",
         "_readers",
+        "_references",
         "_size",
         "_syncers",
         "_written_ns",
@@ -67,21 +67,23 @@ class RealFile:
         meter: SyncMeter,
     ) -> None:
         self._closed = True  # until it is open, also for __del__
-        self._lock = threading.Lock()  # guards _closed and _busy: threads, too, give the descriptor back
-        self._busy = 0
+        self._lock = threading.Lock()  # guards _closed and _references, because threads also call release()
+        self._references = 0
+
         self.path = path
         self._readers = readers
         self._syncers = syncers
         self._kernel = kernel
         self._meter = meter
         self._nowait = _NOWAIT
-        self._cut = False  # an append failed and the file could not be cut back yet
+        self._needs_rollback = False  # an append failed, and its bytes could not be truncated yet
         self.truncations = 0
+
         self._fd = os.open(path, os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0), 0o644)
         self._closed = False
         self._size = os.fstat(self._fd).st_size
         self._written_ns = time.time_ns()
-        """Time after the latest write of this process. A later one is not its own."""
+        """The time just after this process last wrote. A later modification time means that another process wrote."""
 
     @property
     def size(self) -> int:
@@ -90,22 +92,27 @@ class RealFile:
     def append(self, buffers: Sequence[Buffer]) -> int:
         if self._closed:
             self._check_open()
-        if self._cut:
+        if self._needs_rollback:
             os.ftruncate(self._fd, self._size)
-            self._cut = False
+            self._needs_rollback = False
+
         total = sum(map(len, buffers))
         try:
             if len(buffers) > _IOV_MAX or os.pwritev(self._fd, buffers, self._size) != total:
                 self._write_all(buffers)
         except OSError:
-            self._cut_back()
+            self._roll_back()
             raise
+
         self._written_ns = time.time_ns()
         self._size += total
         return total
 
     def is_end_cold(self) -> bool:
-        """Goes by age, because a read with RWF_NOWAIT can block too, while ext4 loads the file's extent tree."""
+        """Estimates from the time since the last write whether the last block has left the page cache.
+
+        It does not probe, because even a read with RWF_NOWAIT can block while ext4 loads the file's extent tree.
+        """
         return not self._closed and self._size > 0 and time.time_ns() - self._written_ns > _COLD_NANOSECONDS
 
     def load_end(self) -> asyncio.Future[object]:
@@ -116,11 +123,11 @@ class RealFile:
     def write_at(self, offset: int, data: Buffer) -> None:
         self._check_open()
         while data:
-            wrote = os.pwrite(self._fd, data, offset)
-            if wrote == 0:
+            written = os.pwrite(self._fd, data, offset)
+            if written == 0:
                 raise OSError(errno.EIO, "the file accepts no more bytes", self.path)
-            data = data[wrote:]
-            offset += wrote
+            data = data[written:]
+            offset += written
             self._size = max(self._size, offset)
         self._written_ns = time.time_ns()
 
@@ -131,17 +138,18 @@ class RealFile:
             return b""
         if self._nowait is None:
             return None
+
         buffer = bytearray(size)
         try:
-            got = os.preadv(self._fd, [buffer], offset, self._nowait)
+            bytes_read = os.preadv(self._fd, [buffer], offset, self._nowait)
         except BlockingIOError:
             return None
         except OSError as error:
-            if error.errno not in _UNSUPPORTED:
+            if error.errno not in _NOWAIT_UNSUPPORTED:
                 raise
             self._nowait = None  # not on this file system
             return None
-        return buffer if got == size else None
+        return buffer if bytes_read == size else None
 
     def part(self, offset: int, size: int) -> RealFilePart | None:
         self._check_open()
@@ -156,9 +164,9 @@ class RealFile:
     async def read(self, offset: int, size: int) -> bytes | bytearray:
         self._check_open()
         size = min(size, self._size - offset)
-        ready = self.read_now(offset, size) if size <= _MAX_ON_LOOP else None
-        if ready is not None:
-            return ready
+        cached = self.read_now(offset, size) if size <= _MAX_INLINE_READ_BYTES else None
+        if cached is not None:
+            return cached
         return await self._in_thread(self._readers, lambda: _read_all(self._fd, offset, size))
 
     def sync(self) -> asyncio.Future[None]:
@@ -177,34 +185,35 @@ class RealFile:
         self._check_open()
         if size > self._size:
             raise ValueError(f"{self.path} has {self._size} bytes, and cannot be truncated to {size}")
+
         os.ftruncate(self._fd, size)
         self.truncations += 1
         self._written_ns = time.time_ns()
         self._size = size
-        self._cut = False
+        self._needs_rollback = False
 
     def close(self) -> None:
         with self._lock:
             if self._closed:
                 return
             self._closed = True
-            if self._busy:
+            if self._references:
                 return
         os.close(self._fd)
 
     def __del__(self) -> None:
         self.close()
 
-    # For parts of the file and for work in threads, which keep the descriptor while they exist.
+    # File ranges and threaded operations hold a reference, which keeps the descriptor open.
 
     def hold(self) -> None:
         with self._lock:
-            self._busy += 1
+            self._references += 1
 
-    def let_go(self) -> None:
+    def release(self) -> None:
         with self._lock:
-            self._busy -= 1
-            if self._busy or not self._closed:
+            self._references -= 1
+            if self._references or not self._closed:
                 return
         os.close(self._fd)
 
@@ -216,8 +225,8 @@ class RealFile:
         except OSError:
             return False
 
-    def send_held(self, to: int, offset: int, size: int) -> int:
-        return os.sendfile(to, self._fd, offset, size)
+    def send_held(self, socket_fd: int, offset: int, size: int) -> int:
+        return os.sendfile(socket_fd, self._fd, offset, size)
 
     def read_held(self, offset: int, size: int) -> bytes:
         return _read_all(self._fd, offset, size)
@@ -230,35 +239,36 @@ class RealFile:
             raise ValueError(f"{self.path} is closed")
 
     def _write_all(self, buffers: Sequence[Buffer]) -> None:
-        """The rare way: more buffers than one call takes, or a call that wrote less than all (then begun anew)."""
+        """Writes the buffers from the start in several calls, after a short write or if they exceed `_IOV_MAX`."""
         position = self._size
-        left = [memoryview(buffer).cast("B") for buffer in buffers if len(buffer)]
-        at = 0
-        while at < len(left):
-            wrote = os.pwritev(self._fd, list(islice(left, at, at + _IOV_MAX)), position)
-            if wrote == 0:
+        views = [memoryview(buffer).cast("B") for buffer in buffers if len(buffer)]
+        index = 0
+        while index < len(views):
+            written = os.pwritev(self._fd, list(islice(views, index, index + _IOV_MAX)), position)
+            if written == 0:
                 raise OSError(errno.EIO, "the file accepts no more bytes", self.path)
-            position += wrote
-            while wrote:
-                whole = len(left[at])
-                if wrote < whole:
-                    left[at] = left[at][wrote:]
-                    break
-                wrote -= whole
-                at += 1
 
-    def _cut_back(self) -> None:
+            position += written
+            while written:
+                length = len(views[index])
+                if written < length:
+                    views[index] = views[index][written:]
+                    break
+                written -= length
+                index += 1
+
+    def _roll_back(self) -> None:
         try:
             os.ftruncate(self._fd, self._size)
         except OSError:
-            self._cut = True  # tried again before the next append
+            self._needs_rollback = True  # tried again before the next append
 
     def _in_thread(self, threads: WorkThreads, work: Callable[[], R]) -> asyncio.Future[R]:
         self.hold()
         try:
-            return threads.run(work, self.let_go)
+            return threads.run(work, self.release)
         except RuntimeError:
-            self.let_go()
+            self.release()
             raise
 
 
@@ -283,20 +293,20 @@ def _rewrite(fd: int, offset: int, end: int) -> None:
         data = _read_all(fd, offset, min(_REWRITE_CHUNK, end - offset))
         if not data:
             return
-        at = 0
-        while at < len(data):
-            at += os.pwrite(fd, memoryview(data)[at:], offset + at)
+        index = 0
+        while index < len(data):
+            index += os.pwrite(fd, memoryview(data)[index:], offset + index)
         offset += len(data)
 
 
-_NOT_SUPPORTED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
+_FULLFSYNC_UNSUPPORTED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
 
 
-def strongest(system: Any, control: Any) -> tuple[Callable[[int], object], Callable[[int], object]]:
-    """Returns the strongest functions of the platform that sync a file's data, and all of a file.
+def durable_sync_functions(system: Any, control: Any) -> tuple[Callable[[int], object], Callable[[int], object]]:
+    """Returns the platform's most durable equivalents of fdatasync and fsync.
 
-    On macOS neither fsync nor fdatasync reaches the disk: F_FULLFSYNC does, unless the file system lacks it, as
-    network shares do. Where there is no fdatasync, fsync does more.
+    On macOS, only F_FULLFSYNC reaches stable storage, but some file systems, such as network shares, lack it. Platforms
+    without fdatasync use fsync, which does more.
 
     `system` and `control` are the modules `os` and `fcntl`.
     """
@@ -306,8 +316,8 @@ def strongest(system: Any, control: Any) -> tuple[Callable[[int], object], Calla
         def full(fd: int) -> object:
             try:
                 return control.fcntl(fd, command)
-            except OSError as problem:
-                if problem.errno not in _NOT_SUPPORTED:
+            except OSError as error:
+                if error.errno not in _FULLFSYNC_UNSUPPORTED:
                     raise  # a second sync could report success for data that the first one has lost
                 return system.fsync(fd)
 
@@ -315,20 +325,21 @@ def strongest(system: Any, control: Any) -> tuple[Callable[[int], object], Calla
     return getattr(system, "fdatasync", system.fsync), system.fsync
 
 
-sync_data, sync_file = strongest(os, fcntl)
+sync_data, sync_file = durable_sync_functions(os, fcntl)
 
 
 @contextmanager
 def readable_path(content: bytes) -> Iterator[str]:
-    """Gives libraries that read files only a path to bytes in memory, so that secrets do not reach a disk.
+    """Exposes in-memory bytes as a path, for libraries that only read files, so that secrets do not reach a disk.
 
-    The path exists within the block only. Systems without memory files get a file that only its owner can read.
+    The path exists only within the block. Systems without memfd get a temporary file that only its owner can read.
     """
     if hasattr(os, "memfd_create"):
         descriptor = os.memfd_create("sprawl", os.MFD_CLOEXEC)
         path = f"/proc/self/fd/{descriptor}"
     else:
         descriptor, path = tempfile.mkstemp(prefix="sprawl-")
+
     try:
         with open(descriptor, "wb", closefd=False) as file:
             file.write(content)

@@ -30,10 +30,10 @@ class LoopTimes:
     cpu: float
     waiting_for_core: float
     polling: float | None
-    """None: the event loop does not count it."""
+    """The time spent waiting for events, or None if the event loop does not measure it."""
 
     def busy_since(self, earlier: LoopTimes) -> float:
-        """Returns the busy part of the time in between, from 0 to 1."""
+        """Returns the fraction of the time since `earlier` in which the loop was busy, from 0 to 1."""
         wall = self.wall - earlier.wall
         busy = self.cpu - earlier.cpu + self.waiting_for_core - earlier.waiting_for_core
         if self.polling is not None and earlier.polling is not None:
@@ -45,7 +45,7 @@ class LoopTimes:
 
 
 class LoopClock:
-    """Create and read it on the event loop."""
+    """Samples `LoopTimes`. It must be created and read on the event loop's thread."""
 
     def __init__(self) -> None:
         self._polling_ns = _count_polling(asyncio.get_running_loop())
@@ -59,21 +59,23 @@ class LoopClock:
 
 
 def _count_polling(loop: asyncio.AbstractEventLoop) -> Callable[[], int] | None:
-    """Lets libuv count the nanoseconds in its poll, and returns their reader; None without uvloop."""
+    """Enables libuv's idle time metric. Returns a function that reads it in nanoseconds, or None without uvloop."""
     try:
         import uvloop.loop
     except ImportError:
         return None
     if not isinstance(loop, uvloop.Loop):
         return None
+
     try:
         libuv = ctypes.PyDLL(uvloop.loop.__file__)
         configure = libuv.uv_loop_configure
         idle_time = libuv.uv_metrics_idle_time
     except (OSError, AttributeError):  # a build that hides libuv's functions
         return None
+
     signature = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.py_object, ctypes.c_char_p)
-    pointer_in = signature(("PyCapsule_GetPointer", ctypes.pythonapi))
-    pointer = ctypes.c_void_p(pointer_in(uvloop.loop.libuv_get_loop_t_ptr(loop), None))  # type: ignore[attr-defined]
+    capsule_pointer = signature(("PyCapsule_GetPointer", ctypes.pythonapi))
+    pointer = ctypes.c_void_p(capsule_pointer(uvloop.loop.libuv_get_loop_t_ptr(loop), None))  # type: ignore[attr-defined]
     idle_time.restype = ctypes.c_uint64
     return None if configure(pointer, _UV_METRICS_IDLE_TIME) else partial(idle_time, pointer)

@@ -23,14 +23,14 @@ P = TypeVar("P", bound=asyncio.BaseProtocol)
 
 
 class RealNetwork:
-    """Sockets; TCP_NODELAY is set by the loops themselves (asyncio and uvloop alike)."""
+    """The host's network. Both asyncio and uvloop set TCP_NODELAY themselves."""
 
     __slots__ = ()
     encrypts = True
 
     def with_files(self, transport: asyncio.Transport, connection: asyncio.BaseProtocol) -> SendfileTransport | None:
-        plain = transport.get_extra_info("ssl_object") is None and transport.get_extra_info("socket") is not None
-        return SendfileTransport(transport, connection) if plain else None
+        is_plaintext = transport.get_extra_info("ssl_object") is None and transport.get_extra_info("socket") is not None
+        return SendfileTransport(transport, connection) if is_plaintext else None
 
     async def listen(
         self,
@@ -44,11 +44,12 @@ class RealNetwork:
     ) -> ListeningSocket:
         if not host:
             return Acceptor(_bind_both_families(port), factory, tls, backlog, preamble)
+
         loop = asyncio.get_running_loop()
         server = await loop.create_server(factory, host, port, reuse_address=True, start_serving=False)
-        bound = [socket.socket(fileno=os.dup(each.fileno())) for each in server.sockets]
+        listeners = [socket.socket(fileno=os.dup(listener.fileno())) for listener in server.sockets]
         server.close()
-        return Acceptor(bound, factory, tls, backlog, preamble)
+        return Acceptor(listeners, factory, tls, backlog, preamble)
 
     async def connect(
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None
@@ -56,81 +57,89 @@ class RealNetwork:
         loop = asyncio.get_running_loop()
         try:
             return await loop.create_connection(factory, host, port, ssl=tls)
-        except OSError as problem:
-            if problem.errno is None and _all_refused(str(problem)):
+        except OSError as error:
+            if error.errno is None and _all_refused(str(error)):
                 raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED)) from None
             raise
 
     async def addresses(self, host: str) -> frozenset[str]:
-        found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
-        return frozenset(str(address[0]) for *_, address in found)
+        results = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+        return frozenset(str(address[0]) for *_, address in results)
 
     async def datagram(self, host: str, port: int) -> Datagram:
         return await datagrams.bind(host, port)
 
 
 def _bind_both_families(port: int) -> list[socket.socket]:
-    """Binds a socket for each family, so that no IPv4 client has an address of IPv6. Raises `OSError`."""
+    """Binds one socket per address family, so that IPv4 clients do not get IPv4-mapped addresses. Raises `OSError`."""
     if not socket.has_dualstack_ipv6():
         return [socket.create_server(("", port))]
+
     while True:
         ipv4 = socket.create_server(("", port))
         try:
             return [ipv4, socket.create_server(("", ipv4.getsockname()[1]), family=socket.AF_INET6)]
-        except OSError as problem:
-            if problem.errno == errno.EADDRNOTAVAIL:  # IPv6 is turned off
+        except OSError as error:
+            if error.errno == errno.EADDRNOTAVAIL:  # IPv6 is turned off
                 return [ipv4]
             ipv4.close()
-            if port or problem.errno != errno.EADDRINUSE:
+            if port or error.errno != errno.EADDRINUSE:
                 raise
 
 
-def _all_refused(problem: str) -> bool:
-    """asyncio has one error without a number for a host with several addresses, and quotes those of all attempts."""
-    attempts = problem.count("[Errno ")
-    return attempts > 0 and attempts == problem.count(f"[Errno {errno.ECONNREFUSED}]")
+def _all_refused(error: str) -> bool:
+    """Returns True if all of a host's addresses refused the connection.
+
+    For a host with several addresses, asyncio raises one error without an errno, which quotes the error of each
+    attempt.
+    """
+    attempts = error.count("[Errno ")
+    return attempts > 0 and attempts == error.count(f"[Errno {errno.ECONNREFUSED}]")
 
 
 def notifier(environment: Mapping[str, str]) -> Callable[[bytes], None] | None:
     """Returns a function that sends datagrams to the socket of the service manager (sd_notify); None if it has none.
 
-    What cannot be sent is lost: nothing depends on it here.
+    Send errors are ignored, because the broker does not depend on these messages.
     """
     address = environment.get("NOTIFY_SOCKET", "")
     if not address.startswith(("/", "@")):
         return None
-    where = "\0" + address[1:] if address.startswith("@") else address
+    path = "\0" + address[1:] if address.startswith("@") else address
 
     def send(message: bytes) -> None:
-        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as to:
-            to.setblocking(False)
-            to.sendto(message, where)
+        with (
+            contextlib.suppress(OSError),
+            socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as sock,
+        ):
+            sock.setblocking(False)
+            sock.sendto(message, path)
 
     return send
 
 
 BURST: Final = 1000
 PER_SECOND: Final = 500
-_IN_ONE_TURN: Final = 5
+_ACCEPTS_PER_ITERATION: Final = 5
 _HANDSHAKE_SECONDS: Final = 10.0
-"""A client that has not finished its TLS handshake by then is cut off."""
-_OUT_OF_FILES_SECONDS: Final = 1.0
+"""The timeout for a client's TLS handshake."""
+_ACCEPT_RETRY_SECONDS: Final = 1.0
 
 
-class AcceptPace:
+class AcceptRateLimiter:
     """A token bucket for connections."""
 
-    __slots__ = ("_filled_at", "_left")
+    __slots__ = ("_filled_at", "_tokens")
 
     def __init__(self) -> None:
-        self._left = float(BURST)
+        self._tokens = float(BURST)
         self._filled_at = 0.0
 
     def take(self, connections: int, now: float) -> float:
         """Counts connections, and returns the seconds to wait before the next one."""
-        self._left = min(BURST, self._left + PER_SECOND * (now - self._filled_at)) - connections
+        self._tokens = min(BURST, self._tokens + PER_SECOND * (now - self._filled_at)) - connections
         self._filled_at = now
-        return max(0.0, -self._left / PER_SECOND)
+        return max(0.0, -self._tokens / PER_SECOND)
 
 
 class PeekedSocket:
@@ -155,14 +164,24 @@ class PeekedSocket:
 
 
 class Acceptor:
-    """Accepts connections a few at a time, so that a flood of them does not hold up requests.
+    """Accepts connections at a limited rate, so that a connection storm does not delay requests.
 
-    A burst is accepted at once, because all clients of a node come back together after a restart. Further clients wait
-    in the system's backlog while more of them come than `PER_SECOND`. Opening and closing a connection takes 0.3 ms, so
-    a flood uses at most a sixth of a core.
+    A burst is accepted immediately, because all clients reconnect together after a restart. Beyond `PER_SECOND`,
+    further clients wait in the listen backlog. Opening and closing a connection takes 0.3 ms, so a storm uses at most a
+    sixth of a core.
     """
 
-    __slots__ = ("_factory", "_listening", "_loop", "_opening", "_pace", "_preamble", "_resuming", "_tls", "port")
+    __slots__ = (
+        "_factory",
+        "_handshakes",
+        "_listening",
+        "_loop",
+        "_preamble",
+        "_rate_limiter",
+        "_resume_timer",
+        "_tls",
+        "port",
+    )
 
     def __init__(
         self,
@@ -178,59 +197,62 @@ class Acceptor:
         self._tls = tls
         self._preamble = preamble
         self._loop = asyncio.get_running_loop()
-        self._pace = AcceptPace()
-        self._opening: set[asyncio.Task[object]] = set()
-        self._resuming: asyncio.TimerHandle | None = None
-        for each in listening:
-            each.setblocking(False)
-            each.listen(backlog)
+        self._rate_limiter = AcceptRateLimiter()
+        self._handshakes: set[asyncio.Task[object]] = set()
+        self._resume_timer: asyncio.TimerHandle | None = None
+
+        for listener in listening:
+            listener.setblocking(False)
+            listener.listen(backlog)
         self._resume()
 
     def close(self) -> None:
         """Stops listening. Connections stay open."""
         self._pause()
-        for each in self._listening:
-            each.close()
+        for listener in self._listening:
+            listener.close()
         self._listening = ()
 
     async def wait_closed(self) -> None:
-        """Waits for the turn after `close`, in which the loop forgets the sockets."""
+        """Waits for the event loop's next iteration, in which it unregisters the closed sockets."""
         await sleep(0)
 
     def _resume(self) -> None:
-        self._resuming = None
-        for each in self._listening:
-            self._loop.add_reader(each, self._accept, each)
+        self._resume_timer = None
+        for listener in self._listening:
+            self._loop.add_reader(listener, self._accept, listener)
 
     def _pause(self) -> None:
-        if self._resuming is not None:
-            self._resuming.cancel()
-            self._resuming = None
-        for each in self._listening:
-            self._loop.remove_reader(each)
+        if self._resume_timer is not None:
+            self._resume_timer.cancel()
+            self._resume_timer = None
+        for listener in self._listening:
+            self._loop.remove_reader(listener)
 
     def _accept(self, listening: socket.socket) -> None:
-        accepted, wait = 0, 0.0
+        accepted = 0
+        wait = 0.0
         try:
-            while accepted < _IN_ONE_TURN:
+            while accepted < _ACCEPTS_PER_ITERATION:
                 connection, _ = listening.accept()
                 accepted += 1
                 self._open(connection)
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
             pass
-        except OSError as problem:
-            log.warning("cannot accept a connection: %s; retrying in %.0f s", problem, _OUT_OF_FILES_SECONDS)
-            wait = _OUT_OF_FILES_SECONDS
-        wait = max(wait, self._pace.take(accepted, self._loop.time()))
+        except OSError as error:
+            log.warning("cannot accept a connection: %s; retrying in %.0f s", error, _ACCEPT_RETRY_SECONDS)
+            wait = _ACCEPT_RETRY_SECONDS
+
+        wait = max(wait, self._rate_limiter.take(accepted, self._loop.time()))
         if wait:
             self._pause()
-            self._resuming = self._loop.call_later(wait, self._resume)
+            self._resume_timer = self._loop.call_later(wait, self._resume)
 
     def _open(self, connection: socket.socket) -> None:
         connection.setblocking(False)
         task: asyncio.Task[object] = self._loop.create_task(self._connect(connection), name="accept")
-        self._opening.add(task)
-        task.add_done_callback(self._opened)
+        self._handshakes.add(task)
+        task.add_done_callback(self._on_handshake_done)
 
     async def _connect(self, connection: socket.socket) -> None:
         factory = self._factory
@@ -241,10 +263,11 @@ class Acceptor:
                 if not self._listening:
                     return
                 on_failure.pop_all()
+
         timeout = None if self._tls is None else _HANDSHAKE_SECONDS
         await self._loop.connect_accepted_socket(factory, connection, ssl=self._tls, ssl_handshake_timeout=timeout)
 
-    def _opened(self, task: asyncio.Task[object]) -> None:
-        self._opening.discard(task)
-        if not task.cancelled() and (problem := task.exception()) is not None:
-            log.debug("a connection ended before it was open: %s", problem)
+    def _on_handshake_done(self, task: asyncio.Task[object]) -> None:
+        self._handshakes.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            log.debug("a connection ended before it was open: %s", error)

@@ -34,7 +34,7 @@ _BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 
 
 class RealRuntime:
-    """Threads start when first needed; `close` lets them go (the end of the process does so too).
+    """The production runtime. Its threads start on demand, and end with `close` or with the process.
 
     Databases and processes are imported when first used, because `sprawl-admin` needs neither.
     """
@@ -46,6 +46,7 @@ class RealRuntime:
         self._workers = WorkThreads(2, "sprawl-work")
         self._disk_workers = WorkThreads(32, "sprawl-disk")
         self._long_request_workers = WorkThreads(LONG_REQUEST_THREADS, "sprawl-long")
+
         self._stores: StoreMemory | None = None
         self.clock = RealClock()
         self.rng = random.Random()  # noqa: S311 - jitter and choices
@@ -84,12 +85,13 @@ class RealRuntime:
         return await self._long_request_workers.run(work)
 
     async def run_command(self, arguments: Sequence[str], given: bytes, timeout: float) -> int:
-        """Runs a command of the operator without a shell, and with a time limit.
+        """Runs an operator's command without a shell, and with a timeout.
 
-        Its output goes to the node's own output. So background processes that it leaves behind block nothing.
+        It inherits the broker's standard output, so background processes that it leaves running block nothing.
         """
         child = await asyncio.create_subprocess_exec(*arguments, stdin=PIPE)
         assert child.stdin is not None, "piped"
+
         try:
             async with asyncio.timeout(timeout):
                 with contextlib.suppress(ConnectionError):  # it may ignore its input
@@ -106,7 +108,7 @@ class RealRuntime:
         return await WorkerProcess.start(function, memory_bytes, resident_bytes=resident_bytes)
 
     def close(self) -> None:
-        """Waits for the present work of the threads, then ends them."""
+        """Waits for running jobs, and stops the threads."""
         self._long_request_workers.close()
         for pool in (self._workers, self._disk_workers, self._readers, self._syncers, self._kernel):
             pool.close()

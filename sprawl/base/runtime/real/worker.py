@@ -21,22 +21,24 @@ from sprawl.base.runtime.real.threads import WorkThreads
 
 LENGTH_BYTES: Final = 4
 LOW: Final = 10
-"""A tenth of the CPU time of this process, if both are busy. At 19 a busy node would never let it finish.
+"""A worker's nice increment, which gives it a tenth of the broker's CPU time if both are busy.
 
-Linux wakes this process within 0.1 ms while the other one computes. It takes 1 ms if the other has a session of its
-own, because sessions first share the CPU as equals (autogroups).
+At 19, a busy broker would starve it. Linux wakes the broker within 0.1 ms while a worker computes. That would take 1 ms
+if the worker had its own session, because sessions first share the CPU equally (autogroups).
 """
-_LOWEST: Final = 19
-_FIRST_TO_KILL: Final = "1000"
+_MAX_NICE: Final = 19
+_OOM_SCORE_ADJ: Final = "1000"
 """Makes Linux kill a worker, and not its node, when their container has no memory left."""
 _POLL_MS: Final = 5
-_LIBRARIES: Final = {
+_LIBRARY_ENVIRONMENT: Final = {
     "OMP_NUM_THREADS": "1",
     "OPENBLAS_NUM_THREADS": "1",
     "MKL_NUM_THREADS": "1",
     "ARROW_DEFAULT_MEMORY_POOL": "system",  # Arrow's own pool reserves memory that counts against the limit
 }
-_INHERITED: Final = re.compile(r"PATH|HOME|TMPDIR|TZ|TZDIR|LANG|LC_\w+|PYTHON\w+|(DY)?LD_LIBRARY_PATH|COVERAGE_\w+")
+_INHERITED_VARIABLES: Final = re.compile(
+    r"PATH|HOME|TMPDIR|TZ|TZDIR|LANG|LC_\w+|PYTHON\w+|(DY)?LD_LIBRARY_PATH|COVERAGE_\w+"
+)
 """The variables that Python and its libraries need. Workers read users' data, and get no keys or passwords."""
 
 
@@ -51,30 +53,31 @@ class WorkerProcess:
     async def start(
         cls, function: str, memory_bytes: int, nice: int = LOW, resident_bytes: int | None = None
     ) -> WorkerProcess:
-        """Raises `OSError`."""
+        """Starts a worker. See `Runtime.start_worker`. Raises `OSError`."""
         command = [sys.executable, "-P", "-m", "sprawl.base.runtime.real.worker_process", function, str(memory_bytes)]
         thread = WorkThreads(1, "worker")
         started: list[Popen[bytes]] = []
 
-        def begin() -> Popen[bytes]:
-            """Ctrl-C is for the node, so the process has a group of its own."""
-            inherited = {name: value for name, value in os.environ.items() if _INHERITED.fullmatch(name)}
-            environment = {**inherited, **_LIBRARIES}
+        def spawn() -> Popen[bytes]:
+            """Starts the process in its own process group, so that Ctrl-C reaches only the broker."""
+            inherited = {name: value for name, value in os.environ.items() if _INHERITED_VARIABLES.fullmatch(name)}
+            environment = {**inherited, **_LIBRARY_ENVIRONMENT}
             process = Popen(command, stdin=PIPE, stdout=PIPE, env=environment, process_group=0)  # noqa: S603
             started.append(process)
-            priority = min(os.getpriority(os.PRIO_PROCESS, 0) + nice, _LOWEST)
-            with suppress(ProcessLookupError):  # the first question reports that the process has ended
+
+            priority = min(os.getpriority(os.PRIO_PROCESS, 0) + nice, _MAX_NICE)
+            with suppress(ProcessLookupError):  # the first request reports that the process has exited
                 os.setpriority(os.PRIO_PROCESS, process.pid, priority)
             with suppress(OSError):  # other systems have no such file
-                Path(f"/proc/{process.pid}/oom_score_adj").write_text(_FIRST_TO_KILL, "ascii")
+                Path(f"/proc/{process.pid}/oom_score_adj").write_text(_OOM_SCORE_ADJ, "ascii")
             return process
 
         try:
-            return cls(await thread.run(begin), thread, function, resident_bytes)
+            return cls(await thread.run(spawn), thread, function, resident_bytes)
         except BaseException:
-            thread.close()  # waits for `begin`, which goes on when its caller is cancelled
+            thread.close()  # waits for `spawn`, which goes on when its caller is cancelled
             for process in started:
-                _end(process)
+                _kill(process)
             raise
 
     @property
@@ -83,43 +86,49 @@ class WorkerProcess:
 
     async def ask(self, *message: Buffer) -> bytes:
         self.check()
-        return await self._thread.run(lambda: self._ask(message))
+        return await self._thread.run(lambda: self._round_trip(message))
 
-    def _ask(self, message: tuple[Buffer, ...]) -> bytes:
-        questions, answers = self._process.stdin, self._process.stdout
-        assert questions is not None and answers is not None, "both are pipes"
+    def _round_trip(self, message: tuple[Buffer, ...]) -> bytes:
+        requests = self._process.stdin
+        responses = self._process.stdout
+        assert requests is not None and responses is not None, "both are pipes"
+
         with suppress(BrokenPipeError):  # then there is no answer
-            questions.writelines([sum(map(len, message)).to_bytes(LENGTH_BYTES, "big"), *message])
-            questions.flush()
+            requests.writelines([sum(map(len, message)).to_bytes(LENGTH_BYTES, "big"), *message])
+            requests.flush()
+
         if self._resident_bytes is not None:
-            self._watch_memory(answers.fileno(), self._resident_bytes)
-        head = answers.read(LENGTH_BYTES)
-        length = int.from_bytes(head, "big")
-        answer = answers.read(length)
-        if len(head) < LENGTH_BYTES or len(answer) < length:
+            self._watch_memory(responses.fileno(), self._resident_bytes)
+        prefix = responses.read(LENGTH_BYTES)
+        length = int.from_bytes(prefix, "big")
+        response = responses.read(length)
+        if len(prefix) < LENGTH_BYTES or len(response) < length:
             self._process.wait()
             self.check()
-        return answer
+        return response
 
-    def _watch_memory(self, answers: int, max_bytes: int) -> None:
-        """Waits for an answer, and kills the process beyond `max_bytes`. A thread of the process itself could not do
-        that, because one call, such as `json.loads`, may take 400 MB while it holds the interpreter lock."""
+    def _watch_memory(self, responses: int, max_bytes: int) -> None:
+        """Waits for a response, and kills the worker if its memory exceeds `max_bytes`.
+
+        A thread in the worker could not do that, because one call, such as `json.loads`, may allocate 400 MB while it
+        holds the GIL.
+        """
         poll = select.poll()
-        poll.register(answers, select.POLLIN)
+        poll.register(responses, select.POLLIN)
         while not poll.poll(_POLL_MS):
             try:
-                _, resident, of_files, *_ = map(int, Path(f"/proc/{self.pid}/statm").read_bytes().split())
+                _, resident, file_backed, *_ = map(int, Path(f"/proc/{self.pid}/statm").read_bytes().split())
             except OSError:
                 return  # other systems have no such file
-            if (resident - of_files) * os.sysconf("SC_PAGE_SIZE") > max_bytes:
+            if (resident - file_backed) * os.sysconf("SC_PAGE_SIZE") > max_bytes:
                 self._process.kill()
                 return
 
     def check(self) -> None:
         code = self._process.poll()
         if code is not None:
-            how = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
-            raise OSError(f"the process of {self._function} {how}")
+            outcome = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
+            raise OSError(f"the process of {self._function} {outcome}")
 
     async def stop(self) -> None:
         """Ends the process, its pipes and its thread, even if the caller is cancelled."""
@@ -128,9 +137,9 @@ class WorkerProcess:
             await self._thread.run(self._process.wait)
         finally:
             self._thread.close()
-            _end(self._process)
+            _kill(self._process)
 
 
-def _end(process: Popen[bytes]) -> None:
+def _kill(process: Popen[bytes]) -> None:
     with suppress(BrokenPipeError), process:  # closes the pipes, and waits
         process.kill()

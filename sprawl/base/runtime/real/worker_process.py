@@ -18,34 +18,38 @@ from threading import Thread
 
 from sprawl.base.runtime.real.worker import LENGTH_BYTES
 
-_STDIN, _STDOUT, _STDERR = 0, 1, 2
+_STDIN = 0
+_STDOUT = 1
+_STDERR = 2
 
 
 def main() -> None:
-    """Answers questions until standard input ends."""
+    """Serves requests until standard input is closed."""
     function, memory = sys.argv[1:]
     _, maximum = resource.getrlimit(resource.RLIMIT_DATA)
     limit = int(memory) if maximum == resource.RLIM_INFINITY else min(int(memory), maximum)
     resource.setrlimit(resource.RLIMIT_DATA, (limit, maximum))
-    answers = os.fdopen(os.dup(_STDOUT), "wb")
-    os.dup2(_STDERR, _STDOUT)  # output of a library is not an answer
-    questions: SimpleQueue[bytes] = SimpleQueue()
-    Thread(target=_listen, args=(questions,), daemon=True).start()
+
+    responses = os.fdopen(os.dup(_STDOUT), "wb")
+    os.dup2(_STDERR, _STDOUT)  # keeps the output of libraries out of the responses
+    requests: SimpleQueue[bytes] = SimpleQueue()
+    Thread(target=_read_requests, args=(requests,), daemon=True).start()
+
     module, _, name = function.partition(":")
-    answer: Callable[[bytes], bytes] = getattr(import_module(module), name)()
+    handler: Callable[[bytes], bytes] = getattr(import_module(module), name)()
     while True:
-        told = answer(questions.get())
+        response = handler(requests.get())
         try:
-            answers.writelines([len(told).to_bytes(LENGTH_BYTES, "big"), told])
-            answers.flush()
+            responses.writelines([len(response).to_bytes(LENGTH_BYTES, "big"), response])
+            responses.flush()
         except BrokenPipeError:
             os._exit(0)  # the parent is gone, but standard input has not ended yet
 
 
-def _listen(questions: SimpleQueue[bytes]) -> None:
+def _read_requests(requests: SimpleQueue[bytes]) -> None:
     with os.fdopen(_STDIN, "rb", closefd=False) as source:
-        while len(head := source.read(LENGTH_BYTES)) == LENGTH_BYTES:
-            questions.put(source.read(int.from_bytes(head, "big")))
+        while len(prefix := source.read(LENGTH_BYTES)) == LENGTH_BYTES:
+            requests.put(source.read(int.from_bytes(prefix, "big")))
     os._exit(0)
 
 
