@@ -22,7 +22,7 @@ from rich.progress import MofNCompleteColumn, Progress, TextColumn, TimeElapsedC
 from rich.table import Table
 
 from sprawl.cluster.dht.dht import Candidate, Load, ReplicaMove, propose, rebalance
-from sprawl.cluster.dht.placements import portion, whole
+from sprawl.cluster.dht.placements import floor_share, shares_for
 from sprawl.cluster.dht.ring import SLOTS, ring_of
 
 NODES: Final = (3, 5, 10, 30, 100, 1000)
@@ -112,7 +112,7 @@ def measure(count: int, partitions: int, factor: int, weights: Weights, topic_pa
     began = perf_counter()
     joining = rebalance(before, joined)
     rebalance_s = perf_counter() - began
-    share = partitions * portion(joined, factor).replicas[-1]
+    share = partitions * shares_for(joined, factor).replicas[-1]
 
     fewer = candidates[1:]
     can_leave = len(fewer) >= factor
@@ -124,7 +124,7 @@ def measure(count: int, partitions: int, factor: int, weights: Weights, topic_pa
         place_s,
         evenness(_after(before, joining), joined, factor),
         _copied(joining),
-        whole(share),
+        floor_share(share),
         evenness(_after(before, leaving), fewer, factor) if can_leave else None,
         _copied(leaving),
         sum(candidates[0].id in replicas for replicas in before.values()),
@@ -134,7 +134,7 @@ def measure(count: int, partitions: int, factor: int, weights: Weights, topic_pa
 
 def evenness(assignments: Iterable[tuple[int, ...]], candidates: Sequence[Candidate], factor: int) -> Evenness:
     rows = list(assignments)
-    fair, load = portion(candidates, factor), load_of(rows)
+    fair, load = shares_for(candidates, factor), load_of(rows)
     replicas = _worst(load.replicas, candidates, fair.replicas, len(rows), REPLICA_TARGET)
     leaders = _worst(load.leaders, candidates, fair.leaders, len(rows), LEADER_TARGET)
     return Evenness(replicas[0], leaders[0], replicas[1] and leaders[1])

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Final, TypeVar
 from uuid import UUID
 
-from sprawl.cluster.dht.placements import Bounds, Placements, bounds, whole
+from sprawl.cluster.dht.placements import Bounds, Placements, bounds, floor_share
 from sprawl.cluster.dht.rebalancing import Rebalancing
 from sprawl.cluster.dht.ring import SLOTS, Candidate, first_slot, ring_of
 
@@ -81,26 +81,33 @@ def propose(
         raise TooFewNodes(
             f"replication factor {replication_factor} exceeds the number of available brokers ({len(ring.candidates)})"
         )
+
     placements = Placements(ring)
     placements.counts[:] = [load.replicas.get(node, 0) for node in placements.ids]
-    placements.leads[:] = [load.leaders.get(node, 0) for node in placements.ids]
-    held, led = sum(placements.counts), sum(placements.leads)
-    portion = placements.portion(replication_factor)
-    present = placements.portion(max(1, round(held / led)) if led else replication_factor)
-    topic = [len(partitions) * share for share in portion.replicas]
-    topic_leaders = [len(partitions) * share for share in portion.leaders]
-    cluster = bounds(_sum(topic, present.replicas, held / sum(present.replicas)))
-    cluster_leaders = bounds(_sum(topic_leaders, present.leaders, led))
-    aim = _with_topic(cluster, topic, placements.counts)
-    leader_aim = _with_topic(cluster_leaders, topic_leaders, placements.leads)
-    placements.judge(aim, leader_aim)
+    placements.leader_counts[:] = [load.leaders.get(node, 0) for node in placements.ids]
+    replica_total = sum(placements.counts)
+    leader_total = sum(placements.leader_counts)
+
+    shares = placements.shares_for(replication_factor)
+    existing = placements.shares_for(
+        max(1, round(replica_total / leader_total)) if leader_total else replication_factor
+    )
+    topic_replicas = [len(partitions) * share for share in shares.replicas]
+    topic_leaders = [len(partitions) * share for share in shares.leaders]
+    cluster_replicas = bounds(_add_scaled(topic_replicas, existing.replicas, replica_total / sum(existing.replicas)))
+    cluster_leaders = bounds(_add_scaled(topic_leaders, existing.leaders, leader_total))
+    replica_bounds = _topic_bounds(cluster_replicas, topic_replicas, placements.counts)
+    leader_bounds = _topic_bounds(cluster_leaders, topic_leaders, placements.leader_counts)
+    placements.set_bounds(replica_bounds, leader_bounds)
+
     start = first_slot(topic_id)
     for partition in partitions:
         _place(placements, (start + partition) % SLOTS, replication_factor)
+
     rebalancing = Rebalancing(placements)
     rebalancing.replicas()
     rebalancing.leaders()
-    return [placements.named(partition) for partition in range(len(partitions))]
+    return [placements.broker_ids(partition) for partition in range(len(partitions))]
 
 
 def rebalance(
@@ -113,28 +120,32 @@ def rebalance(
     ring = ring_of(tuple(candidates))
     if not ring.candidates:
         return []
+
     placements = Placements(ring)
     keys = sorted((key for key, nodes in assignments.items() if nodes), key=lambda key: (key[0].int, key[1]))
     starts = {topic_id: first_slot(topic_id) for topic_id, _ in keys}
     factors: Counter[int] = Counter()
     for topic_id, partition in keys:
         nodes = assignments[topic_id, partition]
-        placements.add((starts[topic_id] + partition) % SLOTS, [placements.place_of(node) for node in nodes])
+        placements.add((starts[topic_id] + partition) % SLOTS, [placements.index_of(node) for node in nodes])
         factors[len(nodes)] += 1
+
     fair, leaders = _fair_shares(placements, factors)
-    placements.judge(bounds(fair), bounds(leaders))
+    placements.set_bounds(bounds(fair), bounds(leaders))
 
     rebalancing = Rebalancing(placements, budget)
     draining = {candidate.id for candidate in candidates if candidate.weight <= 0}
-    _evacuate(placements, rebalancing, {placements.places[node] for node in draining if node in placements.places})
+    _evacuate(placements, rebalancing, {placements.indices[node] for node in draining if node in placements.indices})
     _spread(placements, rebalancing)
     rebalancing.replicas()
     rebalancing.leaders()
+
     moves = []
-    for at, reason in placements.reasons.items():
-        old, new = assignments[keys[at]], placements.named(at)
+    for index, reason in placements.reasons.items():
+        old = assignments[keys[index]]
+        new = placements.broker_ids(index)
         if old != new:
-            moves.append(ReplicaMove(*keys[at], old, new, reason))
+            moves.append(ReplicaMove(*keys[index], old, new, reason))
     return sorted(moves, key=lambda move: not move.leader_only)
 
 
@@ -143,11 +154,12 @@ def crowded(assignments: Assignments, candidates: Sequence[Candidate]) -> set[tu
     ring = ring_of(tuple(candidates))
     if not ring.candidates:
         return set()
+
     placements = Placements(ring)
     crowded_sets = {
         nodes
         for nodes in set(assignments.values())
-        if nodes and any(_surplus(placements, [placements.place_of(node) for node in nodes]))
+        if nodes and any(_excess_replicas(placements, [placements.index_of(node) for node in nodes]))
     }
     return {key for key, nodes in assignments.items() if nodes in crowded_sets}
 
@@ -168,28 +180,31 @@ def ranking(topic_id: UUID, partition: int, candidates: Sequence[Candidate]) -> 
     ring = ring_of(tuple(candidates))
     if not ring.candidates:
         return []
-    return [ring.candidates[place].id for place in ring.order((first_slot(topic_id) + partition) % SLOTS)]
+    return [ring.candidates[broker].id for broker in ring.order((first_slot(topic_id) + partition) % SLOTS)]
 
 
 def _fair_shares(placements: Placements, factors: Mapping[int, int]) -> tuple[list[float], list[float]]:
-    replicas = leaders = [0.0] * placements.live
+    replicas = [0.0] * placements.live
+    leaders = [0.0] * placements.live
     for factor, number in sorted(factors.items()):
-        portion = placements.portion(factor)
-        replicas, leaders = _sum(replicas, portion.replicas, number), _sum(leaders, portion.leaders, number)
+        shares = placements.shares_for(factor)
+        replicas = _add_scaled(replicas, shares.replicas, number)
+        leaders = _add_scaled(leaders, shares.leaders, number)
     return replicas, leaders
 
 
 def _place(placements: Placements, slot: int, replication_factor: int) -> None:
     """Places a new partition, starting with a broker that has room for both a replica and a leader."""
-    portion = placements.portion(replication_factor)
-    leader = placements.leading_home(slot)
+    shares = placements.shares_for(replication_factor)
+    leader = placements.choose_leader(slot)
     replicas = [] if leader is None else [leader]
     while len(replicas) < replication_factor:
-        place = placements.home(slot, replicas, portion)
-        assert place is not None, "limits per host and rack leave room for every replica"
-        replicas.append(place)
+        broker = placements.choose_broker(slot, replicas, shares)
+        assert broker is not None, "limits per host and rack leave room for every replica"
+        replicas.append(broker)
+
     if leader is None:
-        leader = placements.readiest(replicas)
+        leader = placements.least_loaded_leader(replicas)
         replicas.remove(leader)
         replicas.insert(0, leader)
     placements.add(slot, replicas)
@@ -197,65 +212,66 @@ def _place(placements: Placements, slot: int, replication_factor: int) -> None:
 
 def _evacuate(placements: Placements, rebalancing: Rebalancing, draining: set[int]) -> None:
     """Moves all replicas off brokers that have left or have zero weight, if other brokers can take them."""
-    gone = range(placements.live, len(placements.ids))
-    held = placements.holdings(set(gone))
-    for place in gone:
-        reason = NODE_DRAINED if place in draining else NODE_LEFT
-        for partition in held[place]:
-            if rebalancing.spent:
+    departed = range(placements.live, len(placements.ids))
+    hosted = placements.partitions_by_broker(set(departed))
+    for broker in departed:
+        reason = NODE_DRAINED if broker in draining else NODE_LEFT
+        for partition in hosted[broker]:
+            if rebalancing.is_budget_spent:
                 return
-            _rehouse(placements, partition, place, reason)
+            _relocate(placements, partition, broker, reason)
 
 
 def _spread(placements: Placements, rebalancing: Rebalancing) -> None:
     """Moves replicas so that no host and no rack holds more of a partition than necessary."""
     for partition, replicas in enumerate(placements.replicas):
-        for place, reason in _surplus(placements, replicas):
-            if rebalancing.spent:
+        for broker, reason in _excess_replicas(placements, replicas):
+            if rebalancing.is_budget_spent:
                 return
-            _rehouse(placements, partition, place, reason)
+            _relocate(placements, partition, broker, reason)
 
 
-def _surplus(placements: Placements, replicas: list[int]) -> Iterator[tuple[int, str]]:
+def _excess_replicas(placements: Placements, replicas: list[int]) -> Iterator[tuple[int, str]]:
     """Yields the excess replicas of hosts and racks, with the reason. `replicas` may change during iteration."""
-    limits = placements.portion(len(replicas))
+    limits = placements.shares_for(len(replicas))
     rules = ((placements.host, limits.per_host, SHARES_HOST), (placements.rack, limits.per_rack, SHARES_RACK))
     for labels, limit, reason in rules:
-        if len({labels[place] for place in replicas}) == len(replicas):
+        if len({labels[broker] for broker in replicas}) == len(replicas):
             continue
-        for place in reversed(replicas.copy()):
-            if sum(labels[other] == labels[place] for other in replicas) > limit:
-                yield place, reason
+        for broker in reversed(replicas.copy()):
+            if sum(labels[other] == labels[broker] for other in replicas) > limit:
+                yield broker, reason
 
 
-def _rehouse(placements: Placements, partition: int, leaving: int, reason: str) -> None:
+def _relocate(placements: Placements, partition: int, source: int, reason: str) -> None:
     """Moves one replica to the broker chosen by ring and load. If it was the preferred leader, another takes over."""
     replicas = placements.replicas[partition]
-    others = [place for place in replicas if place != leaving]
-    coming = placements.home(placements.slots[partition], others, placements.portion(len(replicas)))
-    if coming is None:
+    others = [broker for broker in replicas if broker != source]
+    destination = placements.choose_broker(placements.slots[partition], others, placements.shares_for(len(replicas)))
+    if destination is None:
         return
-    led = replicas[0] == leaving
-    placements.move(partition, leaving, coming, reason)
-    staying = [place for place in others if place < placements.live]
-    if led and staying:
-        placements.lead(partition, placements.readiest(staying), reason)
+
+    was_leader = replicas[0] == source
+    placements.move(partition, source, destination, reason)
+    staying = [broker for broker in others if broker < placements.live]
+    if was_leader and staying:
+        placements.set_leader(partition, placements.least_loaded_leader(staying), reason)
 
 
-def _with_topic(cluster: Bounds, topic: Sequence[float], present: Sequence[int]) -> Bounds:
+def _topic_bounds(cluster: Bounds, topic: Sequence[float], existing: Sequence[int]) -> Bounds:
     """Narrows the cluster's bounds for one topic.
 
     Each broker gets its share of the topic, rounded to whole replicas, because partitions exist to spread a topic's
     load. Only the remainder is used to even out other topics.
     """
-    minimum = [has + whole(share) for has, share in zip(present, topic, strict=True)]
-    maximum = [has + share for has, share in zip(present, bounds(topic).tight, strict=True)]
+    minimum = [count + floor_share(share) for count, share in zip(existing, topic, strict=True)]
+    maximum = [count + share for count, share in zip(existing, bounds(topic).target, strict=True)]
 
-    def within(limits: Sequence[T]) -> list[T | int]:
+    def clamp(limits: Sequence[T]) -> list[T | int]:
         return [max(low, min(limit, high)) for low, limit, high in zip(minimum, limits, maximum, strict=True)]
 
-    return Bounds(within(cluster.fair), within(cluster.low), within(cluster.tight), within(cluster.high))
+    return Bounds(clamp(cluster.fair), clamp(cluster.low), clamp(cluster.target), clamp(cluster.high))
 
 
-def _sum(shares: Sequence[float], portion: Sequence[float], times: float) -> list[float]:
-    return [share + times * part for share, part in zip(shares, portion, strict=True)]
+def _add_scaled(totals: Sequence[float], shares: Sequence[float], factor: float) -> list[float]:
+    return [total + factor * share for total, share in zip(totals, shares, strict=True)]

@@ -21,9 +21,9 @@ from typing import Final
 from uuid import UUID
 
 SLOTS: Final = 16_384
-_BLOCK: Final = 64  # slots whose random words come from one SHAKE-128
-_DEPTH: Final = 32  # nodes kept per order; if all of them are full, the emptiest node is chosen
-_WORD: Final = 2.0**32
+_SLOTS_PER_BLOCK: Final = 64  # slots whose random words come from one SHAKE-128
+_RANKING_DEPTH: Final = 32  # nodes kept per order; if all of them are full, the emptiest node is chosen
+_WORD_RANGE: Final = 2.0**32
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Candidate:
     host: str
     rack: str
     ramp: float = 1.0
-    """The part of its full weight that `weight` is, while a new node gets its share in steps."""
+    """The ratio of `weight` to the broker's full weight. It is below 1 while a new broker ramps up."""
 
 
 class Ring:
@@ -44,37 +44,38 @@ class Ring:
     def __init__(self, candidates: Sequence[Candidate]) -> None:
         self.candidates: Final = tuple(sorted(candidates, key=lambda candidate: candidate.id))
         self._weights: Final = [candidate.weight for candidate in self.candidates]
-        self._alike: Final = len(set(self._weights)) <= 1
+        self._has_equal_weights: Final = len(set(self._weights)) <= 1
         self._orders: dict[int, array[int]] = {}
         self._block = -1
         self._rows: list[tuple[int, ...]] = []
 
     def order(self, slot: int) -> array[int]:
-        """Returns the top `_DEPTH` brokers for `slot`, best first."""
+        """Returns the top `_RANKING_DEPTH` brokers for `slot`, best first."""
         ranking = self._orders.get(slot)
         if ranking is None:
-            keys = self._keys(slot)
-            ranking = array("H", sorted(range(len(keys)), key=keys.__getitem__)[:_DEPTH])
+            keys = self._sort_keys(slot)
+            ranking = array("H", sorted(range(len(keys)), key=keys.__getitem__)[:_RANKING_DEPTH])
             self._orders[slot] = ranking
         return ranking
 
-    def favourites(self, node: int, slots: Iterable[int]) -> list[int]:
-        """Returns the slots ordered by the broker's draws, best first."""
-        identity = self.candidates[node].id
-        draws = {block: _words(identity, block) for block in sorted({slot // _BLOCK for slot in slots})}
-        return sorted(slots, key=lambda slot: draws[slot // _BLOCK][slot % _BLOCK], reverse=True)
+    def preferred_slots(self, node: int, slots: Iterable[int]) -> list[int]:
+        """Returns the slots ordered by the broker's hash score, best first."""
+        node_id = self.candidates[node].id
+        draws = {block: _hash_words(node_id, block) for block in sorted({slot // _SLOTS_PER_BLOCK for slot in slots})}
+        return sorted(slots, key=lambda slot: draws[slot // _SLOTS_PER_BLOCK][slot % _SLOTS_PER_BLOCK], reverse=True)
 
-    def _keys(self, slot: int) -> Sequence[float]:
+    def _sort_keys(self, slot: int) -> Sequence[float]:
         """Returns sort keys, smallest first: -ln(u) / weight, or -u if all weights are equal."""
-        block, within = divmod(slot, _BLOCK)
+        block, position = divmod(slot, _SLOTS_PER_BLOCK)
         if block != self._block:
-            columns = [_words(candidate.id, block) for candidate in self.candidates]
+            columns = [_hash_words(candidate.id, block) for candidate in self.candidates]
             self._rows = list(zip(*columns, strict=True))
             self._block = block
-        row = self._rows[within]
-        if self._alike:
+
+        row = self._rows[position]
+        if self._has_equal_weights:
             return [-word for word in row]
-        return [-log((word + 0.5) / _WORD) / weight for word, weight in zip(row, self._weights, strict=True)]
+        return [-log((word + 0.5) / _WORD_RANGE) / weight for word, weight in zip(row, self._weights, strict=True)]
 
 
 @lru_cache(maxsize=4)
@@ -88,10 +89,10 @@ def first_slot(topic_id: UUID) -> int:
     return int.from_bytes(blake2b(topic_id.bytes, digest_size=8).digest(), "big") % SLOTS
 
 
-def _words(identity: int, block: int) -> array[int]:
+def _hash_words(node_id: int, block: int) -> array[int]:
     """Returns a broker's random words for the slots of one block."""
-    name = identity.to_bytes(8, "big", signed=True) + block.to_bytes(8, "big")
-    drawn = array("I", shake_128(name).digest(4 * _BLOCK))
+    seed = node_id.to_bytes(8, "big", signed=True) + block.to_bytes(8, "big")
+    words = array("I", shake_128(seed).digest(4 * _SLOTS_PER_BLOCK))
     if sys.byteorder == "big":
-        drawn.byteswap()
-    return drawn
+        words.byteswap()
+    return words

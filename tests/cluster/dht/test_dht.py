@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from sprawl.cluster.dht.dht import Candidate, Load, ReplicaMove, TooFewNodes, fair_shares, propose, ranking, rebalance
-from sprawl.cluster.dht.placements import bounds, portion
+from sprawl.cluster.dht.placements import bounds, shares_for
 from sprawl.cluster.dht.ring import SLOTS, first_slot, ring_of
 from tools.placement import load_of
 
@@ -45,7 +45,7 @@ def off_bounds(assignments: Assignments, candidates: Sequence[Candidate]) -> lis
     """Nodes with more or less than the bounds allow. Empty if all is well."""
     live = sorted((one for one in candidates if one.weight > 0), key=lambda one: one.id)
     factors = Counter(len(one) for one in assignments.values())
-    portions = {factor: portion(live, factor) for factor in factors}
+    portions = {factor: shares_for(live, factor) for factor in factors}
     load = load_of(assignments.values())
     wrong = []
     for at, one in enumerate(live):
@@ -64,7 +64,7 @@ def badly_spread(assignments: Assignments, candidates: Sequence[Candidate]) -> l
     live = [one for one in candidates if one.weight > 0]
     wrong = []
     for (_, partition), replicas in assignments.items():
-        limits = portion(live, len(replicas))
+        limits = shares_for(live, len(replicas))
         hosts = Counter((by_id[node].rack, by_id[node].host) for node in replicas)
         racks = Counter(by_id[node].rack for node in replicas)
         if max(hosts.values()) > limits.per_host or max(racks.values()) > limits.per_rack:
