@@ -192,7 +192,7 @@ def calm_world(settings: SwimSettings, nodes: int, seed: int) -> GossipWorld:
         world.boot(node_id)
     world.know_all()
     for node_id, machine in world.machines.items():
-        machine.swim._next_sync = world.rng.random() * settings.sync_pause(nodes)  # they began long ago
+        machine.swim._next_sync = world.rng.random() * settings.sync_interval_for(nodes)  # they began long ago
         tell_load(world, node_id, world.rng.random() * DIGEST_SECONDS)
     return world
 

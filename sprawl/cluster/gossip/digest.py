@@ -16,8 +16,8 @@ from sprawl_protocol.primitives import NO_ID, Buffer
 
 MAX_PARTITIONS: Final = 6
 _VERSION: Final = 0
-_UNIT: Final = 1024
-_PARTS: Final = 10_000
+_RATE_UNIT: Final = 1024
+_CPU_SCALE: Final = 10_000
 _DISK_UNIT: Final = 1024 * 1024
 _SYNC_UNIT_MS: Final = 0.01
 _UNKNOWN_16: Final = 2**16 - 1
@@ -38,25 +38,25 @@ class HotPartition:
 @dataclass(frozen=True, slots=True)
 class Digest:
     cpu: float | None = None
-    """Used part of the one core that a node's event loop can have, 0 to 1."""
+    """The utilization of the one core that a broker's event loop can use, from 0 to 1."""
     net_in: float | None = None
     net_out: float | None = None
-    """Bytes per second, of the whole machine."""
+    """The network throughput of the whole host, in bytes per second."""
     disk_free: float | None = None
-    """Bytes."""
+    """The free disk space, in bytes."""
     disk_write: float | None = None
-    """Bytes per second."""
+    """The disk write throughput, in bytes per second."""
     loop_lag_ms: float | None = None
-    """The longest recent delay."""
+    """The largest recent event loop lag."""
     hottest: tuple[HotPartition, ...] = ()
     """Hottest partition first; the encoded digest holds at most `MAX_PARTITIONS`."""
     wall_ms: int | None = None
     """The node's wall clock when it made the digest; None from earlier versions."""
     sync_ms: float | None = None
-    """Present time of a sync, or the age of a sync that does not end; None from earlier versions."""
+    """The current fsync latency, or the age of a hanging fsync. Earlier versions do not send it."""
 
 
-class _Hot(Struct):
+class _HotPartitionEntry(Struct):
     topic_id: UUID = field(uuid, default=NO_ID)
     partition: int = field(int32, default=0)
     rate: int = field(uint32, default=0)
@@ -69,7 +69,7 @@ class _Digest(Struct, versions="0", flexible="0+"):
     disk_free: int = field(uint32, default=0)
     disk_write: int = field(uint32, default=0)
     loop_lag_ms: int = field(uint16, default=0)
-    hottest: list[_Hot] = field(array(_Hot), default_factory=list)
+    hottest: list[_HotPartitionEntry] = field(array(_HotPartitionEntry), default_factory=list)
     wall_ms: int = field(int64, default=_NO_TIME, tag=0, tagged="0+")
     sync_time: int = field(uint32, default=_UNKNOWN_32, tag=1, tagged="0+")
 
@@ -77,51 +77,53 @@ class _Digest(Struct, versions="0", flexible="0+"):
 def encode(digest: Digest) -> bytes:
     """Encodes rates in KiB, disk space in MiB and fractions in ten-thousandths, each clamped to its range."""
     data = _Digest(
-        cpu=_packed(digest.cpu, 1 / _PARTS, _PARTS, _UNKNOWN_16),
-        net_in=_packed(digest.net_in, _UNIT, _MAX_32, _UNKNOWN_32),
-        net_out=_packed(digest.net_out, _UNIT, _MAX_32, _UNKNOWN_32),
-        disk_free=_packed(digest.disk_free, _DISK_UNIT, _MAX_32, _UNKNOWN_32),
-        disk_write=_packed(digest.disk_write, _UNIT, _MAX_32, _UNKNOWN_32),
-        loop_lag_ms=_packed(digest.loop_lag_ms, 1, _MAX_16, _UNKNOWN_16),
+        cpu=_quantize(digest.cpu, 1 / _CPU_SCALE, _CPU_SCALE, _UNKNOWN_16),
+        net_in=_quantize(digest.net_in, _RATE_UNIT, _MAX_32, _UNKNOWN_32),
+        net_out=_quantize(digest.net_out, _RATE_UNIT, _MAX_32, _UNKNOWN_32),
+        disk_free=_quantize(digest.disk_free, _DISK_UNIT, _MAX_32, _UNKNOWN_32),
+        disk_write=_quantize(digest.disk_write, _RATE_UNIT, _MAX_32, _UNKNOWN_32),
+        loop_lag_ms=_quantize(digest.loop_lag_ms, 1, _MAX_16, _UNKNOWN_16),
         hottest=[
-            _Hot(
+            _HotPartitionEntry(
                 topic_id=hot.topic_id,
                 partition=hot.partition,
-                rate=_packed(hot.bytes_per_s, _UNIT, _MAX_32, _UNKNOWN_32),
+                rate=_quantize(hot.bytes_per_s, _RATE_UNIT, _MAX_32, _UNKNOWN_32),
             )
             for hot in digest.hottest[:MAX_PARTITIONS]
         ],
         wall_ms=_NO_TIME if digest.wall_ms is None else digest.wall_ms,
-        sync_time=_packed(digest.sync_ms, _SYNC_UNIT_MS, _MAX_32, _UNKNOWN_32),
+        sync_time=_quantize(digest.sync_ms, _SYNC_UNIT_MS, _MAX_32, _UNKNOWN_32),
     ).encode(_VERSION)
     assert len(data) <= MAX_DIGEST_BYTES
     return data
 
 
 def decode(data: Buffer) -> Digest:
-    """Raises `ProtocolError`."""
+    """Decodes a digest. Raises `ProtocolError`."""
     if len(data) > MAX_DIGEST_BYTES:
         raise ProtocolError(f"the load digest is too large: {len(data)} bytes; the limit is {MAX_DIGEST_BYTES}")
     decoded = _Digest.parse(data, _VERSION)
     return Digest(
-        cpu=_unpacked(decoded.cpu, 1 / _PARTS, _UNKNOWN_16),
-        net_in=_unpacked(decoded.net_in, _UNIT, _UNKNOWN_32),
-        net_out=_unpacked(decoded.net_out, _UNIT, _UNKNOWN_32),
-        disk_free=_unpacked(decoded.disk_free, _DISK_UNIT, _UNKNOWN_32),
-        disk_write=_unpacked(decoded.disk_write, _UNIT, _UNKNOWN_32),
-        loop_lag_ms=_unpacked(decoded.loop_lag_ms, 1, _UNKNOWN_16),
-        hottest=tuple(HotPartition(hot.topic_id, hot.partition, float(hot.rate * _UNIT)) for hot in decoded.hottest),
+        cpu=_dequantize(decoded.cpu, 1 / _CPU_SCALE, _UNKNOWN_16),
+        net_in=_dequantize(decoded.net_in, _RATE_UNIT, _UNKNOWN_32),
+        net_out=_dequantize(decoded.net_out, _RATE_UNIT, _UNKNOWN_32),
+        disk_free=_dequantize(decoded.disk_free, _DISK_UNIT, _UNKNOWN_32),
+        disk_write=_dequantize(decoded.disk_write, _RATE_UNIT, _UNKNOWN_32),
+        loop_lag_ms=_dequantize(decoded.loop_lag_ms, 1, _UNKNOWN_16),
+        hottest=tuple(
+            HotPartition(hot.topic_id, hot.partition, float(hot.rate * _RATE_UNIT)) for hot in decoded.hottest
+        ),
         wall_ms=None if decoded.wall_ms == _NO_TIME else decoded.wall_ms,
-        sync_ms=_unpacked(decoded.sync_time, _SYNC_UNIT_MS, _UNKNOWN_32),
+        sync_ms=_dequantize(decoded.sync_time, _SYNC_UNIT_MS, _UNKNOWN_32),
     )
 
 
-def _packed(value: float | None, unit: float, maximum: int, unknown: int) -> int:
+def _quantize(value: float | None, unit: float, maximum: int, unknown: int) -> int:
     """Rounds a value, and maps None and NaN to `unknown`."""
     if value is None or value != value:
         return unknown
     return round(min(max(value / unit, 0.0), maximum))
 
 
-def _unpacked(number: int, unit: float, unknown: int) -> float | None:
+def _dequantize(number: int, unit: float, unknown: int) -> float | None:
     return None if number == unknown else float(number * unit)

@@ -42,10 +42,10 @@ HEADER: Final = struct.Struct(">B4siqiqHI")
 OVERHEAD: Final = HEADER.size + 16
 MAX_BYTES: Final = 1400
 WINDOW: Final = 1024
-"""Sequence numbers below the highest one may still arrive within this distance."""
+"""The size of the anti-replay window: how far below the highest sequence number a packet may still be accepted."""
 _MAX_SENDERS: Final = 8192
-_SEQUENCES: Final = 1 << 48
-_LABEL: Final = b"sprawl gossip packets"
+_SEQUENCE_LIMIT: Final = 1 << 48
+_KEY_LABEL: Final = b"sprawl gossip packets"
 KEY_BYTES: Final = 32
 
 
@@ -70,7 +70,7 @@ class PacketRefused(Exception):
         super().__init__(reason.value)
         self.reason = reason
         self.sender = sender
-        """Node id in the packet, if it has one; not verified."""
+        """The unverified node ID in the packet's header, if it has one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +114,7 @@ class _Sender:
 
 class Envelope:
     def __init__(self, secrets: ClusterSecrets, cluster_id: str, node_id: int, life: int) -> None:
-        self._tag = hashlib.sha256(b"sprawl cluster\0" + cluster_id.encode()).digest()[:4]
+        self._cluster_tag = hashlib.sha256(b"sprawl cluster\0" + cluster_id.encode()).digest()[:4]
         self._secrets = secrets
         self._cluster_id = cluster_id
         self._node_id = node_id
@@ -129,12 +129,14 @@ class Envelope:
             self._sequence = 0
 
     def seal(self, message: bytes, to: Peer) -> bytes:
+        """Encrypts a message for the current life of the peer `to`, and returns the packet."""
         assert len(message) + OVERHEAD <= MAX_BYTES, f"a message of {len(message)} bytes"
         self._sequence += 1
-        assert self._sequence < _SEQUENCES
+        assert self._sequence < _SEQUENCE_LIMIT
+
         header = HEADER.pack(
             FORMAT,
-            self._tag,
+            self._cluster_tag,
             self._node_id,
             self.life,
             to.node_id,
@@ -142,24 +144,29 @@ class Envelope:
             self._sequence >> 32,
             self._sequence & 0xFFFFFFFF,
         )
+
         cipher = _cipher_of(self._secrets.signing, self._cluster_id, self._node_id, self.life)
         return header + cipher.encrypt(_nonce(self._sequence), message, header)
 
     def open(self, packet: bytes) -> OpenedPacket:
-        """Decrypts a packet, or raises `PacketRefused`. Cheap checks come first, and only authentic packets change
-        state."""
+        """Decrypts a packet, or raises `PacketRefused`.
+
+        Cheap checks come first, and only authentic packets change state.
+        """
         if len(packet) > MAX_BYTES:
             raise PacketRefused(Reason.TOO_LARGE)
         if len(packet) < OVERHEAD or packet[0] != FORMAT:
             raise PacketRefused(Reason.NO_GOSSIP)
+
         _, tag, sender_id, life, receiver, receiver_life, high, low = HEADER.unpack_from(packet)
         sequence = high << 32 | low
-        if tag != self._tag:
+        if tag != self._cluster_tag:
             raise PacketRefused(Reason.OTHER_CLUSTER, sender_id)
         if receiver != self._node_id:
             raise PacketRefused(Reason.OTHER_NODE, sender_id)
         if receiver_life != self.life:
             raise PacketRefused(Reason.OTHER_LIFE, sender_id)
+
         sender = self._senders.get(sender_id)
         if sender is not None and life < sender.life:
             raise PacketRefused(Reason.EARLIER_LIFE, sender_id)
@@ -168,14 +175,16 @@ class Envelope:
         reason = sender.window.check(sequence)
         if reason is not None:
             raise PacketRefused(reason, sender_id)
-        message = self._decrypted(packet, sender_id, life, sequence)
+
+        message = self._decrypt(packet, sender_id, life, sequence)
         if sender_id not in self._senders and len(self._senders) >= _MAX_SENDERS:
             raise PacketRefused(Reason.TOO_MANY_SENDERS, sender_id)
+
         sender.window.mark(sequence)
         self._senders[sender_id] = sender
         return OpenedPacket(sender_id, life, message)
 
-    def _decrypted(self, packet: bytes, sender: int, life: int, sequence: int) -> bytes:
+    def _decrypt(self, packet: bytes, sender: int, life: int, sequence: int) -> bytes:
         for secret in self._secrets.accepted:
             cipher = _cipher_of(secret, self._cluster_id, sender, life)
             with suppress(InvalidTag):
@@ -185,7 +194,7 @@ class Envelope:
 
 @lru_cache(maxsize=1024)
 def _cipher_of(secret: bytes, cluster_id: str, node_id: int, life: int) -> ChaCha20Poly1305:
-    return ChaCha20Poly1305(expand(extract(secret, cluster_id), _LABEL + struct.pack(">qq", node_id, life)))
+    return ChaCha20Poly1305(expand(extract(secret, cluster_id), _KEY_LABEL + struct.pack(">qq", node_id, life)))
 
 
 def _nonce(sequence: int) -> bytes:

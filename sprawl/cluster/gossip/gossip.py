@@ -42,15 +42,15 @@ log = logging.getLogger("sprawl.gossip.gossip")
 
 Address = tuple[str, int]
 
-_LONGEST_NAP: Final = 0.2
-"""Seconds, while other nodes have to answer. A stall that begins during this sleep is noticed when it outlasts it."""
-_FAREWELL: Final = 4
+_MAX_SLEEP_SECONDS: Final = 0.2
+"""The longest sleep while responses are pending. A local stall is detected only if it outlasts the sleep."""
+_LEAVE_INTERVALS: Final = 4
 """Gossip intervals for which a leaving node still announces that it leaves."""
-_ALONE_PAUSE: Final = 1.0
-_SEED_PAUSE: Final = 60.0
+_JOIN_RETRY_SECONDS: Final = 1.0
+_SEED_RETRY_SECONDS: Final = 60.0
 """Seconds between attempts to reach a missing seed, which may belong to the other half of a split cluster."""
-_USUAL: Final = frozenset({Reason.REPLAYED, Reason.TOO_OLD, Reason.OTHER_LIFE, Reason.EARLIER_LIFE})
-"""Refusals that networks and restarts cause in normal operation."""
+_BENIGN_REASONS: Final = frozenset({Reason.REPLAYED, Reason.TOO_OLD, Reason.OTHER_LIFE, Reason.EARLIER_LIFE})
+"""Reasons for rejected packets that the network and restarts cause in normal operation."""
 
 
 class Gossip:
@@ -72,6 +72,7 @@ class Gossip:
         `on_event` is called on the event loop, and must not block.
         """
         check(me)
+
         self._runtime = runtime
         self._cluster_id = cluster_id
         self._secrets = secrets
@@ -81,14 +82,15 @@ class Gossip:
         self._settings = settings or SwimSettings()
         self._tls_to = tls_to or _plain_text
         self._rng = runtime.rng
+
         self._addresses = Addresses()
         self._log_limiter = LogLimiter()
         self._wake = asyncio.Event()
-        self._goodbye_sent = asyncio.Event()
+        self._leave_sent = asyncio.Event()
         """Set when this node has left and has nothing more to send."""
-        self._due = 0.0
+        self._timer_deadline = 0.0
         self._timer: asyncio.TimerHandle | None = None
-        self._running: asyncio.Task[None] | None = None
+        self._task: asyncio.Task[None] | None = None
         self._swim: Swim
         self._envelope: Envelope
         self._exchanges: Exchanges | None = None
@@ -96,42 +98,47 @@ class Gossip:
         self._seeds: list[Address] = []
         self._on_event = on_event
         self.refused: Counter[Reason] = Counter()
-        """Number of refused packets since the start, by reason."""
+        """The number of rejected packets since startup, by reason."""
 
     # -- lifecycle --------------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
         """Binds the UDP port and starts to gossip. Raises `OSError`."""
         self._datagram = await self._runtime.network.datagram(host_to_bind(self._host), self._port)
+
         clock = self._runtime.clock
         life = life_at(clock.wall_ms(), int.from_bytes(self._runtime.token_bytes(8), "big"))
         me = replace(self._me, life=life, incarnation=0)
         self._swim = Swim(me, self._settings, self._rng, clock.monotonic())
         self._envelope = Envelope(self._secrets, self._cluster_id, me.node_id, life)
-        self._goodbye_sent.clear()
-        self._running = asyncio.create_task(self._run(), name="gossip")
+
+        self._leave_sent.clear()
+        self._task = asyncio.create_task(self._run(), name="gossip")
 
     async def stop(self, *, leave: bool = True) -> None:
         """Stops all tasks. With `leave`, it first announces that this broker is leaving."""
-        running, self._running = self._running, None
-        if running is None:
+        task = self._task
+        self._task = None
+        if task is None:
             return
-        if leave and not running.done():
+
+        if leave and not task.done():
             self._swim.leave(self._now())
             self._wake.set()
-            await set_within(self._goodbye_sent, _FAREWELL * self._settings.gossip_interval)
-        running.cancel()
-        await asyncio.wait([running])
+            await set_within(self._leave_sent, _LEAVE_INTERVALS * self._settings.gossip_interval)
+
+        task.cancel()
+        await asyncio.wait([task])
         self._close()
-        if not running.cancelled():
-            running.exception()  # already logged
+        if not task.cancelled():
+            task.exception()  # already logged
 
     async def ended(self) -> None:
         """Returns once gossip has stopped. Raises the exception of a failed task, which has already been logged."""
-        if self._running is not None:
-            await asyncio.wait([running := self._running])
-            if not running.cancelled():
-                running.result()
+        if self._task is not None:
+            await asyncio.wait([task := self._task])
+            if not task.cancelled():
+                task.result()
 
     def set_seeds(self, seeds: Iterable[Address]) -> None:
         """Sets the addresses of the brokers to join. Those not reached yet are retried indefinitely."""
@@ -157,7 +164,7 @@ class Gossip:
                 self._exchanges = exchanges
                 group.create_task(self._receive(exchanges), name="gossip packets")
                 group.create_task(self._tick(exchanges), name="gossip timers")
-                group.create_task(self._seek(exchanges), name="gossip seeds")
+                group.create_task(self._join_seeds(exchanges), name="gossip seeds")
         except Exception:
             log.exception("gossip: task failed; the broker has no membership information until gossip restarts")
             raise
@@ -179,20 +186,20 @@ class Gossip:
 
     def digests(self) -> dict[int, Digest]:
         """Returns the latest digest of each live member, by node ID."""
-        found = {}
-        for note in self._swim.digests():
+        decoded = {}
+        for digest in self._swim.digests():
             with contextlib.suppress(ProtocolError):  # written by a later version
-                found[note.node_id] = digests.decode(note.content)
-        return found
+                decoded[digest.node_id] = digests.decode(digest.content)
+        return decoded
 
     def clocks(self) -> dict[int, int]:
         """Returns the offset of each peer's wall clock from this broker's monotonic clock, in milliseconds."""
         clocks = {}
-        for note, heard_at in self._swim.digests_of_others():
+        for digest, received_at in self._swim.digests_of_others():
             with contextlib.suppress(ProtocolError):  # written by a later version
-                wall_ms = digests.decode(note.content).wall_ms
+                wall_ms = digests.decode(digest.content).wall_ms
                 if wall_ms is not None:
-                    clocks[note.node_id] = wall_ms - int(heard_at * 1000)
+                    clocks[digest.node_id] = wall_ms - int(received_at * 1000)
         return clocks
 
     def set_digest(self, digest: Digest, urgent: bool = False) -> None:
@@ -208,29 +215,30 @@ class Gossip:
             try:
                 opened = self._envelope.open(packet)
                 message = decode(opened.message)
-            except PacketRefused as refusal:
-                self._reject(refusal.reason, host, port, refusal.sender)
+            except PacketRefused as rejection:
+                self._reject(rejection.reason, host, port, rejection.sender)
                 continue
-            except ProtocolError as problem:
-                log.debug("gossip: %s", problem)
+            except ProtocolError as error:
+                log.debug("gossip: %s", error)
                 self._reject(Reason.NO_MESSAGE, host, port, opened.sender)
                 continue
+
             self._swim.receive(message, Peer(opened.sender, opened.life, host, port), self._now())
-            known = self._swim.known(opened.sender)
-            if known is not None and known[0].life == opened.life:
-                self._addresses.learn(known[0].host, host)
+            entry = self._swim.known(opened.sender)
+            if entry is not None and entry[0].life == opened.life:
+                self._addresses.learn(entry[0].host, host)
+
             await self._flush(exchanges)
-            self._sleep_on()
+            self._postpone_timer()
 
     def _reject(self, reason: Reason, host: str, port: int, sender: int | None) -> None:
         self.refused[reason] += 1
-        times = self._log_limiter.due(reason, self._now())
-        if times:
-            level = logging.DEBUG if reason in _USUAL else logging.WARNING
-            who = f" (broker {sender})" if sender is not None else ""
-            log.log(
-                level, "gossip: rejected %d packets, last from %s%s: %s", times, address(host, port), who, reason.value
-            )
+        count = self._log_limiter.due(reason, self._now())
+        if count:
+            level = logging.DEBUG if reason in _BENIGN_REASONS else logging.WARNING
+            sender_text = f" (broker {sender})" if sender is not None else ""
+            source = address(host, port)
+            log.log(level, "gossip: rejected %d packets, last from %s%s: %s", count, source, sender_text, reason.value)
 
     async def _flush(self, exchanges: Exchanges) -> None:
         """Sends pending messages, starts pending exchanges and reports events."""
@@ -241,7 +249,8 @@ class Gossip:
         for peer in swim.take_tcp_checks():
             exchanges.check_tcp(peer.host, peer.port, peer.node_id)
         for event in swim.take_events():
-            self._happened(event)
+            self._report_event(event)
+
         for peer, message in swim.take_messages():
             ip = self._addresses.of(peer.host)
             if ip is None:
@@ -250,15 +259,17 @@ class Gossip:
             packet = self._envelope.seal(encode(message), peer)
             with contextlib.suppress(ValueError):  # an address family that this socket does not support
                 await self._datagram.send(packet, ip, peer.port)
-        if swim.next_due < self._due:
+
+        if swim.next_due < self._timer_deadline:
             self._wake.set()
         if swim.left and swim.next_due == math.inf:
-            self._goodbye_sent.set()
+            self._leave_sent.set()
 
-    def _happened(self, event: MemberEvent) -> None:
+    def _report_event(self, event: MemberEvent) -> None:
         member = event.member
         if event.what in (MemberChange.SUSPECTED, MemberChange.DIED, MemberChange.LEFT):
             self._addresses.forget(member.host)
+
         if event.what is MemberChange.CONFLICT:
             if self._log_limiter.due((MemberChange.CONFLICT, member.directory_id), self._now()):
                 log.error(
@@ -268,6 +279,7 @@ class Gossip:
                 )
         else:
             log.info("gossip: %s (%s) %s", member, address(member.host, member.gossip_port), event.what.value)
+
         self._on_event(event)
 
     # -- time -------------------------------------------------------------------------------------------------------
@@ -280,52 +292,55 @@ class Gossip:
             finally:
                 self._stop_timer()
             self._wake.clear()
+
             now = self._now()
-            self._swim.lag(now - self._due)
+            self._swim.lag(now - self._timer_deadline)
             self._swim.tick(now)
             await self._flush(exchanges)
 
     def _set_timer(self, now: float, next_due: float) -> None:
         self._stop_timer()
-        self._due = min(next_due, now + _LONGEST_NAP) if self._swim.waits_for_answers else next_due
-        if self._due < math.inf:
-            self._timer = asyncio.get_running_loop().call_at(self._due, self._timer_ended)
+        self._timer_deadline = min(next_due, now + _MAX_SLEEP_SECONDS) if self._swim.awaits_responses else next_due
+        if self._timer_deadline < math.inf:
+            self._timer = asyncio.get_running_loop().call_at(self._timer_deadline, self._on_timer)
 
     def _stop_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _sleep_on(self) -> None:
+    def _postpone_timer(self) -> None:
         """Postpones the timer once a probe is acknowledged, so that `_tick` does not wake unnecessarily."""
         now = self._now()
-        if self._timer is not None and now < self._due < self._swim.next_due:
+        if self._timer is not None and now < self._timer_deadline < self._swim.next_due:
             self._set_timer(now, self._swim.next_due)
 
-    def _timer_ended(self) -> None:
+    def _on_timer(self) -> None:
         """Wakes `_tick` if a SWIM timer is due. Otherwise, sets the timer for the next one, which is the usual case."""
         self._timer = None
-        now, next_due = self._now(), self._swim.next_due
+        now = self._now()
+        next_due = self._swim.next_due
         if now < next_due:
-            self._swim.lag(now - self._due)
+            self._swim.lag(now - self._timer_deadline)
             self._set_timer(now, next_due)
         else:
             self._wake.set()
 
-    async def _seek(self, exchanges: Exchanges) -> None:
+    async def _join_seeds(self, exchanges: Exchanges) -> None:
         """Joins the cluster, and rejoins it whenever this broker is alone or a seed is missing."""
-        mine: set[Address] = set()
+        own_addresses: set[Address] = set()
         while True:
             present = {(member.host, member.gossip_port) for member, state in self.members() if state.present}
             alone = len(present) == 1
-            missing = [seed for seed in self._seeds if seed not in present and seed not in mine]
+            missing = [seed for seed in self._seeds if seed not in present and seed not in own_addresses]
             if missing:
                 for host, port in missing if alone else [self._rng.choice(missing)]:
                     if not await exchanges.join(host, port):
-                        mine.add((host, port))
+                        own_addresses.add((host, port))
                 await self._flush(exchanges)
-            pause = _ALONE_PAUSE if alone else _SEED_PAUSE
-            await sleep(pause * (0.5 + self._rng.random()))
+
+            delay = _JOIN_RETRY_SECONDS if alone else _SEED_RETRY_SECONDS
+            await sleep(delay * (0.5 + self._rng.random()))
 
     def _now(self) -> float:
         return self._runtime.clock.monotonic()

@@ -14,17 +14,20 @@ from typing import Final
 from sprawl.cluster.gossip.members import NOBODY
 
 WORST: Final = 8
-_LAG_WORTH_NOTICE: Final = 0.2
-"""Part of the probe timeout from which a lag of the event loop counts."""
+_MIN_LAG_FRACTION: Final = 0.2
+"""Event loop lag below this fraction of the probe timeout is ignored."""
 
 
 @dataclass(frozen=True, slots=True)
 class SwimSettings:
-    """Times are in seconds, and the defaults suit a data center. All brokers should use the same values."""
+    """The parameters of SWIM and Lifeguard.
+
+    Times are in seconds, and the defaults suit a data center. All brokers should use the same values.
+    """
 
     probe_interval: float = 1.0
     probe_timeout: float = 0.5
-    """Wait for a direct answer. The rest of the interval is for answers through relays."""
+    """The time to wait for a direct ACK. The rest of the probe interval is for indirect probes."""
     relays: int = 3
     suspicion_multiplier: int = 4
     suspicion_stretch: int = 6
@@ -44,7 +47,7 @@ class SwimSettings:
     """Time between versions of this node's digest; longer in clusters of more than a hundred nodes."""
     max_members: int = 4096
     lifeguard: bool = True
-    """False gives plain SWIM, for comparison only."""
+    """Enables Lifeguard. Plain SWIM exists only for comparison."""
 
     def __post_init__(self) -> None:
         if not 0 < self.probe_timeout < self.probe_interval:
@@ -55,10 +58,10 @@ class SwimSettings:
         minimum = self.suspicion_multiplier * max(1.0, log10(max(nodes, 1))) * self.probe_interval
         return minimum, minimum * (self.suspicion_stretch if self.lifeguard else 1)
 
-    def sync_pause(self, nodes: int) -> float:
+    def sync_interval_for(self, nodes: int) -> float:
         return self.sync_interval * max(1, ceil(log(max(nodes, 1), 2)) - 4)
 
-    def digest_pause(self, nodes: int) -> float:
+    def digest_interval_for(self, nodes: int) -> float:
         """Returns the digest interval, which grows with the cluster so that digests fit into existing packets.
 
         See docs/inside/gossip.md.
@@ -86,7 +89,7 @@ class LocalHealth:
     def lagged(self, seconds: float) -> bool:
         """Records event loop lag. Returns True if timers should be extended by it."""
         timeout = self._settings.probe_timeout
-        if not self._settings.lifeguard or seconds < _LAG_WORTH_NOTICE * timeout:
+        if not self._settings.lifeguard or seconds < _MIN_LAG_FRACTION * timeout:
             return False
         self.add(ceil(min(seconds / timeout, WORST)))
         return True
@@ -95,28 +98,28 @@ class LocalHealth:
 class Suspicion:
     """The timer of one suspicion. Each independent confirmation shortens it, logarithmically."""
 
-    __slots__ = ("_maximum", "_minimum", "_needed", "_start", "accusers")
+    __slots__ = ("_maximum", "_minimum", "_required_confirmations", "_start", "accusers")
 
-    def __init__(self, settings: SwimSettings, nodes: int, by: int, now: float) -> None:
+    def __init__(self, settings: SwimSettings, nodes: int, accuser: int, now: float) -> None:
         self._minimum, self._maximum = settings.suspicion_times(nodes)
         others = nodes - 2  # possible confirmers: all but the suspect and the first accuser
-        self._needed = settings.confirmations if others >= settings.confirmations else 0
+        self._required_confirmations = settings.confirmations if others >= settings.confirmations else 0
         self._start = now
-        self.accusers = {by} - {NOBODY}
+        self.accusers = {accuser} - {NOBODY}
 
     @property
     def ends(self) -> float:
         confirmed = max(0, len(self.accusers) - 1)
-        if confirmed >= self._needed:
+        if confirmed >= self._required_confirmations:
             return self._start + self._minimum
-        part = log(confirmed + 1) / log(self._needed + 1)
-        return self._start + self._maximum - (self._maximum - self._minimum) * part
+        fraction = log(confirmed + 1) / log(self._required_confirmations + 1)
+        return self._start + self._maximum - (self._maximum - self._minimum) * fraction
 
-    def confirm(self, by: int) -> bool:
+    def confirm(self, accuser: int) -> bool:
         """Adds an accuser. Returns True if it is new and still shortens the timer, so that it is worth gossiping."""
-        if by == NOBODY or by in self.accusers or len(self.accusers) > self._needed:
+        if accuser == NOBODY or accuser in self.accusers or len(self.accusers) > self._required_confirmations:
             return False
-        self.accusers.add(by)
+        self.accusers.add(accuser)
         return True
 
     def postpone(self, seconds: float) -> None:

@@ -77,7 +77,7 @@ class Rumour:
     life: int
     incarnation: int
     by: int = NOBODY
-    """Node that suspects the member: independent suspicions count (Lifeguard, LHA-Suspicion)."""
+    """The broker that suspects the member. Independent suspicions shorten the timeout (Lifeguard, LHA-Suspicion)."""
     member: GossipMember | None = None
 
     @property
@@ -95,7 +95,7 @@ class MemberChange(Enum):
     """A change in a member's state, as observed by this broker."""
 
     JOINED = "joined"
-    """New, or returned after it was dead or had left."""
+    """The member is new, or has rejoined after it failed or left."""
     SUSPECTED = "suspected"
     CLEARED = "cleared"
     """No longer suspected."""
@@ -138,11 +138,11 @@ _TRANSITIONS: Final[dict[tuple[State | None, State], MemberChange]] = {
 }
 
 
-def life_at(wall_ms: int, chance: int) -> int:
-    """Creates a life that exceeds earlier ones, unless the clock was set back. `chance` makes it unique."""
-    return ((wall_ms << RANDOM_BITS) | (chance & ((1 << RANDOM_BITS) - 1))) & ((1 << _LIFE_BITS) - 1)
+def life_at(wall_ms: int, entropy: int) -> int:
+    """Creates a life that exceeds earlier ones, unless the clock was set back. `entropy` makes it unique."""
+    return ((wall_ms << RANDOM_BITS) | (entropy & ((1 << RANDOM_BITS) - 1))) & ((1 << _LIFE_BITS) - 1)
 
 
-def life_after(life: int, chance: int) -> int:
+def life_after(life: int, entropy: int) -> int:
     """Creates a life greater than `life`, for a broker that hears of its own greater life after a clock change."""
-    return life_at((life >> RANDOM_BITS) + 1, chance)
+    return life_at((life >> RANDOM_BITS) + 1, entropy)

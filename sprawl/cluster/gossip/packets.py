@@ -20,14 +20,14 @@ from sprawl_protocol.primitives import Buffer
 MAX_DIGEST_BYTES: Final = 256
 VERSION: Final = 0
 MAX_PACKET_BYTES: Final = 1400
-"""Size on the wire, envelope included. It is below every usual MTU, so that no packet is fragmented."""
+"""The maximum packet size, including the envelope. It is below all common MTUs, which avoids fragmentation."""
 MAX_SNAPSHOT_BYTES: Final = 4 << 20
-"""Room for 4,096 members with long names, and their digests."""
+"""The maximum snapshot size, which fits 4,096 members with long names and their digests."""
 MAX_TEXT_BYTES: Final = 128
-"""Limit of each text in a member's record."""
+"""The maximum size of each string in a member's record."""
 FIXED_BYTES: Final = 20
 """Largest size of a message without rumours and digests."""
-_DIGEST_BYTES: Final = 4 + 8 + 4 + 2 + 1
+_DIGEST_OVERHEAD_BYTES: Final = 4 + 8 + 4 + 2 + 1
 
 
 class MessageKind(IntEnum):
@@ -38,7 +38,7 @@ class MessageKind(IntEnum):
     RELAY = 3
     """Asks the receiver to ping `subject` (SWIM's ping-req)."""
     NACK = 4
-    """Reports that a relayed ping has no answer so far, which proves the sender's own connection (Lifeguard)."""
+    """Reports that a relayed ping has no ACK yet, which shows the requester that its own network works (Lifeguard)."""
     NEWS = 5
     """Carries rumours and digests only; needs no answer."""
 
@@ -87,7 +87,7 @@ class _Record(Struct):
     software: str = field(string, default="")
 
 
-class _Opinion(Struct):
+class _StateUpdate(Struct):
     node_id: int = field(int32, default=0)
     life: int = field(int64, default=0)
     incarnation: int = field(int32, default=0)
@@ -107,65 +107,66 @@ class _Packet(Struct, versions="0", flexible="0+"):
     number: int = field(int32, default=0)
     subject: int = field(int32, default=NOBODY)
     records: list[_Record] = field(array(_Record), default_factory=list)
-    opinions: list[_Opinion] = field(array(_Opinion), default_factory=list)
+    opinions: list[_StateUpdate] = field(array(_StateUpdate), default_factory=list)
     digests: list[_DigestEntry] = field(array(_DigestEntry), default_factory=list)
 
 
 class _Snapshot(Struct, versions="0", flexible="0+"):
     records: list[_Record] = field(array(_Record), default_factory=list)
-    opinions: list[_Opinion] = field(array(_Opinion), default_factory=list)
+    opinions: list[_StateUpdate] = field(array(_StateUpdate), default_factory=list)
     digests: list[_DigestEntry] = field(array(_DigestEntry), default_factory=list)
 
 
 def encode(message: GossipMessage) -> bytes:
-    records, opinions = _split(message.rumours)
+    records, opinions = _encode_rumours(message.rumours)
     return _Packet(
         kind=message.kind,
         number=message.number,
         subject=message.subject,
         records=records,
         opinions=opinions,
-        digests=[_digest(note) for note in message.digests],
+        digests=[_encode_digest(digest) for digest in message.digests],
     ).encode(VERSION)
 
 
 def decode(data: Buffer) -> GossipMessage:
-    """Raises `ProtocolError`."""
+    """Decodes and validates a message. Raises `ProtocolError`."""
     if len(data) > MAX_PACKET_BYTES:
         raise ProtocolError(f"packet of {len(data)} bytes; the limit is {MAX_PACKET_BYTES}")
+
     packet = _Packet.parse(data, VERSION)
     try:
         kind = MessageKind(packet.kind)
     except ValueError:
         raise ProtocolError(f"unknown message kind {packet.kind}") from None
-    rumours = _joined(packet.records, packet.opinions)
-    return GossipMessage(kind, packet.number, packet.subject, rumours, _notes(packet.digests))
+
+    rumours = _decode_rumours(packet.records, packet.opinions)
+    return GossipMessage(kind, packet.number, packet.subject, rumours, _decode_digests(packet.digests))
 
 
 def encode_snapshot(snapshot: GossipSnapshot) -> bytes:
-    records, opinions = _split(snapshot.rumours)
-    return _Snapshot(records=records, opinions=opinions, digests=[_digest(note) for note in snapshot.digests]).encode(
-        VERSION
-    )
+    records, opinions = _encode_rumours(snapshot.rumours)
+    digests = [_encode_digest(digest) for digest in snapshot.digests]
+    return _Snapshot(records=records, opinions=opinions, digests=digests).encode(VERSION)
 
 
 def decode_snapshot(data: Buffer) -> GossipSnapshot:
-    """Raises `ProtocolError`."""
+    """Decodes and validates a push-pull snapshot. Raises `ProtocolError`."""
     if len(data) > MAX_SNAPSHOT_BYTES:
         raise ProtocolError(f"snapshot of {len(data)} bytes; the limit is {MAX_SNAPSHOT_BYTES}")
     snapshot = _Snapshot.parse(data, VERSION)
-    return GossipSnapshot(_joined(snapshot.records, snapshot.opinions), _notes(snapshot.digests))
+    return GossipSnapshot(_decode_rumours(snapshot.records, snapshot.opinions), _decode_digests(snapshot.digests))
 
 
 @lru_cache(maxsize=8192)
 def rumour_bytes(rumour: Rumour) -> int:
     """Returns the bytes that the rumor adds to a packet."""
-    records, opinions = _split((rumour,))
+    records, opinions = _encode_rumours((rumour,))
     return len(_Packet(records=records, opinions=opinions).encode(VERSION)) - len(_Packet().encode(VERSION))
 
 
-def digest_bytes(note: MemberDigest) -> int:
-    return _DIGEST_BYTES + len(note.content)
+def digest_bytes(digest: MemberDigest) -> int:
+    return _DIGEST_OVERHEAD_BYTES + len(digest.content)
 
 
 def check(member: GossipMember) -> None:
@@ -178,13 +179,13 @@ def check(member: GossipMember) -> None:
             raise ValueError(f"{name} is {text!r}: the limit is {MAX_TEXT_BYTES} bytes")
 
 
-def _split(rumours: tuple[Rumour, ...]) -> tuple[list[_Record], list[_Opinion]]:
+def _encode_rumours(rumours: tuple[Rumour, ...]) -> tuple[list[_Record], list[_StateUpdate]]:
     """Splits rumors into those with and without a member record. Rumors commute, so their order may change."""
-    records = [_record(rumour, rumour.member) for rumour in rumours if rumour.member is not None]
-    return records, [_opinion(rumour) for rumour in rumours if rumour.member is None]
+    records = [_encode_record(rumour, rumour.member) for rumour in rumours if rumour.member is not None]
+    return records, [_encode_state_update(rumour) for rumour in rumours if rumour.member is None]
 
 
-def _record(rumour: Rumour, member: GossipMember) -> _Record:
+def _encode_record(rumour: Rumour, member: GossipMember) -> _Record:
     return _Record(
         node_id=rumour.node_id,
         life=rumour.life,
@@ -202,8 +203,8 @@ def _record(rumour: Rumour, member: GossipMember) -> _Record:
     )
 
 
-def _opinion(rumour: Rumour) -> _Opinion:
-    return _Opinion(
+def _encode_state_update(rumour: Rumour) -> _StateUpdate:
+    return _StateUpdate(
         node_id=rumour.node_id,
         life=rumour.life,
         incarnation=rumour.incarnation,
@@ -212,20 +213,21 @@ def _opinion(rumour: Rumour) -> _Opinion:
     )
 
 
-def _digest(note: MemberDigest) -> _DigestEntry:
-    return _DigestEntry(node_id=note.node_id, life=note.life, version=note.version, content=note.content)
+def _encode_digest(digest: MemberDigest) -> _DigestEntry:
+    return _DigestEntry(node_id=digest.node_id, life=digest.life, version=digest.version, content=digest.content)
 
 
-def _joined(records: list[_Record], opinions: list[_Opinion]) -> tuple[Rumour, ...]:
-    with_record = [_rumour(record, _member(record)) for record in records]
-    return tuple(with_record + [_rumour(opinion, None) for opinion in opinions])
+def _decode_rumours(records: list[_Record], opinions: list[_StateUpdate]) -> tuple[Rumour, ...]:
+    with_record = [_decode_rumour(record, _decode_member(record)) for record in records]
+    return tuple(with_record + [_decode_rumour(update, None) for update in opinions])
 
 
-def _rumour(entry: _Record | _Opinion, member: GossipMember | None) -> Rumour:
+def _decode_rumour(entry: _Record | _StateUpdate, member: GossipMember | None) -> Rumour:
     if entry.node_id < 0 or entry.life < 0 or entry.incarnation < 0:
         raise ProtocolError(
             f"invalid rumor: broker {entry.node_id}, life {entry.life}, incarnation {entry.incarnation}"
         )
+
     try:
         state = State(entry.state)
     except ValueError:
@@ -233,9 +235,10 @@ def _rumour(entry: _Record | _Opinion, member: GossipMember | None) -> Rumour:
     return Rumour(entry.node_id, state, entry.life, entry.incarnation, entry.by, member)
 
 
-def _member(record: _Record) -> GossipMember:
+def _decode_member(record: _Record) -> GossipMember:
     if not (0 < record.gossip_port < 65536 and 0 <= record.peer_port < 65536):
         raise ProtocolError(f"invalid ports {record.gossip_port} and {record.peer_port}")
+
     member = GossipMember(
         node_id=record.node_id,
         directory_id=record.directory_id,
@@ -249,17 +252,18 @@ def _member(record: _Record) -> GossipMember:
         life=record.life,
         incarnation=record.incarnation,
     )
+
     try:
         check(member)
-    except ValueError as problem:
-        raise ProtocolError(str(problem)) from None
+    except ValueError as error:
+        raise ProtocolError(str(error)) from None
     return member
 
 
-def _notes(digests: list[_DigestEntry]) -> tuple[MemberDigest, ...]:
+def _decode_digests(digests: list[_DigestEntry]) -> tuple[MemberDigest, ...]:
     for digest in digests:
         if digest.node_id < 0 or digest.life < 0 or digest.version < 0 or len(digest.content) > MAX_DIGEST_BYTES:
             raise ProtocolError(
                 f"invalid digest: broker {digest.node_id}, version {digest.version}, {len(digest.content)} bytes"
             )
-    return tuple(MemberDigest(one.node_id, one.life, one.version, bytes(one.content)) for one in digests)
+    return tuple(MemberDigest(digest.node_id, digest.life, digest.version, bytes(digest.content)) for digest in digests)

@@ -66,11 +66,11 @@ _MAX_ADDRESSES: Final = 8192
 _HANDSHAKE_VERSION: Final = 1
 _AUTHENTICATE_VERSION: Final = 2
 _TAG_BYTES: Final = 16
-_LABEL: Final = b"sprawl gossip push-pull"
+_KEY_LABEL: Final = b"sprawl gossip push-pull"
 _CLIENT_NONCE: Final = bytes(12)
 _SERVER_NONCE: Final = bytes(11) + b"\x01"
-_YES: Final = b"\x00"
-_NO: Final = b"\x01"
+_ACCEPTED: Final = b"\x00"
+_REJECTED: Final = b"\x01"
 SendFrame = Callable[[bytes], Awaitable[bytes]]
 """Sends a frame and returns the answer."""
 
@@ -90,31 +90,31 @@ class Exchanges:
         cluster_id: str,
         secrets: ClusterSecrets,
         log_limiter: LogLimiter,
-        touched: Callable[[], None],
+        on_change: Callable[[], None],
         tls_to: TlsTo,
     ) -> None:
         me = swim.me
         identity = PeerIdentity(me.node_id, me.directory_id, cluster_id)
-        self._mine = GossipCredentials(identity, secrets, runtime.token_bytes)
+        self._credentials = GossipCredentials(identity, secrets, runtime.token_bytes)
         self._runtime = runtime
         self._group = group
         self._swim = swim
         self._log_limiter = log_limiter
-        self._touched = touched
+        self._on_change = on_change
         self._tls_to = tls_to
         self._outgoing: set[tuple[str, int]] = set()
 
     def begin(self, host: str, port: int, node_id: int) -> None:
         """Starts a push-pull with a known member, or skips it if too many are running, because another is due soon."""
-        self._start(host, port, self._with_member(host, port, node_id))
+        self._start(host, port, self._contact_member(host, port, node_id))
 
     def check_tcp(self, host: str, port: int, node_id: int) -> None:
         """Probes a member over TCP that does not respond over UDP."""
-        self._start(host, port, self._with_member(host, port, node_id, only_check=True))
+        self._start(host, port, self._contact_member(host, port, node_id, only_check=True))
 
     def resolve(self, host: str, port: int, addresses: Addresses) -> None:
         """Resolves a host's address by connecting to it."""
-        self._start(host, port, self._resolved(host, port, addresses))
+        self._start(host, port, self._resolve(host, port, addresses))
 
     async def join(self, host: str, port: int) -> bool:
         """Exchanges state with a seed. Returns False if the seed is this broker."""
@@ -122,45 +122,45 @@ class Exchanges:
             await self._exchange(host, port)
         except ConnectedToItself:
             return False
-        except PeerRefused as problem:
-            self._warn(f"seed {address(host, port)}: cannot join the cluster", problem)
-        except _FAILURES as problem:
-            log.debug("gossip: cannot join through seed %s yet: %s", address(host, port), problem)
+        except PeerRefused as error:
+            self._warn(f"seed {address(host, port)}: cannot join the cluster", error)
+        except _FAILURES as error:
+            log.debug("gossip: cannot join through seed %s yet: %s", address(host, port), error)
         return True
 
     def accept(self, client_host: str) -> IncomingPushPull:
-        refused = partial(self._warn, f"push-pull from {client_host} rejected")
-        return IncomingPushPull(self._mine, self._welcome, self._merged, refused)
+        on_rejected = partial(self._warn, f"push-pull from {client_host} rejected")
+        return IncomingPushPull(self._credentials, self._check_peer, self._merge, on_rejected)
 
     def _start(self, host: str, port: int, work: Coroutine[Any, Any, None]) -> None:
         if (host, port) in self._outgoing or len(self._outgoing) >= _MAX_OUTGOING:
             work.close()
             return
+
         self._outgoing.add((host, port))
         task = self._group.create_task(work, name=f"gossip push-pull with {address(host, port)}")
         task.add_done_callback(lambda _: self._outgoing.discard((host, port)))
 
-    async def _with_member(self, host: str, port: int, node_id: int, *, only_check: bool = False) -> None:
+    async def _contact_member(self, host: str, port: int, node_id: int, *, only_check: bool = False) -> None:
         try:
             await (self._check_tcp(host, port) if only_check else self._exchange(host, port))
-        except _FAILURES as problem:
-            log.debug("gossip: broker %d (%s): push-pull failed: %s", node_id, address(host, port), problem)
-        except PeerRefused as problem:
-            self._warn(f"broker {node_id} ({address(host, port)}): push-pull rejected", problem)
+        except _FAILURES as error:
+            log.debug("gossip: broker %d (%s): push-pull failed: %s", node_id, address(host, port), error)
+        except PeerRefused as error:
+            self._warn(f"broker {node_id} ({address(host, port)}): push-pull rejected", error)
 
     async def _exchange(self, host: str, port: int) -> None:
-        server, theirs = await self._talk(
-            host, port, lambda send: exchange_snapshots(send, self._mine, self._swim.snapshot)
-        )
-        self._swim.merge(theirs, self._runtime.clock.monotonic())
-        self._reached(server, port)
+        session = partial(exchange_snapshots, credentials=self._credentials, snapshot=self._swim.snapshot)
+        server, remote_snapshot = await self._run_session(host, port, session)
+        self._swim.merge(remote_snapshot, self._runtime.clock.monotonic())
+        self._record_contact(server, port)
 
     async def _check_tcp(self, host: str, port: int) -> None:
         """Verifies the peer's identity without exchanging state."""
-        server, _ = await self._talk(host, port, lambda send: _proved(send, self._mine))
-        self._reached(server, port)
+        server, _ = await self._run_session(host, port, lambda send: _authenticate(send, self._credentials))
+        self._record_contact(server, port)
 
-    def _reached(self, server: PeerIdentity, port: int) -> None:
+    def _record_contact(self, server: PeerIdentity, port: int) -> None:
         now = self._runtime.clock.monotonic()
         if self._swim.reached(server.node_id, now) and self._log_limiter.due(("udp", server.node_id), now):
             log.warning(
@@ -169,67 +169,65 @@ class Exchanges:
                 server.node_id,
                 port,
             )
-        self._touched()
+        self._on_change()
 
-    async def _talk(self, host: str, port: int, talk: Callable[[SendFrame], Awaitable[T]]) -> T:
+    async def _run_session(self, host: str, port: int, session: Callable[[SendFrame], Awaitable[T]]) -> T:
         client = KafkaClient(
             self._runtime,
-            client_id=f"gossip-{self._mine.identity.node_id}",
+            client_id=f"gossip-{self._credentials.identity.node_id}",
             timeout=_REQUEST_TIMEOUT,
             tls=await self._tls_to(host, port),
         )
         results: list[T] = []
 
         async def send(frame: bytes) -> bytes:
-            answer = await client.request(
-                SaslAuthenticateRequest(auth_bytes=frame), _AUTHENTICATE_VERSION, expect=SaslAuthenticateResponse
-            )
-            if answer.error_code:
-                raise NoGossipPeer(answer.error_message or f"error {answer.error_code}")
-            return bytes(answer.auth_bytes)
+            request = SaslAuthenticateRequest(auth_bytes=frame)
+            response = await client.request(request, _AUTHENTICATE_VERSION, expect=SaslAuthenticateResponse)
+            if response.error_code:
+                raise NoGossipPeer(response.error_message or f"error {response.error_code}")
+            return bytes(response.auth_bytes)
 
         async def begin() -> None:
-            offered = await client.request(
-                SaslHandshakeRequest(mechanism=GOSSIP_MECHANISM), _HANDSHAKE_VERSION, expect=SaslHandshakeResponse
-            )
-            if offered.error_code:
+            request = SaslHandshakeRequest(mechanism=GOSSIP_MECHANISM)
+            response = await client.request(request, _HANDSHAKE_VERSION, expect=SaslHandshakeResponse)
+            if response.error_code:
                 raise NoGossipPeer("the peer has not started gossip")
-            results.append(await talk(send))
+            results.append(await session(send))
 
         async with asyncio.timeout(_REQUEST_TIMEOUT):
             await client.connect(host, port, authenticate=begin)
         client.abort()
         return results[0]
 
-    async def _resolved(self, host: str, port: int, addresses: Addresses) -> None:
+    async def _resolve(self, host: str, port: int, addresses: Addresses) -> None:
         try:
             async with asyncio.timeout(_REQUEST_TIMEOUT):
                 transport, _ = await self._runtime.network.connect(asyncio.Protocol, host, port)
-        except (OSError, ValueError) as problem:
-            log.debug("gossip: %s: %s", address(host, port), problem)
+        except (OSError, ValueError) as error:
+            log.debug("gossip: %s: %s", address(host, port), error)
         else:
             peer = transport.get_extra_info("peername")
             addresses.learn(host, str(peer[0]) if peer else "")
             transport.close()
 
-    def _welcome(self, client: PeerIdentity) -> None:
-        """Raises `PeerRefused` for a peer that uses the ID of another live member."""
-        known = self._swim.known(client.node_id)
-        if known is not None and known[1] is State.ALIVE and known[0].directory_id != client.directory_id:
+    def _check_peer(self, client: PeerIdentity) -> None:
+        """Checks that the peer does not use the ID of another live member. Raises `PeerRefused`."""
+        entry = self._swim.known(client.node_id)
+        if entry is not None and entry[1] is State.ALIVE and entry[0].directory_id != client.directory_id:
             raise PeerRefused(
                 f"two brokers have node.id {client.node_id}; the other one is at "
-                f"{address(known[0].host, known[0].gossip_port)}: change the ID on one of them"
+                f"{address(entry[0].host, entry[0].gossip_port)}: change the ID on one of them"
             )
 
-    def _merged(self, theirs: GossipSnapshot) -> GossipSnapshot:
-        self._swim.merge(theirs, self._runtime.clock.monotonic())
-        self._touched()
+    def _merge(self, remote_snapshot: GossipSnapshot) -> GossipSnapshot:
+        self._swim.merge(remote_snapshot, self._runtime.clock.monotonic())
+        self._on_change()
         return self._swim.snapshot()
 
-    def _warn(self, what: str, problem: Exception) -> None:
-        times = self._log_limiter.due((what, str(problem)), self._runtime.clock.monotonic())
-        if times:
-            log.warning("gossip: %s: %s (%d times)", what, str(problem) or type(problem).__name__, times)
+    def _warn(self, context: str, error: Exception) -> None:
+        count = self._log_limiter.due((context, str(error)), self._runtime.clock.monotonic())
+        if count:
+            log.warning("gossip: %s: %s (%d times)", context, str(error) or type(error).__name__, count)
 
 
 class Addresses:
@@ -239,17 +237,17 @@ class Addresses:
     """
 
     def __init__(self) -> None:
-        self._found: dict[str, str] = {}
+        self._ip_by_host: dict[str, str] = {}
 
     def of(self, host: str) -> str | None:
-        return host if is_literal(host) else self._found.get(host)
+        return host if is_literal(host) else self._ip_by_host.get(host)
 
     def learn(self, host: str, address: str) -> None:
-        if address and not is_literal(host) and (host in self._found or len(self._found) < _MAX_ADDRESSES):
-            self._found[host] = address
+        if address and not is_literal(host) and (host in self._ip_by_host or len(self._ip_by_host) < _MAX_ADDRESSES):
+            self._ip_by_host[host] = address
 
     def forget(self, host: str) -> None:
-        self._found.pop(host, None)
+        self._ip_by_host.pop(host, None)
 
 
 @lru_cache(maxsize=_MAX_ADDRESSES)
@@ -269,113 +267,119 @@ class GossipCredentials:
 
 
 async def exchange_snapshots(
-    send: SendFrame, mine: GossipCredentials, snapshot: Callable[[], GossipSnapshot]
+    send: SendFrame, credentials: GossipCredentials, snapshot: Callable[[], GossipSnapshot]
 ) -> tuple[PeerIdentity, GossipSnapshot]:
     """Runs the client side. Raises `PeerRefused`, `InvalidFrame`, and the errors of `send`."""
-    server, cipher = await _proved(send, mine)
-    answer = await send(cipher.encrypt(_CLIENT_NONCE, encode_snapshot(snapshot()), None))
-    return server, _snapshot_in(answer, cipher, _SERVER_NONCE)
+    server, cipher = await _authenticate(send, credentials)
+    response = await send(cipher.encrypt(_CLIENT_NONCE, encode_snapshot(snapshot()), None))
+    return server, _decrypt_snapshot(response, cipher, _SERVER_NONCE)
 
 
-async def _proved(send: SendFrame, mine: GossipCredentials) -> tuple[PeerIdentity, ChaCha20Poly1305]:
-    handshake = PeerClientHandshake(mine.identity, mine.secrets, mine.token_bytes(NONCE_BYTES))
+async def _authenticate(send: SendFrame, credentials: GossipCredentials) -> tuple[PeerIdentity, ChaCha20Poly1305]:
+    handshake = PeerClientHandshake(credentials.identity, credentials.secrets, credentials.token_bytes(NONCE_BYTES))
     hello = handshake.hello()
-    challenge = _accepted(await send(hello))
+    challenge = _payload_if_accepted(await send(hello))
+
     proof = handshake.answer(challenge)
-    verdict = await send(proof)  # also sent to an untrusted server, so that it learns the reason
+    result = await send(proof)  # also sent to an untrusted server, so that it learns the reason
     server = handshake.server()
-    _accepted(verdict)
-    return server, _cipher(mine, handshake.secret, hello, challenge, proof)
+    _payload_if_accepted(result)
+    return server, _cipher(credentials, handshake.secret, hello, challenge, proof)
 
 
 class IncomingPushPull:
-    """The server side of a push-pull, which responds to three frames, and reports a rejection to `refused` too.
+    """The server side of a push-pull, which responds to three frames, and reports a rejection to `on_rejected` too.
 
-    `welcome` may raise `PeerRefused`. `merged` takes the client's snapshot, and returns the one to send.
+    `check_peer` may raise `PeerRefused`. `merge` takes the client's snapshot, and returns the one to send.
     """
 
     def __init__(
         self,
-        mine: GossipCredentials,
-        welcome: Callable[[PeerIdentity], None],
-        merged: Callable[[GossipSnapshot], GossipSnapshot],
-        refused: Callable[[PeerRefused], None],
+        credentials: GossipCredentials,
+        check_peer: Callable[[PeerIdentity], None],
+        merge: Callable[[GossipSnapshot], GossipSnapshot],
+        on_rejected: Callable[[PeerRefused], None],
     ) -> None:
-        self._mine = mine
-        self._refused = refused
-        self._welcome = welcome
-        self._merged = merged
-        self._handshake = PeerServerHandshake(mine.identity, mine.secrets, mine.token_bytes(NONCE_BYTES))
+        self._credentials = credentials
+        self._on_rejected = on_rejected
+        self._check_peer = check_peer
+        self._merge = merge
+
+        self._handshake = PeerServerHandshake(
+            credentials.identity, credentials.secrets, credentials.token_bytes(NONCE_BYTES)
+        )
         self._frames: tuple[bytes, bytes] = b"", b""
         self._cipher: ChaCha20Poly1305 | None = None
         self.session: PeerSession | None = None
-        """Present once the client has proved its identity."""
-        self._over = False
+        """The client's session, or None until it has authenticated."""
+        self._is_finished = False
         """True if no more frames are answered."""
 
     def reply(self, frame: bytes) -> bytes:
-        """Raises `PeerRefused` if the frame does not belong to a push-pull."""
+        """Returns the response to a frame. Raises `PeerRefused` if the frame does not belong to a push-pull."""
         try:
-            if self._over:
+            if self._is_finished:
                 raise InvalidFrame("the push-pull has ended")
             if self._cipher is not None:
-                self._over = True
-                return self._exchanged(frame, self._cipher)
-            return _YES + (self._proved(frame) if self._handshake.begun else self._challenge(frame))
-        except InvalidFrame as problem:
-            raise PeerRefused(f"invalid push-pull frame: {problem}") from problem
-        except PeerRefused as problem:
-            self._over = True
-            if not isinstance(problem, ConnectedToItself):
-                self._refused(problem)
-            return _NO + str(problem).encode()[:MAX_MESSAGE_BYTES]
+                self._is_finished = True
+                return self._exchange_snapshot(frame, self._cipher)
+            return _ACCEPTED + (self._authenticate(frame) if self._handshake.begun else self._challenge(frame))
+        except InvalidFrame as error:
+            raise PeerRefused(f"invalid push-pull frame: {error}") from error
+        except PeerRefused as error:
+            self._is_finished = True
+            if not isinstance(error, ConnectedToItself):
+                self._on_rejected(error)
+            return _REJECTED + str(error).encode()[:MAX_MESSAGE_BYTES]
 
     def _challenge(self, hello: bytes) -> bytes:
         challenge = self._handshake.challenge(hello)
         self._frames = hello, challenge
         return challenge
 
-    def _proved(self, proof: bytes) -> bytes:
+    def _authenticate(self, proof: bytes) -> bytes:
         client = self._handshake.accept(proof)
-        self._welcome(client)
+        self._check_peer(client)
         self.session = self._handshake.session(client)
-        self._cipher = _cipher(self._mine, self._handshake.secret, *self._frames, proof)
+        self._cipher = _cipher(self._credentials, self._handshake.secret, *self._frames, proof)
         return b""
 
-    def _exchanged(self, sealed: bytes, cipher: ChaCha20Poly1305) -> bytes:
-        theirs = _snapshot_in(sealed, cipher, _CLIENT_NONCE)
-        return cipher.encrypt(_SERVER_NONCE, encode_snapshot(self._merged(theirs)), None)
+    def _exchange_snapshot(self, ciphertext: bytes, cipher: ChaCha20Poly1305) -> bytes:
+        remote_snapshot = _decrypt_snapshot(ciphertext, cipher, _CLIENT_NONCE)
+        return cipher.encrypt(_SERVER_NONCE, encode_snapshot(self._merge(remote_snapshot)), None)
 
 
 class InvalidFrame(Exception):
     """A frame that does not follow the push-pull protocol."""
 
 
-def _snapshot_in(sealed: bytes, cipher: ChaCha20Poly1305, nonce: bytes) -> GossipSnapshot:
-    if len(sealed) > MAX_SNAPSHOT_BYTES + _TAG_BYTES:
-        raise InvalidFrame(f"snapshot of {len(sealed)} bytes; the limit is {MAX_SNAPSHOT_BYTES}")
+def _decrypt_snapshot(ciphertext: bytes, cipher: ChaCha20Poly1305, nonce: bytes) -> GossipSnapshot:
+    if len(ciphertext) > MAX_SNAPSHOT_BYTES + _TAG_BYTES:
+        raise InvalidFrame(f"snapshot of {len(ciphertext)} bytes; the limit is {MAX_SNAPSHOT_BYTES}")
     try:
-        return decode_snapshot(cipher.decrypt(nonce, sealed, None))
+        return decode_snapshot(cipher.decrypt(nonce, ciphertext, None))
     except InvalidTag:
         raise InvalidFrame("the snapshot was changed in transit") from None
-    except ProtocolError as problem:
-        raise InvalidFrame(f"invalid snapshot: {problem}") from problem
+    except ProtocolError as error:
+        raise InvalidFrame(f"invalid snapshot: {error}") from error
 
 
-def _accepted(frame: bytes) -> bytes:
-    if frame[:1] == _NO:
+def _payload_if_accepted(frame: bytes) -> bytes:
+    if frame[:1] == _REJECTED:
         raise PeerRefused("".join(filter(str.isprintable, frame[1:].decode("utf-8", "replace"))))
-    if frame[:1] != _YES:
+    if frame[:1] != _ACCEPTED:
         raise InvalidFrame("the peer does not support the gossip protocol")
     return frame[1:]
 
 
-def _cipher(mine: GossipCredentials, secret: bytes, hello: bytes, challenge: bytes, proof: bytes) -> ChaCha20Poly1305:
+def _cipher(
+    credentials: GossipCredentials, secret: bytes, hello: bytes, challenge: bytes, proof: bytes
+) -> ChaCha20Poly1305:
     """Derives the key of this exchange. The frames contain both nonces, so no two exchanges have the same key."""
     transcript = hashlib.sha256()
     for part in (hello, challenge, proof):
         transcript.update(len(part).to_bytes(4, "big") + part)
-    return ChaCha20Poly1305(expand(extract(secret, mine.identity.cluster_id), _LABEL + transcript.digest()))
+    return ChaCha20Poly1305(expand(extract(secret, credentials.identity.cluster_id), _KEY_LABEL + transcript.digest()))
 
 
 class NoGossipPeer(Exception):

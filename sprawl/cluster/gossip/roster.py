@@ -45,27 +45,28 @@ class Roster:
         self.entries: dict[int, RosterEntry] = {}
         self.suspicions: dict[int, Suspicion] = {}
         self.events: list[MemberEvent] = []
-        self._round: list[int] = []
+        self._probe_order: list[int] = []
         """All present members, in the random order of this probe round (SWIM, section 4.3)."""
-        self._next = 0
+        self._probe_index = 0
 
     @property
     def present(self) -> int:
         """The number of alive or suspected members, excluding this broker."""
-        return len(self._round)
+        return len(self._probe_order)
 
     @property
     def absent(self) -> int:
-        return len(self.entries) - len(self._round)
+        return len(self.entries) - len(self._probe_order)
 
     def apply(self, rumour: Rumour, now: float) -> bool:
         """Applies a rumor. Returns True if it should be gossiped further."""
         entry = self.entries.get(rumour.node_id)
         if entry is None:
-            return self._meet(rumour, now)
+            return self._add_member(rumour, now)
         if rumour.rank > entry.rank:
-            self._adopt(entry, rumour, now)
+            self._update_member(entry, rumour, now)
             return True
+
         if rumour.rank[:2] == entry.rank[:2] and rumour.member is not None:
             entry.member = rumour.member  # it may have been known only by rumours without a record
         if rumour.rank == entry.rank and rumour.state is State.SUSPECT:
@@ -73,20 +74,21 @@ class Roster:
         return False
 
     def next_to_probe(self) -> GossipMember | None:
-        if not self._round:
+        if not self._probe_order:
             return None
-        if self._next >= len(self._round):
-            self._rng.shuffle(self._round)
-            self._next = 0
-        node_id = self._round[self._next]
-        self._next += 1
+        if self._probe_index >= len(self._probe_order):
+            self._rng.shuffle(self._probe_order)
+            self._probe_index = 0
+
+        node_id = self._probe_order[self._probe_index]
+        self._probe_index += 1
         return self.entries[node_id].member
 
-    def random_members(self, count: int, besides: Collection[int] = ()) -> list[GossipMember]:
+    def random_members(self, count: int, excluded: Collection[int] = ()) -> list[GossipMember]:
         """Returns up to `count` random present members."""
-        wanted = min(count + len(besides), len(self._round))
-        drawn = [node_id for node_id in self._rng.sample(self._round, wanted) if node_id not in besides]
-        return [self.entries[node_id].member for node_id in drawn[:count]]
+        sample_size = min(count + len(excluded), len(self._probe_order))
+        sample = [node_id for node_id in self._rng.sample(self._probe_order, sample_size) if node_id not in excluded]
+        return [self.entries[node_id].member for node_id in sample[:count]]
 
     def random_dead_member(self) -> GossipMember | None:
         dead = [entry.member for entry in self.entries.values() if entry.state is State.DEAD]
@@ -104,36 +106,44 @@ class Roster:
                 del self.entries[node_id]
                 self.events.append(MemberEvent(MemberChange.FORGOTTEN, entry.member))
 
-    def _meet(self, rumour: Rumour, now: float) -> bool:
+    def _add_member(self, rumour: Rumour, now: float) -> bool:
         """Adds a new member unless it is dead, because push-pulls would otherwise keep dead members around forever."""
         if rumour.member is None or not rumour.state.present or len(self.entries) >= self._settings.max_members:
             return False
         self.entries[rumour.node_id] = RosterEntry(rumour.member, rumour.state, now, rumour.by)
-        self._settle(rumour, None, now)
+        self._on_state_change(rumour, None, now)
         return True
 
-    def _adopt(self, entry: RosterEntry, rumour: Rumour, now: float) -> None:
-        before, old = entry.state, entry.member
+    def _update_member(self, entry: RosterEntry, rumour: Rumour, now: float) -> None:
+        before = entry.state
+        old = entry.member
         record = rumour.member or replace(old, life=rumour.life, incarnation=rumour.incarnation)
-        entry.member, entry.state, entry.since, entry.by = record, rumour.state, now, rumour.by
-        self._settle(rumour, before, now)
+        entry.member = record
+        entry.state = rumour.state
+        entry.since = now
+        entry.by = rumour.by
+
+        self._on_state_change(rumour, before, now)
         if before is rumour.state is State.ALIVE and replace(old, incarnation=record.incarnation) == record:
             self.events.pop()  # the member only refuted a suspicion
 
-    def _settle(self, rumour: Rumour, before: State | None, now: float) -> None:
-        node_id, after = rumour.node_id, rumour.state
+    def _on_state_change(self, rumour: Rumour, before: State | None, now: float) -> None:
+        node_id = rumour.node_id
+        after = rumour.state
         was_present = before is not None and before.present
         if after.present and not was_present:
-            at = self._rng.randint(0, len(self._round))
-            self._round.insert(at, node_id)
-            self._next += at < self._next
+            index = self._rng.randint(0, len(self._probe_order))
+            self._probe_order.insert(index, node_id)
+            self._probe_index += index < self._probe_index
         elif was_present and not after.present:
-            at = self._round.index(node_id)
-            del self._round[at]
-            self._next -= at < self._next
+            index = self._probe_order.index(node_id)
+            del self._probe_order[index]
+            self._probe_index -= index < self._probe_index
+
         self.suspicions.pop(node_id, None)
         if after is State.SUSPECT:
-            self.suspicions[node_id] = Suspicion(self._settings, len(self._round) + 1, rumour.by, now)
-        what = transition(before, after)
-        if what is not None:
-            self.events.append(MemberEvent(what, self.entries[node_id].member))
+            self.suspicions[node_id] = Suspicion(self._settings, len(self._probe_order) + 1, rumour.by, now)
+
+        change = transition(before, after)
+        if change is not None:
+            self.events.append(MemberEvent(change, self.entries[node_id].member))

@@ -44,7 +44,7 @@ MUTANTS: Final = (
     Mutant(
         "disk-is-slow-without-a-comparison",
         f"{_COMPARISON}._is_far_slower",
-        "return 2 * faster_machines > len(nodes)",
+        "return 2 * faster_hosts > len(brokers_per_host)",
         "return True",
         world=_SHARED_SLOWNESS,
     ),
@@ -58,8 +58,8 @@ MUTANTS: Final = (
     Mutant(
         "slow-node-never-returns",
         f"{_COMPARISON}.compare",
-        "(self._aside - recovered)",
-        "self._aside",
+        "(self._demoted - recovered)",
+        "self._demoted",
         world=_SLOW_CONTROLLER,
     ),
     Mutant(
