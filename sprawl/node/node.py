@@ -605,7 +605,7 @@ class BrokerNode:
                 f"looking for a cluster at {', '.join(config.sprawl_seeds)}: start these brokers, or correct "
                 "sprawl.seeds"
             )
-            joining = not await bootstrap.founds()
+            joining = not await bootstrap.should_bootstrap()
         founding: list[MetadataRecord] = []
         if self._is_new and not joining and config.sprawl_initial_users_file:
             founding = await initial_users(config.sprawl_initial_users_file, runtime)

@@ -461,7 +461,8 @@ class PeriodicTasks:
             self._gave_way = False
         elif not self._gave_way:
             self._gave_way = True
-            await self._quorum.give_way("its clock is wrong, so it cannot expire delegation tokens correctly")
+            reason = "its clock is wrong, so it cannot expire delegation tokens correctly"
+            await self._quorum.transfer_leadership(reason)
             return
         if not wrong:
             return

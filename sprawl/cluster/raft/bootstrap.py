@@ -45,7 +45,7 @@ log = logging.getLogger("sprawl.quorum.bootstrap")
 R = TypeVar("R", bound=Response)
 _CHANNEL: Final = "formation"
 _REQUEST_TIMEOUT: Final = 1.0
-_PAUSE: Final = 0.1
+_RETRY_SECONDS: Final = 0.1
 _NO_EPOCH: Final = 0
 
 
@@ -57,27 +57,28 @@ class Bootstrap:
         self._seeds = seeds
         self._peers = peers
         self._key = ReplicaKey(me.node_id, uuid_of(me.directory_id))
-        self._choice: ReplicaKey | None = None
-        """The node that should found the cluster, once all seeds have answered."""
-        self._told: dict[Address, str] = {}
+        self._preferred_founder: ReplicaKey | None = None
+        """The broker that should bootstrap the cluster. It is set once all seeds have responded."""
+        self._logged_errors: dict[Address, str] = {}
 
-    async def founds(self) -> bool:
+    async def should_bootstrap(self) -> bool:
         """Waits until it is certain whether this broker bootstraps the cluster, and returns True if it does."""
         while True:
-            met: dict[Address, PeerIdentity] = {}
+            identities: dict[Address, PeerIdentity] = {}
             for seed in self._seeds:
                 try:
                     identity = await self._peers.identity_at(seed.host, seed.port)
                     if await self._has_cluster(seed):
                         return False
-                    met[seed] = identity
-                except (ClientError, ApiError) as problem:
-                    self._tell(seed, str(problem))
-            if len(met) == len(self._seeds):
-                self._choice = min([self._key, *(_key_of(each) for each in met.values())])
-                if self._choice == self._key and await self._all_agree(met):
+                    identities[seed] = identity
+                except (ClientError, ApiError) as error:
+                    self._warn_once(seed, str(error))
+
+            if len(identities) == len(self._seeds):
+                self._preferred_founder = min([self._key, *(_key_of(peer) for peer in identities.values())])
+                if self._preferred_founder == self._key and await self._all_agree(identities):
                     return True
-            await sleep(_PAUSE)
+            await sleep(_RETRY_SECONDS)
 
     async def _has_cluster(self, seed: Address) -> bool:
         probe = requests.fetch_request(
@@ -90,39 +91,42 @@ class Bootstrap:
             max_wait_ms=0,
             max_bytes=1,
         )
-        answer = await self._peers.request_at(
+
+        response = await self._peers.request_at(
             seed.host, seed.port, probe, expect=FetchResponse, timeout=_REQUEST_TIMEOUT, channel=_CHANNEL
         )
-        return requests.fetched(answer).current_leader.leader_epoch > _NO_EPOCH
+        return requests.fetch_response_partition(response).current_leader.leader_epoch > _NO_EPOCH
 
-    async def _all_agree(self, met: dict[Address, PeerIdentity]) -> bool:
-        for seed, identity in met.items():
-            asked = AskForVote(_key_of(identity), _NO_EPOCH, 0, 0, pre_vote=True)
-            request = requests.vote_request(self._me.cluster_id, self._key, asked)
+    async def _all_agree(self, identities: dict[Address, PeerIdentity]) -> bool:
+        for seed, identity in identities.items():
+            vote = AskForVote(_key_of(identity), _NO_EPOCH, 0, 0, pre_vote=True)
+            request = requests.vote_request(self._me.cluster_id, self._key, vote)
             try:
-                answer = requests.vote_answer(
-                    await self._peers.request_at(
-                        seed.host, seed.port, request, expect=VoteResponse, timeout=_REQUEST_TIMEOUT, channel=_CHANNEL
-                    )
+                response = await self._peers.request_at(
+                    seed.host, seed.port, request, expect=VoteResponse, timeout=_REQUEST_TIMEOUT, channel=_CHANNEL
                 )
-            except ClientError as problem:
-                self._tell(seed, str(problem))
+                answer = requests.vote_answer(response)
+            except ClientError as error:
+                self._warn_once(seed, str(error))
                 return False
+
             if answer is None or not answer.granted:
                 return False
         return True
 
-    def _tell(self, seed: Address, problem: str) -> None:
-        if self._told.get(seed) != problem:
-            self._told[seed] = problem
-            log.warning("seed %s does not respond, retrying: %s", address(*seed), problem)
+    def _warn_once(self, seed: Address, error: str) -> None:
+        if self._logged_errors.get(seed) != error:
+            self._logged_errors[seed] = error
+            log.warning("seed %s does not respond, retrying: %s", address(*seed), error)
 
-    # -- answers --------------------------------------------------------------------------------------------------
+    # Request handlers
 
     async def vote(self, request: VoteRequest) -> VoteResponse:
-        asked = requests.asked_for_vote(request)
-        candidate = ReplicaKey(asked.replica_id, asked.replica_directory_id)
-        granted = asked.pre_vote and asked.replica_epoch == _NO_EPOCH and candidate == self._choice != self._key
+        vote = requests.vote_partition(request)
+        candidate = ReplicaKey(vote.replica_id, vote.replica_directory_id)
+        granted = (
+            vote.pre_vote and vote.replica_epoch == _NO_EPOCH and candidate == self._preferred_founder != self._key
+        )
         return requests.vote_response(VoteAnswer(ErrorCode.NONE, granted, _NO_EPOCH, NOBODY))
 
     async def fetch(self, request: FetchRequest) -> FetchResponse:
@@ -132,18 +136,18 @@ class Bootstrap:
         return requests.fetch_response(data, NOBODY, _NO_EPOCH, None)
 
     async def begin_epoch(self, request: BeginQuorumEpochRequest) -> BeginQuorumEpochResponse:
-        raise _not_yet()
+        raise _not_joined_error()
 
     async def end_epoch(self, request: EndQuorumEpochRequest) -> EndQuorumEpochResponse:
-        raise _not_yet()
+        raise _not_joined_error()
 
     async def fetch_snapshot(self, request: FetchSnapshotRequest) -> FetchSnapshotResponse:
-        raise _not_yet()
+        raise _not_joined_error()
 
 
 def _key_of(identity: PeerIdentity) -> ReplicaKey:
     return ReplicaKey(identity.node_id, uuid_of(identity.directory_id))
 
 
-def _not_yet() -> ApiError:
+def _not_joined_error() -> ApiError:
     return ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "This broker has not joined a cluster yet.")

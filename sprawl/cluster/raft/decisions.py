@@ -10,7 +10,7 @@ from sprawl_protocol.errors import ErrorCode
 
 
 @dataclass(frozen=True, slots=True)
-class Keep:
+class Persist:
     """Persist the state. Later effects, and the response to the event, must wait until it is durable."""
 
     state: QuorumState
@@ -20,7 +20,7 @@ class Keep:
 class AskForVote:
     voter: ReplicaKey
     epoch: int
-    """In a pre-vote the present epoch, otherwise the epoch to lead."""
+    """The current epoch in a pre-vote, and otherwise the epoch that the candidate wants to lead."""
     last_epoch: int
     end_offset: int
     pre_vote: bool
@@ -63,7 +63,7 @@ class CommittedUpTo:
     high_watermark: int
 
 
-Effect = Keep | AskForVote | Announce | Lead | StopLeading | Follow | CommittedUpTo
+Effect = Persist | AskForVote | Announce | Lead | StopLeading | Follow | CommittedUpTo
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +74,7 @@ class VoteAnswer:
     leader_id: int
 
 
-class FetchVerdict(Enum):
+class FetchOutcome(Enum):
     READ = "read"
     DIVERGED = "diverged"
     SNAPSHOT = "snapshot"
@@ -83,7 +83,7 @@ class FetchVerdict(Enum):
 
 @dataclass(frozen=True, slots=True)
 class FetchAnswer:
-    verdict: FetchVerdict
+    outcome: FetchOutcome
     error: ErrorCode = ErrorCode.NONE
     diverging_epoch: int = -1
     diverging_end: int = -1

@@ -33,7 +33,7 @@ class Step:
 class _Entry:
     batch: MetadataBatch
     image: MetadataImage | None
-    """Image after the batch. Known only on the leader, which decided on it."""
+    """The image after the batch. Only the leader has it, because it computed the image for the proposal."""
 
 
 class MetadataHistory:
@@ -79,18 +79,19 @@ class MetadataHistory:
         while len(self._voters) > 1 and self._voters[-1][0] >= offset:
             self._voters.pop()
 
-    def commit(self, high_watermark: int, told: Callable[[Step], None] | None = None) -> MetadataImage:
-        """Commits all batches below the high watermark, and calls `told` for each.
+    def commit(self, high_watermark: int, on_commit: Callable[[Step], None] | None = None) -> MetadataImage:
+        """Commits all batches below the high watermark, and calls `on_commit` for each.
 
         Raises `DeltaError` if the log is inconsistent.
         """
         while self._uncommitted and self._uncommitted[0].batch.last_offset < high_watermark:
             entry = self._uncommitted.popleft()
-            before, voters = self.image, self.committed_voters
-            self.image = _after(before, (entry,))
+            before = self.image
+            voters = self.committed_voters
+            self.image = _apply_entries(before, (entry,))
             self._commit_voters(entry.batch.last_offset + 1)
-            if told is not None:
-                told(Step(entry.batch, before, self.image, voters, self.committed_voters))
+            if on_commit is not None:
+                on_commit(Step(entry.batch, before, self.image, voters, self.committed_voters))
         self._commit_voters(high_watermark)
         return self.image
 
@@ -100,10 +101,10 @@ class MetadataHistory:
 
     def newest(self) -> MetadataImage:
         """Returns the image with all records of the log, as a new leader needs it. Raises `DeltaError`."""
-        return _after(self.image, self._uncommitted)
+        return _apply_entries(self.image, self._uncommitted)
 
 
-def _after(image: MetadataImage, entries: Iterable[_Entry]) -> MetadataImage:
+def _apply_entries(image: MetadataImage, entries: Iterable[_Entry]) -> MetadataImage:
     for entry in entries:
         batch = entry.batch
         if entry.image is not None:
@@ -118,7 +119,7 @@ def _after(image: MetadataImage, entries: Iterable[_Entry]) -> MetadataImage:
 def image_after(
     image: MetadataImage, records: Sequence[MetadataRecord], controls: Sequence[Control], *, offset: int, epoch: int
 ) -> MetadataImage:
-    """Raises `DeltaError`."""
+    """Returns the image that results from a batch of records or control records. Raises `DeltaError`."""
     if records:
         return apply(image, records, offset=offset, epoch=epoch)
     leaders = [control.leader_id for control in controls if isinstance(control, LeaderChangeMessage)]

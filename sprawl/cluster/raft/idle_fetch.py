@@ -15,38 +15,42 @@ class IdleFetch(Later):
     It waits without a task, until either a timer completes it or the log changes and it continues on the general path.
     """
 
-    __slots__ = ("_answer", "_fetch", "_timer", "_waiting")
+    __slots__ = ("_empty_response", "_fetch", "_timer", "_waiters")
 
     def __init__(
         self,
-        waiting: dict[Callable[[], None], None],
+        waiters: dict[Callable[[], None], None],
         seconds: float,
-        answer: Callable[[], FetchResponse],
+        empty_response: Callable[[], FetchResponse],
         fetch: Callable[[], Awaitable[FetchResponse]],
     ) -> None:
-        """`waiting` holds the callbacks to run on a change. `answer` builds the response after `seconds` without one,
-        and `fetch` builds it after a change."""
+        """Starts the long poll.
+
+        `waiters` holds the callbacks to run on a change. `empty_response` builds the response after `seconds` without
+        one, and `fetch` builds it after a change.
+        """
         super().__init__()
-        self._waiting = waiting
-        self._answer = answer
+        self._waiters = waiters
+        self._empty_response = empty_response
         self._fetch = fetch
-        waiting[self._wake] = None
-        self._timer = asyncio.get_running_loop().call_later(seconds, self._end)
+        waiters[self._wake] = None
+        self._timer = asyncio.get_running_loop().call_later(seconds, self._expire)
 
     def cancel(self) -> None:
         if not self.settled:
-            self._leave()
+            self._unregister()
             self.settled = True
-            self._callback = self._change = None
+            self._callback = None
+            self._change = None
 
     def _wake(self) -> None:
-        self._leave()
+        self._unregister()
         self.settle(self._fetch())
 
-    def _end(self) -> None:
-        self._leave()
-        self.settle(self._answer())
+    def _expire(self) -> None:
+        self._unregister()
+        self.settle(self._empty_response())
 
-    def _leave(self) -> None:
+    def _unregister(self) -> None:
         self._timer.cancel()
-        self._waiting.pop(self._wake, None)
+        self._waiters.pop(self._wake, None)

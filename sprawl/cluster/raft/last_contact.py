@@ -20,40 +20,42 @@ from sprawl.cluster.raft.quorum import MetadataQuorum
 log = logging.getLogger("sprawl.raft.last_contact")
 
 _FILE: Final = "last-contact"
-_SECONDS: Final = 5.0
+_INTERVAL_SECONDS: Final = 5.0
 _MAX_BYTES: Final = 4000
 _DIGITS: Final = 16
 
 
 async def save_contacts(quorum: MetadataQuorum, runtime: Runtime, directory: str) -> None:
     """Stores the time periodically until cancelled. A single-broker cluster writes nothing."""
-    clock, recorded = runtime.clock, None
+    clock = runtime.clock
+    recorded = None
     while True:
-        await sleep(_SECONDS)
+        await sleep(_INTERVAL_SECONDS)
         current_at = quorum.current_at
         if current_at is None or current_at == recorded or len(quorum.image.brokers) < 2:
             continue
+
         time_ms = clock.agreed_ms() - int((clock.monotonic() - current_at) * 1000)
         try:
             await runtime.in_thread(partial(_append, runtime.files, f"{directory}/{_FILE}", time_ms))
             recorded = current_at
-        except OSError as problem:
-            log.debug("cannot write %s, retrying: %s", _FILE, problem)
+        except OSError as error:
+            log.debug("cannot write %s, retrying: %s", _FILE, error)
 
 
 def last_contact_ms(files: FileSystem, directory: str) -> int:
     """Returns the stored time, or 0 if there is none. Raises `OSError`."""
     path = f"{directory}/{_FILE}"
     lines = files.read_bytes(path).splitlines(keepends=True) if files.exists(path) else []
-    return next((int(line[:_DIGITS]) for line in reversed(lines) if line == _line(line[:_DIGITS])), 0)
+    return next((int(line[:_DIGITS]) for line in reversed(lines) if line == _checksummed_line(line[:_DIGITS])), 0)
 
 
 def _append(files: FileSystem, path: str, time_ms: int) -> None:
     with closing(files.open(path, create=True)) as file:
         if file.size > _MAX_BYTES:
             file.truncate(0)
-        file.append([_line(b"%0*d" % (_DIGITS, time_ms))])
+        file.append([_checksummed_line(b"%0*d" % (_DIGITS, time_ms))])
 
 
-def _line(digits: bytes) -> bytes:
+def _checksummed_line(digits: bytes) -> bytes:
     return b"%s %08x\n" % (digits, crc32c(digits))

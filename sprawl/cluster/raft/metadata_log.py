@@ -29,8 +29,8 @@ from sprawl_protocol.records import crc32c, headers
 log = logging.getLogger("sprawl.quorum.metadata_log")
 
 _READ_BYTES: Final = 4 * 1024 * 1024
-_DAMAGED: Final = ".damaged"
-_ACKNOWLEDGED: Final = "acknowledged"
+_DAMAGED_SUFFIX: Final = ".damaged"
+_ACKNOWLEDGED_FILE: Final = "acknowledged"
 _MAX_ACKNOWLEDGED_BYTES: Final = 64 * 1024
 
 
@@ -64,7 +64,7 @@ class LoadedMetadata:
     voters: Voters
     """Voters of that snapshot; empty if there is none."""
     batches: list[MetadataBatch]
-    """Everything in the log behind the snapshot. Whether it is committed, the quorum's leader must say."""
+    """All batches after the snapshot. Only the quorum's leader can determine whether they are committed."""
     bytes_replayed: int
 
 
@@ -75,18 +75,21 @@ class MetadataLog:
         directory: str,
         runtime: Runtime,
         cluster_id: str,
-        set_aside: Callable[[Log], Awaitable[Log]] | None = None,
+        quarantine: Callable[[Log], Awaitable[Log]] | None = None,
     ) -> None:
-        """`directory` contains the segments. `set_aside` replaces a damaged log with an empty one."""
+        """Wraps the partition's log.
+
+        `directory` contains the segments. `quarantine` replaces a damaged log with an empty one.
+        """
         self._replica = replica
         self._directory = directory
         self._runtime = runtime
         self._cluster_id = cluster_id
-        self._base: MetadataSnapshotId | None = None
-        """The snapshot that holds what came before the log."""
+        self._base_snapshot: MetadataSnapshotId | None = None
+        """The snapshot that ends at the log start offset."""
         self._bytes_appended = 0
-        self._set_aside = set_aside
-        self._acknowledged = Acknowledged(runtime.files, f"{directory}/{_ACKNOWLEDGED}")
+        self._quarantine = quarantine
+        self._acknowledged = AcknowledgedOffset(runtime.files, f"{directory}/{_ACKNOWLEDGED_FILE}")
 
     @property
     def start_offset(self) -> int:
@@ -120,7 +123,7 @@ class MetadataLog:
     def last_epoch(self) -> int:
         """Returns the epoch of the last batch or of the preceding snapshot, or 0 if there is neither."""
         latest = self._replica.epochs.latest
-        return latest if latest >= 0 else 0 if self._base is None else self._base.epoch
+        return latest if latest >= 0 else 0 if self._base_snapshot is None else self._base_snapshot.epoch
 
     def end_of_epoch(self, epoch: int) -> tuple[int, int]:
         """Implements `RaftLog.end_of_epoch`."""
@@ -128,24 +131,25 @@ class MetadataLog:
         if not entries or epoch < entries[0][0]:
             if self.start_offset == 0:
                 return epoch, 0
-            base = self._base
-            known = base is not None and base.end_offset == self.start_offset and epoch >= base.epoch
-            return (base.epoch, self.start_offset) if known and base is not None else (-1, -1)
+            base = self._base_snapshot
+            is_in_base = base is not None and base.end_offset == self.start_offset and epoch >= base.epoch
+            return (base.epoch, self.start_offset) if is_in_base and base is not None else (-1, -1)
+
         return self._replica.epochs.end_offset_for(min(epoch, entries[-1][0]), self.end_offset)
 
     def follow(self, advanced: Callable[[], None], rejected: Callable[[int, ApiError], None]) -> None:
         """Registers callbacks. `advanced` is called when `durable_offset` or `failure` changes, and `rejected` with the
         first offset of batches that could not be written and were rolled back."""
 
-        def durable() -> None:
+        def on_durable() -> None:
             self._acknowledged.store(self.durable_offset)
             advanced()
 
         self._acknowledged.store(self.durable_offset)
-        self._replica.owner = LogCallbacks(advanced=durable, rejected=rejected)
+        self._replica.owner = LogCallbacks(advanced=on_durable, rejected=rejected)
 
     def append(self, batch: bytearray, epoch: int) -> int:
-        """Returns the offset of the first record. Raises `ApiError` if nothing was appended."""
+        """Appends a batch as the leader, and returns its base offset. Raises `ApiError` if nothing was appended."""
         offset = self._replica.log_end_offset
         self._replica.append(memoryview(batch), headers(batch), epoch, self._runtime.clock.wall_ms())
         self._bytes_appended += len(batch)
@@ -153,19 +157,20 @@ class MetadataLog:
 
     def take_bytes_appended(self) -> int:
         """Returns the bytes appended since the last call."""
-        taken, self._bytes_appended = self._bytes_appended, 0
-        return taken
+        size = self._bytes_appended
+        self._bytes_appended = 0
+        return size
 
     # Following
 
     def append_replicated(self, buffer: Buffer) -> None:
         """Appends the leader's batches, which the caller has verified. Raises `ApiError` if nothing was appended."""
-        held = bytearray(buffer)
-        self._bytes_appended += len(held)
-        self._replica.append_replicated(memoryview(held), headers(held))
+        batches = bytearray(buffer)
+        self._bytes_appended += len(batches)
+        self._replica.append_replicated(memoryview(batches), headers(batches))
 
     async def make_durable(self) -> None:
-        """Raises `ApiError`."""
+        """Waits until all appended records are on stable storage. Raises `ApiError`."""
         await self._replica.make_stable()
 
     async def truncate(self, offset: int) -> None:
@@ -181,14 +186,15 @@ class MetadataLog:
 
     async def begin_anew(self) -> None:
         """Starts with an empty log, and keeps the damaged one for an operator. Raises `OSError`."""
-        assert self._set_aside is not None, "other voters have the records"
+        assert self._quarantine is not None, "other voters have the records"
         self._acknowledged.close()
-        self._replica = await self._set_aside(self._replica)
+        self._replica = await self._quarantine(self._replica)
 
     async def load(self) -> LoadedMetadata:
-        """Raises `MetadataLogError`."""
+        """Validates the log, and reads the latest snapshot and the batches after it. Raises `MetadataLogError`."""
         if self.failure is not None:
             raise DamagedMetadataError(f"the metadata log in {self._directory} is damaged: {self.failure}")
+
         acknowledged = self._acknowledged.last()
         if self.end_offset < acknowledged:
             raise DamagedMetadataError(
@@ -196,48 +202,55 @@ class MetadataLog:
                 f"acknowledged all records before offset {acknowledged}: the end of the log is lost. Restore the "
                 f"directory from a copy. To continue without these records, remove {self._acknowledged.path}"
             )
+
         start = self._replica.log_start_offset
-        found = self._newest_snapshot(start)
-        image = MetadataImage(self._cluster_id) if found is None else found.image
+        snapshot = self._newest_snapshot(start)
+        image = MetadataImage(self._cluster_id) if snapshot is None else snapshot.image
         if start > image.offset + 1:
             raise DamagedMetadataError(
                 f"the metadata log in {self._directory} begins at offset {start}, and there is no readable "
                 "snapshot of the earlier records. Restore a snapshot or the directory from a copy"
             )
+
         if image.offset + 1 > self.end_offset:
-            if not self._runtime.files.exists(self._install_mark):
+            if not self._runtime.files.exists(self._install_marker):
                 raise DamagedMetadataError(
                     f"the metadata log in {self._directory} ends at offset {self.end_offset}, before its snapshot at "
                     f"{image.offset + 1}: segments are missing. Restore the directory from a copy"
                 )
             await self._replica.truncation.reset_to(image.offset + 1)
-        if self._runtime.files.exists(self._install_mark):
-            self._runtime.files.remove(self._install_mark)
-        self._base = next(
-            (snapshot for snapshot in self._snapshots() if snapshot.end_offset == self.start_offset), None
-        )
-        return await self._replay(image, Voters({}) if found is None else Voters.of_record(found.voters))
+        if self._runtime.files.exists(self._install_marker):
+            self._runtime.files.remove(self._install_marker)
+
+        bases = (stored_id for stored_id in self._snapshots() if stored_id.end_offset == self.start_offset)
+        self._base_snapshot = next(bases, None)
+        return await self._replay(image, Voters({}) if snapshot is None else Voters.of_record(snapshot.voters))
 
     async def _replay(self, image: MetadataImage, voters: Voters) -> LoadedMetadata:
-        offset, size, end = image.offset + 1, 0, self.end_offset
+        offset = image.offset + 1
+        size = 0
+        end = self.end_offset
         batches: list[MetadataBatch] = []
         while offset < end:
             try:
                 read = await self._replica.reader.read(offset, _READ_BYTES, end)
-            except ApiError as problem:
-                raise DamagedMetadataError(f"the metadata log in {self._directory}: {problem.message}") from problem
+            except ApiError as error:
+                raise DamagedMetadataError(f"the metadata log in {self._directory}: {error.message}") from error
+
             try:
                 for buffer in read.buffers:
                     size += len(buffer)
                     batches += [batch for batch in read_batches(buffer) if batch.last_offset >= offset]
-            except (UnreadableRecordError, DeltaError) as problem:
-                raise MetadataLogError(f"the metadata log in {self._directory} cannot be used: {problem}") from problem
+            except (UnreadableRecordError, DeltaError) as error:
+                raise MetadataLogError(f"the metadata log in {self._directory} cannot be used: {error}") from error
+
             assert read.next_offset > offset, "a read below the log's end makes progress"
             offset = read.next_offset
+
         if batches and batches[0].base_offset <= image.offset:
             raise DamagedMetadataError(
                 f"the metadata snapshot at offset {image.offset + 1} in {self._directory} ends inside a batch of the "
-                f"log. Append {_DAMAGED} to its file name, so that the broker starts from the previous snapshot"
+                f"log. Append {_DAMAGED_SUFFIX} to its file name, so that the broker starts from the previous snapshot"
             )
         return LoadedMetadata(image, voters, batches, size)
 
@@ -250,12 +263,13 @@ class MetadataLog:
             path = self._path(snapshot)
             try:
                 return read_snapshot(self._runtime.files.read_bytes(path), snapshot, self._cluster_id)
-            except NewerRecordError as problem:
-                raise MetadataLogError(f"the metadata snapshot {path} cannot be used: {problem}") from problem
-            except (UnreadableRecordError, OSError) as problem:
-                log.error("metadata snapshot %s: damaged and renamed; using an older one: %s", path, problem)
-                self._runtime.files.rename(path, path + _DAMAGED)
-                unreadable = f"{path}: {problem}"
+            except NewerRecordError as error:
+                raise MetadataLogError(f"the metadata snapshot {path} cannot be used: {error}") from error
+            except (UnreadableRecordError, OSError) as error:
+                log.error("metadata snapshot %s: damaged and renamed; using an older one: %s", path, error)
+                self._runtime.files.rename(path, path + _DAMAGED_SUFFIX)
+                unreadable = f"{path}: {error}"
+
         if unreadable and log_start > 0:
             raise DamagedMetadataError(f"no metadata snapshot can be read; the oldest is {unreadable}")
         return None
@@ -263,8 +277,8 @@ class MetadataLog:
     def _snapshots(self) -> list[MetadataSnapshotId]:
         if not self._runtime.files.exists(self._directory):
             return []
-        found = (MetadataSnapshotId.of_file(name) for name in self._runtime.files.list(self._directory))
-        return sorted(each for each in found if each is not None)
+        snapshot_ids = (MetadataSnapshotId.of_file(name) for name in self._runtime.files.list(self._directory))
+        return sorted(stored_id for stored_id in snapshot_ids if stored_id is not None)
 
     async def write_snapshot(self, snapshot: Snapshot) -> int:
         """Stores a snapshot, deletes older snapshots and obsolete segments, and returns the snapshot's size.
@@ -272,9 +286,10 @@ class MetadataLog:
         After `OSError` or `ApiError`, the log keeps all segments.
         """
         image = snapshot.image
-        made = MetadataSnapshotId(image.offset + 1, image.epoch)
+        snapshot_id = MetadataSnapshotId(image.offset + 1, image.epoch)
         now_ms = self._runtime.clock.wall_ms()
-        files, path = self._runtime.files, self._path(made)
+        files = self._runtime.files
+        path = self._path(snapshot_id)
 
         def write() -> int:
             data = write_snapshot(snapshot, now_ms)
@@ -285,16 +300,18 @@ class MetadataLog:
         await self._replica.make_stable()
         size = await self._runtime.in_disk_thread(write)
         self._replica.roll()
-        # From now on it is known that there is a segment behind the snapshot.
+        # The checkpoint records that a segment follows the snapshot.
         await self._replica.checkpoints.sync_and_store()
+
         *dropped, older, _ = [None, None, *self._snapshots()]
         if older is not None:
             self._replica.start.advance(older.end_offset)
-            self._base = older
+            self._base_snapshot = older
             await self._replica.start.until_stored()
-        for each in dropped:
-            if each is not None:
-                files.remove(self._path(each))
+
+        for stored_id in dropped:
+            if stored_id is not None:
+                files.remove(self._path(stored_id))
         return size
 
     def latest_snapshot(self) -> MetadataSnapshotId | None:
@@ -304,26 +321,28 @@ class MetadataLog:
         """Returns a snapshot's bytes. Raises `OSError` if it does not exist."""
         return self._runtime.files.read_bytes(self._path(snapshot))
 
-    async def install(self, data: bytes, made: MetadataSnapshotId) -> Snapshot:
+    async def install(self, data: bytes, snapshot_id: MetadataSnapshotId) -> Snapshot:
         """Replaces this log with the leader's snapshot. After a crash, startup finds either the old or the new state.
 
         Raises `UnreadableRecordError`, `OSError`, `ApiError`.
         """
-        snapshot = read_snapshot(data, made, self._cluster_id)
+        snapshot = read_snapshot(data, snapshot_id, self._cluster_id)
         files = self._runtime.files
-        await self._runtime.in_disk_thread(lambda: files.write_atomic(self._install_mark, b""))
-        await self._runtime.in_disk_thread(lambda: files.write_atomic(self._path(made), data))
-        self._acknowledged.lower(made.end_offset)
-        await self._replica.truncation.reset_to(made.end_offset)
-        files.remove(self._install_mark)
-        for each in self._snapshots():
-            if each != made:
-                files.remove(self._path(each))
-        self._base = made
+
+        await self._runtime.in_disk_thread(lambda: files.write_atomic(self._install_marker, b""))
+        await self._runtime.in_disk_thread(lambda: files.write_atomic(self._path(snapshot_id), data))
+        self._acknowledged.lower(snapshot_id.end_offset)
+        await self._replica.truncation.reset_to(snapshot_id.end_offset)
+        files.remove(self._install_marker)
+
+        for stored_id in self._snapshots():
+            if stored_id != snapshot_id:
+                files.remove(self._path(stored_id))
+        self._base_snapshot = snapshot_id
         return snapshot
 
     @property
-    def _install_mark(self) -> str:
+    def _install_marker(self) -> str:
         """The path of the marker that exists while a snapshot is replacing the log, and may be ahead of it."""
         return f"{self._directory}/snapshot-under-installation"
 
@@ -331,7 +350,7 @@ class MetadataLog:
         return f"{self._directory}/{snapshot.file_name}"
 
 
-class Acknowledged:
+class AcknowledgedOffset:
     """Stores the offset up to which a voter has acknowledged the metadata log, in a file next to the log.
 
     After a restart, a log that ends before this offset has lost records that a leader relies on. The voter must detect
@@ -345,41 +364,44 @@ class Acknowledged:
         self.path = path
         self._files = files
         self._file: File | None = None
-        self._recorded = -1
+        self._stored_offset = -1
 
     def last(self) -> int:
         """Returns the offset that a previous process stored, or 0. Raises `OSError`."""
         if not self._files.exists(self.path):
             return 0
         lines = self._files.read_bytes(self.path).splitlines(keepends=True)
-        return next((int(line[:20]) for line in reversed(lines) if line == _line(line[:20])), 0)
+        return next((int(line[:20]) for line in reversed(lines) if line == _checksummed_line(line[:20])), 0)
 
     def store(self, offset: int) -> None:
         """Stores an offset. A lower one than before means that the log is about to be truncated there."""
-        if offset == self._recorded:
+        if offset == self._stored_offset:
             return
+
         try:
             if self._file is None:
                 self._file = self._files.open(self.path, create=True)
             if self._file.size > _MAX_ACKNOWLEDGED_BYTES:
                 self._file.truncate(0)
-            self._file.append([_line(b"%020d" % offset)])
-            self._recorded = offset
-        except OSError as problem:
+            self._file.append([_checksummed_line(b"%020d" % offset)])
+            self._stored_offset = offset
+        except OSError as error:
             log.warning(
-                "%s: write failed, so the next start may not detect a truncated metadata log: %s", self.path, problem
+                "%s: write failed, so the next start may not detect a truncated metadata log: %s", self.path, error
             )
 
     def lower(self, offset: int) -> None:
-        if offset < self._recorded:
+        """Lowers the stored offset before the log is truncated to `offset`."""
+        if offset < self._stored_offset:
             self.store(offset)
 
     def close(self) -> None:
         """Closes the file, because the broker is releasing its directory."""
         if self._file is not None:
             self._file.close()
-        self._file, self._recorded = None, -1
+        self._file = None
+        self._stored_offset = -1
 
 
-def _line(digits: bytes) -> bytes:
+def _checksummed_line(digits: bytes) -> bytes:
     return b"%b %08x\n" % (digits, crc32c(digits))

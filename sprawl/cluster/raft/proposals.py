@@ -48,19 +48,19 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.unencodable import UnencodableError
 
-_BATCH_RECORDS: Final = 20_000
-"""A batch takes no further proposal once it holds so many records."""
-_PROPOSAL_BYTES: Final = 16 * 1024 * 1024
+_MAX_BATCH_RECORDS: Final = 20_000
+"""A batch is closed once it has this many records."""
+_MAX_PROPOSAL_BYTES: Final = 16 * 1024 * 1024
 """Limit of one proposal, and the size at which a batch is closed. Followers must fetch a batch in one response."""
 log = logging.getLogger("sprawl.quorum.proposals")
-WAIT_LIMIT_SECONDS: Final = 1.0
-"""Seconds for an answer."""
+REQUEST_TIMEOUT_SECONDS: Final = 1.0
+"""How long to wait for another voter's response."""
 _CHANNEL: Final = "votes"
 
 
 @dataclass(slots=True)
 class _Proposal:
-    """Either `records` or `controls`."""
+    """An atomic change that awaits its commit. It has either `records` or `controls`, never both."""
 
     records: Sequence[MetadataRecord]
     controls: Sequence[Control]
@@ -73,14 +73,16 @@ class _Proposal:
 class ProposalOwner(Protocol):
     """Handles failed writes. Its methods are called in the next iteration of the event loop."""
 
-    def append_rejected(self, problem: ApiError) -> None:
+    def append_rejected(self, error: ApiError) -> None:
         """The log has rejected a batch, for example because the disk is full."""
 
-    def append_failed(self, problem: ApiError) -> None:
+    def append_failed(self, error: ApiError) -> None:
         """A write has raised an unexpected exception, and the proposals are closed."""
 
 
 class Proposals:
+    """The leader's queue of metadata changes, from their proposal until their commit."""
+
     def __init__(self, log: MetadataLog, history: MetadataHistory, clock: Clock, owner: ProposalOwner) -> None:
         self._owner = owner
         self._log = log
@@ -91,6 +93,7 @@ class Proposals:
             ErrorCode.NOT_CONTROLLER, "the metadata quorum has not started yet; try again"
         )
         """The error for new proposals; None while this replica leads. Earlier proposals continue."""
+
         self._unwritten: deque[_Proposal] = deque()
         self._uncommitted: deque[_Proposal] = deque()
         """Proposals that are in the log."""
@@ -115,9 +118,10 @@ class Proposals:
         self._epoch = epoch
         self.refusal = None
         self.proposed = self._history.newest()
-        begun = self.change_quorum(controls)
+
+        first_commit = self.change_quorum(controls)
         self._write()
-        return begun
+        return first_commit
 
     def close(self, refusal: ApiError) -> None:
         """Fails pending proposals after losing leadership.
@@ -125,12 +129,13 @@ class Proposals:
         Only the next leader can tell whether they were committed.
         """
         self.refusal = refusal
-        lost = [*self._uncommitted, *self._unwritten]
+        failed = [*self._uncommitted, *self._unwritten]
         self._uncommitted.clear()
         self._unwritten.clear()
         self.proposed = self._history.image
-        for each in lost:
-            _resolve(each.committed, refusal)
+
+        for proposal in failed:
+            _resolve(proposal.committed, refusal)
 
     # -- proposing ------------------------------------------------------------------------------------------------
 
@@ -147,6 +152,7 @@ class Proposals:
         return self._enqueue((), controls)
 
     def all_committed(self) -> asyncio.Future[MetadataImage]:
+        """Returns a future that completes once all proposals so far are committed."""
         last = next(reversed(self._unwritten or self._uncommitted), None)
         if last is not None:
             return asyncio.shield(last.committed)
@@ -156,16 +162,17 @@ class Proposals:
 
     def _enqueue(self, records: Sequence[MetadataRecord], controls: Sequence[Control]) -> asyncio.Future[MetadataImage]:
         encoded = encode_proposal(records, controls)
-        last = self.proposed.offset + len(records) + len(controls)
-        self.proposed = image_after(self.proposed, records, controls, offset=last, epoch=self._epoch)
+        last_offset = self.proposed.offset + len(records) + len(controls)
+        self.proposed = image_after(self.proposed, records, controls, offset=last_offset, epoch=self._epoch)
+
         committed: asyncio.Future[MetadataImage] = asyncio.get_running_loop().create_future()
         self._proposed_at[committed] = self._clock.monotonic()
-        committed.add_done_callback(self._resolved)
+        committed.add_done_callback(self._on_resolved)
         self._unwritten.append(_Proposal(records, controls, encoded, self.proposed, committed))
         self.write_soon()
         return asyncio.shield(committed)  # it is committed even if its proposer gives up
 
-    def _resolved(self, committed: asyncio.Future[MetadataImage]) -> None:
+    def _on_resolved(self, committed: asyncio.Future[MetadataImage]) -> None:
         del self._proposed_at[committed]
         if not committed.cancelled():
             committed.exception()  # the proposer may have left before the leadership ended, which is not an error
@@ -183,11 +190,12 @@ class Proposals:
         self._write_scheduled = False
         if not self._unwritten or self._log.durable_offset != self._log.end_offset:
             return
+
         try:
             self._append(self._next_batch())
-        except ApiError as problem:
-            self.rejected(self._log.end_offset, problem)
-            asyncio.get_running_loop().call_soon(self._owner.append_rejected, problem)
+        except ApiError as error:
+            self.rejected(self._log.end_offset, error)
+            asyncio.get_running_loop().call_soon(self._owner.append_rejected, error)
         except Exception as bug:
             log.exception("metadata log: a write failed unexpectedly, so the controller resigns; please report this")
             message = f"the controller failed to write a change ({bug!r}): check whether it took effect, then retry"
@@ -197,41 +205,49 @@ class Proposals:
 
     def _next_batch(self) -> list[_Proposal]:
         """Returns the first unwritten proposals without dequeuing them. Control records get their own batch."""
-        taken: list[_Proposal] = []
-        count = size = 0
+        proposals: list[_Proposal] = []
+        count = 0
+        size = 0
         for proposal in self._unwritten:
-            if taken and (taken[0].controls or proposal.controls or count >= _BATCH_RECORDS or size >= _PROPOSAL_BYTES):
+            is_full = count >= _MAX_BATCH_RECORDS or size >= _MAX_PROPOSAL_BYTES
+            if proposals and (proposals[0].controls or proposal.controls or is_full):
                 break
-            taken.append(proposal)
+            proposals.append(proposal)
             count += len(proposal.encoded)
             size += _size_of(proposal.encoded)
-        return taken
+        return proposals
 
-    def _append(self, taken: Sequence[_Proposal]) -> None:
-        """Raises `ApiError` if nothing was appended."""
-        base, now_ms, image = self._history.end_offset, self._clock.wall_ms(), taken[-1].image
-        encoded = [record for proposal in taken for record in proposal.encoded]
-        assert base == self._log.end_offset == image.offset + 1 - len(encoded), "log, history and proposals agree"
-        records = [record for proposal in taken for record in proposal.records]
-        batch = MetadataBatch(base, image.offset, self._epoch, now_ms, records, list(taken[0].controls))
+    def _append(self, proposals: Sequence[_Proposal]) -> None:
+        """Appends the proposals as one batch. Raises `ApiError` if nothing was appended."""
+        base_offset = self._history.end_offset
+        now_ms = self._clock.wall_ms()
+        image = proposals[-1].image
+        encoded = [record for proposal in proposals for record in proposal.encoded]
+        assert base_offset == self._log.end_offset == image.offset + 1 - len(encoded), (
+            "log, history and proposals agree"
+        )
+
+        records = [record for proposal in proposals for record in proposal.records]
+        batch = MetadataBatch(base_offset, image.offset, self._epoch, now_ms, records, list(proposals[0].controls))
         try:
-            self._log.append(encoded_batch(encoded, base, self._epoch, now_ms, control=not records), self._epoch)
+            self._log.append(encoded_batch(encoded, base_offset, self._epoch, now_ms, control=not records), self._epoch)
         finally:
             if self._log.end_offset > batch.last_offset:  # an unexpected exception may follow the append
                 self._history.take(batch, image)
-                self._uncommitted += [self._unwritten.popleft() for _ in taken]
+                self._uncommitted += [self._unwritten.popleft() for _ in proposals]
 
-    def rejected(self, first_offset: int, problem: ApiError) -> None:
+    def rejected(self, first_offset: int, error: ApiError) -> None:
         """Fails the proposals from `first_offset` onward, and all that built on them. Their proposers may retry."""
-        lost = [each for each in self._uncommitted if each.image.offset >= first_offset]
-        for _ in lost:
+        failed = [proposal for proposal in self._uncommitted if proposal.image.offset >= first_offset]
+        for _ in failed:
             self._uncommitted.pop()
-        lost += self._unwritten
+        failed += self._unwritten
         self._unwritten.clear()
+
         self._history.truncate(max(first_offset, self._history.image.offset + 1))
         self.proposed = self._history.newest()
-        for each in lost:
-            _resolve(each.committed, problem)
+        for proposal in failed:
+            _resolve(proposal.committed, error)
 
     # -- committing ---------------------------------------------------------------------------------------------------
 
@@ -244,10 +260,10 @@ class Proposals:
 
 
 def encode_proposal(records: Sequence[MetadataRecord], controls: Sequence[Control] = ()) -> list[EncodedRecord]:
-    """Raises `UnencodableError`."""
+    """Encodes a proposal's records, and checks their total size. Raises `UnencodableError`."""
     encoded = [*((None, encode(record)) for record in records), *map(encode_control, controls)]
-    if (size := _size_of(encoded)) > _PROPOSAL_BYTES:
-        raise UnencodableError(f"it has {size:,} bytes, and the limit is {_PROPOSAL_BYTES:,}; split the request")
+    if (size := _size_of(encoded)) > _MAX_PROPOSAL_BYTES:
+        raise UnencodableError(f"it has {size:,} bytes, and the limit is {_MAX_PROPOSAL_BYTES:,}; split the request")
     return encoded
 
 
@@ -272,63 +288,63 @@ class LeaderTerm:
     everything that earlier leaders committed.
     """
 
-    def __init__(self, replica: QuorumReplica, proposals: Proposals, founding: Sequence[MetadataRecord]) -> None:
-        """`founding` has the initial records of a new cluster."""
-        self._founding = founding
+    def __init__(self, replica: QuorumReplica, proposals: Proposals, initial_records: Sequence[MetadataRecord]) -> None:
+        """Creates the term. `initial_records` are proposed only in a new cluster."""
+        self._initial_records = initial_records
         self._replica = replica
         self._proposals = proposals
         self.in_charge = False
-        """True while this node is the active controller, and has committed everything that it found."""
-        self._told: list[Callable[[bool], None]] = []
+        """True while this broker is the active controller and has committed the log that it inherited."""
+        self._subscribers: list[Callable[[bool], None]] = []
 
     def subscribe(self, callback: Callable[[bool], None]) -> None:
-        """Calls back with True once this broker is in charge, possibly immediately, and with False when the
-        term ends.
-        """
-        self._told.append(callback)
+        """Calls back with True once this broker is in charge, possibly immediately, and with False when that ends."""
+        self._subscribers.append(callback)
         if self.in_charge:
             callback(True)
 
     def begin(self, lead: Lead) -> asyncio.Future[MetadataImage]:
         """Starts appending the epoch's first records, and completes once they are committed."""
         log.info("the broker is now the leader of the metadata quorum in epoch %d", lead.epoch)
-        is_new, voters = self._replica.log.end_offset == 0, self._replica.history.voters
+        is_new = self._replica.log.end_offset == 0
+        voters = self._replica.history.voters
         controls: list[Control] = [
-            # Kafka reads version 0 of this message and no other; the voters' directory ids stand in the voters record.
+            # Kafka reads only version 0 of this message. The voters' directory IDs are in the voters record.
             LeaderChangeMessage(
                 leader_id=self._replica.me.node_id,
-                voters=[Voter(voter_id=each) for each in voters.ids],
-                granting_voters=[Voter(voter_id=each) for each in lead.granted_by],
+                voters=[Voter(voter_id=node_id) for node_id in voters.ids],
+                granting_voters=[Voter(voter_id=node_id) for node_id in lead.granted_by],
             )
         ]
         if not is_new:
             return self._proposals.open(lead.epoch, controls)
-        self._proposals.open(
-            lead.epoch, [*controls, KRaftVersionRecord(k_raft_version=KRAFT_VERSION), voters.to_record()]
-        )
-        return self._proposals.propose(self._founding)
 
-    async def take_charge(self, begun: asyncio.Future[MetadataImage], epoch: int) -> bool:
-        """Prepares the term once the epoch has `begun`. Returns False if the epoch ends first."""
+        bootstrap_controls = [*controls, KRaftVersionRecord(k_raft_version=KRAFT_VERSION), voters.to_record()]
+        self._proposals.open(lead.epoch, bootstrap_controls)
+        return self._proposals.propose(self._initial_records)
+
+    async def take_charge(self, first_commit: asyncio.Future[MetadataImage], epoch: int) -> bool:
+        """Waits for the epoch's first commit, and notifies the subscribers. Returns False if the epoch ends first."""
         try:
-            await begun
-        except ApiError as problem:
-            reason = f"the epoch could not begin: {problem}"
+            await first_commit
+        except ApiError as error:
+            reason = f"the epoch could not begin: {error}"
             if self._leads(epoch):
                 self._replica.decide(lambda raft, now: raft.resign(reason, now))
             return False
+
         if not self._leads(epoch):
             return False
-        self.tell(True)
+        self.notify(True)
         return True
 
     def _leads(self, epoch: int) -> bool:
         return self._replica.leading and self._replica.raft.epoch == epoch
 
-    def tell(self, in_charge: bool) -> None:
+    def notify(self, in_charge: bool) -> None:
         self.in_charge = in_charge
-        for tell in self._told:
-            tell(in_charge)
+        for subscriber in self._subscribers:
+            subscriber(in_charge)
 
 
 class VoteRequests:
@@ -344,44 +360,50 @@ class VoteRequests:
         self._peers = peers
         self._my_address = my_address
 
-    async def ask(self, asked: AskForVote) -> None:
+    async def request_vote(self, vote: AskForVote) -> None:
         replica = self._replica
-        request = requests.vote_request(replica.cluster_id, replica.me, asked)
+        request = requests.vote_request(replica.cluster_id, replica.me, vote)
         try:
-            if not asked.pre_vote:
+            if not vote.pre_vote:
                 await replica.until_stored()
             response = await self._peers.request(
-                asked.voter.node_id, request, expect=VoteResponse, timeout=WAIT_LIMIT_SECONDS, channel=_CHANNEL
+                vote.voter.node_id, request, expect=VoteResponse, timeout=REQUEST_TIMEOUT_SECONDS, channel=_CHANNEL
             )
             answer = requests.vote_answer(response)
-        except (ApiError, ClientError, ValueError) as problem:
-            log.debug("metadata quorum: voter %s did not respond to a vote request: %s", asked.voter, problem)
+        except (ApiError, ClientError, ValueError) as error:
+            log.debug("metadata quorum: voter %s did not respond to a vote request: %s", vote.voter, error)
             return
-        await replica.mended.wait()
-        if answer is not None:
-            replica.decide(lambda raft, now: raft.vote_answered(asked.voter, asked, answer, now))
 
-    async def announce(self, to: Announce) -> None:
+        await replica.log_ready.wait()
+        if answer is not None:
+            replica.decide(lambda raft, now: raft.vote_answered(vote.voter, vote, answer, now))
+
+    async def announce(self, announcement: Announce) -> None:
         replica = self._replica
-        request = requests.begin_epoch_request(replica.cluster_id, replica.me, to, self._my_address())
+        request = requests.begin_epoch_request(replica.cluster_id, replica.me, announcement, self._my_address())
         try:
             response = await self._peers.request(
-                to.voter.node_id, request, expect=BeginQuorumEpochResponse, timeout=WAIT_LIMIT_SECONDS, channel=_CHANNEL
+                announcement.voter.node_id,
+                request,
+                expect=BeginQuorumEpochResponse,
+                timeout=REQUEST_TIMEOUT_SECONDS,
+                channel=_CHANNEL,
             )
-        except ClientError as problem:
-            log.debug("metadata quorum: cannot announce the new leader to %s: %s", to.voter, problem)
+        except ClientError as error:
+            log.debug("metadata quorum: cannot announce the new leader to %s: %s", announcement.voter, error)
             return
-        if response.topics and response.topics[0].partitions:
-            known = response.topics[0].partitions[0]
-            replica.decide(lambda raft, now: raft.epoch_seen(known.leader_epoch, known.leader_id, now))
 
-    async def give_up(self, epoch: int, successors: Sequence[ReplicaKey]) -> None:
+        if response.topics and response.topics[0].partitions:
+            partition = response.topics[0].partitions[0]
+            replica.decide(lambda raft, now: raft.epoch_seen(partition.leader_epoch, partition.leader_id, now))
+
+    async def end_epoch(self, epoch: int, successors: Sequence[ReplicaKey]) -> None:
         """Announces the end of `epoch` to the successors, whose order determines who stands for election first."""
         request = requests.end_epoch_request(self._replica.cluster_id, self._replica.me, epoch, list(successors))
-        told = (
+        pending = (
             self._peers.request(
-                key.node_id, request, expect=EndQuorumEpochResponse, timeout=WAIT_LIMIT_SECONDS, channel=_CHANNEL
+                key.node_id, request, expect=EndQuorumEpochResponse, timeout=REQUEST_TIMEOUT_SECONDS, channel=_CHANNEL
             )
             for key in successors
         )
-        await asyncio.gather(*told, return_exceptions=True)
+        await asyncio.gather(*pending, return_exceptions=True)

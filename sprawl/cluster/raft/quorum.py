@@ -34,9 +34,9 @@ from sprawl.cluster.raft.decisions import Announce, AskForVote, CommittedUpTo, E
 from sprawl.cluster.raft.following import Follower
 from sprawl.cluster.raft.history import MetadataHistory, Step
 from sprawl.cluster.raft.metadata_log import MetadataLog
-from sprawl.cluster.raft.proposals import WAIT_LIMIT_SECONDS, LeaderTerm, Proposals, VoteRequests
+from sprawl.cluster.raft.proposals import REQUEST_TIMEOUT_SECONDS, LeaderTerm, Proposals, VoteRequests
 from sprawl.cluster.raft.raft import Raft, RaftTimeouts
-from sprawl.cluster.raft.replica import QuorumReplica, SnapshotPolicy, Snapshotting, restore
+from sprawl.cluster.raft.replica import QuorumReplica, SnapshotPolicy, Snapshotter, restore
 from sprawl.cluster.raft.serving import QuorumDescription, QuorumService, describe
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import uuid_of
@@ -44,7 +44,10 @@ from sprawl_protocol.identifiers import uuid_of
 log = logging.getLogger("sprawl.quorum.quorum")
 Subscriber = Callable[[MetadataImage, MetadataImage], None]
 STALL_SECONDS: Final = 10
-"""A commit takes milliseconds, and a leader without a majority steps down within five seconds."""
+"""The commit delay from which a controller counts as stalled.
+
+A commit takes milliseconds, and a leader without a majority steps down within five seconds.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +57,10 @@ class QuorumDependencies:
     my_address: Callable[[], Address | None]
     rng: random.Random
     joining: bool
-    """True if a cluster exists, or another node founds one. A node with an empty log then waits for a leader."""
+    """True if the cluster exists or another broker bootstraps it.
+
+    A broker with an empty log then waits for a leader.
+    """
 
 
 class MetadataQuorum:
@@ -68,34 +74,43 @@ class MetadataQuorum:
         dependencies: QuorumDependencies,
         founding: Sequence[MetadataRecord] = (),
     ) -> None:
-        """A new cluster starts with its features and the `founding` records."""
+        """Creates this broker's member of the quorum.
+
+        A new cluster starts with its features and the `founding` records.
+        """
         self.me = ReplicaKey(identity.node_id, uuid_of(identity.directory_id))
         self.node_id = identity.node_id
         self._log = metadata_log
         self._state = state
         self._clock = clock
         self._dependencies = dependencies
+
         self._history = MetadataHistory(identity.cluster_id)
         self._replica = QuorumReplica(
-            identity.cluster_id, self.me, metadata_log, self._history, state, clock, self._act, self._fail
+            identity.cluster_id, self.me, metadata_log, self._history, state, clock, self._execute_effect, self._fail
         )
         self._proposals = Proposals(metadata_log, self._history, clock, self)
+
         levels = state.get(INITIAL_KEY, INITIAL)
         features = [FeatureLevelRecord(name=name, feature_level=level) for name, level in levels.items() if level]
         self._term = LeaderTerm(self._replica, self._proposals, [*features, *founding])
-        peers, addresses, my_address = dependencies.peers, dependencies.addresses, dependencies.my_address
+
+        peers = dependencies.peers
+        addresses = dependencies.addresses
+        my_address = dependencies.my_address
         self.service = QuorumService(self._replica, addresses, my_address)
         self._follower = Follower(
-            self._replica, peers, addresses, self.other_nodes, self._snapshot_installed, self._heard
+            self._replica, peers, addresses, self.other_nodes, self._snapshot_installed, self._on_high_watermark
         )
         self._votes = VoteRequests(self._replica, peers, my_address)
-        self._snapshots = Snapshotting(metadata_log, self._history, clock, policy)
+        self._snapshots = Snapshotter(metadata_log, self._history, clock, policy)
+
         self._subscribers: list[Subscriber] = []
-        self._witnesses: list[Callable[[Step], None]] = []
-        self._awaited: list[tuple[Callable[[MetadataImage], bool], asyncio.Future[MetadataImage]]] = []
+        self._batch_listeners: list[Callable[[Step], None]] = []
+        self._waiters: list[tuple[Callable[[MetadataImage], bool], asyncio.Future[MetadataImage]]] = []
         self._failure: asyncio.Future[str] | None = None
         self._caught_up = asyncio.Event()
-        self._leads = asyncio.Event()
+        self._leading = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
         self._stopping = False
 
@@ -136,7 +151,7 @@ class MetadataQuorum:
 
     async def until_leading(self) -> None:
         """Returns once `leading` is true."""
-        await self._leads.wait()
+        await self._leading.wait()
 
     @property
     def in_charge(self) -> bool:
@@ -144,22 +159,22 @@ class MetadataQuorum:
         return self._term.in_charge
 
     def check_in_charge(self) -> None:
-        """Raises `ApiError`."""
+        """Checks that this broker is the active controller. Raises `ApiError` with NOT_CONTROLLER otherwise."""
         if not self.in_charge:
             raise ApiError(ErrorCode.NOT_CONTROLLER, "This broker is not the controller.")
 
     def check_controller_lease(self) -> None:
         """Like `check_in_charge`, but also raises if another broker may have taken over, as after a process pause."""
-        is_sure = not self._replica.started or self._replica.decide(Raft.has_leader_lease)
+        has_lease = not self._replica.started or self._replica.decide(Raft.has_leader_lease)
         self.check_in_charge()
-        if not is_sure:
+        if not has_lease:
             raise ApiError(ErrorCode.NOT_CONTROLLER, "Another broker may be the controller now: retry.")
 
     @property
     def image_current_at(self) -> float:
         """The latest time at which `image` had all committed records, by the event loop's clock."""
-        is_sure = self.in_charge and self._replica.raft.has_leader_lease(self._replica.clock.monotonic())
-        return asyncio.get_running_loop().time() if is_sure else self._follower.image_current_at
+        has_lease = self.in_charge and self._replica.raft.has_leader_lease(self._replica.clock.monotonic())
+        return asyncio.get_running_loop().time() if has_lease else self._follower.image_current_at
 
     @property
     def leader_id(self) -> int:
@@ -187,6 +202,7 @@ class MetadataQuorum:
 
     @property
     def voters_settled(self) -> bool:
+        """True if no change of the voters is waiting to be committed."""
         return self._history.voters == self._history.committed_voters
 
     def subscribe(self, callback: Subscriber) -> None:
@@ -195,15 +211,15 @@ class MetadataQuorum:
 
     def witness(self, callback: Callable[[Step], None]) -> None:
         """Calls back for each batch committed from now on, before the subscribers are notified of them all."""
-        self._witnesses.append(callback)
+        self._batch_listeners.append(callback)
 
-    async def until(self, holds: Callable[[MetadataImage], bool]) -> MetadataImage:
-        """Returns the first committed image for which `holds` is true."""
-        if holds(self.image):
+    async def until(self, predicate: Callable[[MetadataImage], bool]) -> MetadataImage:
+        """Returns the first committed image for which `predicate` is true."""
+        if predicate(self.image):
             return self.image
-        reached: asyncio.Future[MetadataImage] = asyncio.get_running_loop().create_future()
-        self._awaited.append((holds, reached))
-        return await reached
+        future: asyncio.Future[MetadataImage] = asyncio.get_running_loop().create_future()
+        self._waiters.append((predicate, future))
+        return await future
 
     def on_leadership(self, callback: Callable[[bool], None]) -> None:
         """Calls back with True once this broker leads and has committed its whole log, and False when it steps down."""
@@ -221,6 +237,7 @@ class MetadataQuorum:
         founders = Voters({} if dependencies.joining else {self.me: dependencies.my_address()})
         state, replayed = await restore(self._log, self._state, self._history, self.me, founders)
         self._snapshots.started(replayed)
+
         self._log.follow(self._log_advanced, self._log_rejected)
         self._replica.start(state, RaftTimeouts(), dependencies.rng.random)
         self._spawn(self._follow(), "follow the metadata quorum")
@@ -243,43 +260,47 @@ class MetadataQuorum:
         self._stopping = True
         if self._replica.leading:
             await self._hand_over()
-        self._proposals.close(_refused("this broker is shutting down"))
+
+        self._proposals.close(_not_controller("this broker is shutting down"))
         self._replica.stop()
-        self.service.news()
+        self.service.wake_fetches()
         await cancel_all(self._tasks)
-        await self._snapshots.settled()
+
+        await self._snapshots.until_idle()
         if self._failure is not None and not self._failure.done():
             await self._snapshots.write_at_stop()
             self._failure.cancel()
 
     async def _hand_over(self) -> None:
-        last = self._proposals.all_committed()
-        self._proposals.refusal = _refused("this broker is shutting down")
+        pending = self._proposals.all_committed()
+        self._proposals.refusal = _not_controller("this broker is shutting down")
         try:
-            async with asyncio.timeout(WAIT_LIMIT_SECONDS):
-                await asyncio.gather(last, return_exceptions=True)
+            async with asyncio.timeout(REQUEST_TIMEOUT_SECONDS):
+                await asyncio.gather(pending, return_exceptions=True)
         except TimeoutError:
             log.warning("stopping without a majority of voters: the latest metadata changes may be lost")
-        await self.give_way("this broker is shutting down")
 
-    async def give_way(self, reason: str) -> None:
+        await self.transfer_leadership("this broker is shutting down")
+
+    async def transfer_leadership(self, reason: str) -> None:
         """Resigns if there is another voter. This broker may be elected again."""
         if self._replica.leading and self._replica.raft.successors():
             await self._resign(reason)
 
-    def spare_disk(self, spares: bool) -> None:
+    def set_slow_disk(self, is_slow: bool) -> None:
         """Sets whether this broker's disk is slow.
 
         If so, it follows the metadata without waiting for the disk, and lets other voters stand for election first.
         """
-        self._replica.raft.spares_disk = spares
+        self._replica.raft.has_slow_disk = is_slow
 
     def _resign(self, reason: str) -> Coroutine[Any, Any, None]:
         """Steps down immediately. Returns a coroutine that notifies the other voters, which saves them a timeout."""
         raft = self._replica.raft
-        epoch, successors = raft.epoch, raft.successors()
+        epoch = raft.epoch
+        successors = raft.successors()
         self._replica.decide(lambda raft, now: raft.resign(reason, now))
-        return self._votes.give_up(epoch, successors)
+        return self._votes.end_epoch(epoch, successors)
 
     async def failed(self) -> str:
         """Returns the reason once this broker can no longer follow the metadata, and must stop."""
@@ -312,6 +333,7 @@ class MetadataQuorum:
             raise self._proposals.refusal
         if not self.voters_settled or raft.high_watermark <= raft.epoch_start:
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "The quorum is already changing its voters: retry.")
+
         assert len(voters.keys ^ self.voters.keys) <= 1, "voters change one at a time"
         await self._proposals.change_quorum([voters.to_record()])
 
@@ -325,58 +347,61 @@ class MetadataQuorum:
 
     # Effects of the state machine
 
-    def _act(self, effect: Effect) -> None:
+    def _execute_effect(self, effect: Effect) -> None:
         match effect:
             case Lead():
-                self._leads.set()
+                self._leading.set()
                 self._spawn(self._take_charge(self._term.begin(effect), effect.epoch), "begin an epoch")
             case StopLeading():
                 self._stop_leading(effect)
             case Follow():
-                self._follow_changed(effect)
+                self._on_leader_change(effect)
             case AskForVote():
-                self._spawn(self._votes.ask(effect), "ask for a vote")
+                self._spawn(self._votes.request_vote(effect), "ask for a vote")
             case Announce():
                 self._spawn(self._votes.announce(effect), "announce an epoch")
             case CommittedUpTo():
                 self._commit(effect.high_watermark)
 
-    async def _take_charge(self, begun: asyncio.Future[MetadataImage], epoch: int) -> None:
-        if await self._term.take_charge(begun, epoch):
+    async def _take_charge(self, first_commit: asyncio.Future[MetadataImage], epoch: int) -> None:
+        if await self._term.take_charge(first_commit, epoch):
             self._caught_up.set()
 
     def _stop_leading(self, stop: StopLeading) -> None:
         log.info("the broker is no longer the leader of the metadata quorum: %s", stop.reason)
-        self._leads.clear()
-        self._proposals.close(_refused(f"broker {self.node_id} no longer leads the metadata quorum: {stop.reason}"))
-        self._term.tell(False)
-        self.service.news()
+        self._leading.clear()
+        self._proposals.close(
+            _not_controller(f"broker {self.node_id} no longer leads the metadata quorum: {stop.reason}")
+        )
+        self._term.notify(False)
+        self.service.wake_fetches()
 
-    def _follow_changed(self, follow: Follow) -> None:
-        why = "the metadata quorum currently has no leader: retry"
+    def _on_leader_change(self, follow: Follow) -> None:
+        reason = "the metadata quorum currently has no leader: retry"
         if follow.leader_id != NOBODY:
-            why = f"broker {follow.leader_id} is the controller"
+            reason = f"broker {follow.leader_id} is the controller"
             log.info("broker %d leads the metadata quorum in epoch %d", follow.leader_id, follow.epoch)
+
         if not self._replica.leading:
-            self._proposals.refusal = _refused(why)
+            self._proposals.refusal = _not_controller(reason)
         self._follower.leader_changed()
-        self.service.news()
+        self.service.wake_fetches()
 
     async def _follow(self) -> None:
         try:
             await self._follower.run()
-        except (UnreadableRecordError, ApiError, OSError) as problem:
-            self._fail(f"the broker cannot replicate the metadata log: {problem}")
-        except Exception as problem:
+        except (UnreadableRecordError, ApiError, OSError) as error:
+            self._fail(f"the broker cannot replicate the metadata log: {error}")
+        except Exception as error:
             log.exception("metadata replication failed; this is a bug")
-            self._fail(f"the broker cannot replicate the metadata log: {problem!r}")
+            self._fail(f"the broker cannot replicate the metadata log: {error!r}")
 
     def other_nodes(self) -> list[int]:
         """Returns the brokers that may know the leader."""
-        told = self._dependencies.addresses.reported
-        return sorted({*self.voters.ids, *self.image.brokers, *told} - {self.node_id})
+        reported = self._dependencies.addresses.reported
+        return sorted({*self.voters.ids, *self.image.brokers, *reported} - {self.node_id})
 
-    def _heard(self, high_watermark: int) -> None:
+    def _on_high_watermark(self, high_watermark: int) -> None:
         """Records the high watermark from a leader's response."""
         if 0 < high_watermark <= self._replica.raft.high_watermark:
             self._caught_up.set()
@@ -388,75 +413,80 @@ class MetadataQuorum:
             return
         self._replica.decide(lambda raft, now: raft.advance())
         self._proposals.write_soon()
-        self.service.news()
+        self.service.wake_fetches()
 
-    def _log_rejected(self, first_offset: int, problem: ApiError) -> None:
+    def _log_rejected(self, first_offset: int, error: ApiError) -> None:
         """Handles a failed append, after which nothing from `first_offset` onward is in the log."""
-        self._proposals.rejected(first_offset, problem)
-        self.append_rejected(problem)
+        self._proposals.rejected(first_offset, error)
+        self.append_rejected(error)
 
-    def append_rejected(self, problem: ApiError) -> None:
+    def append_rejected(self, error: ApiError) -> None:
         """Resigns if another voter may have disk space, because this controller could not even fence dead brokers."""
         if not self._check_failure() and len(self.voters) > 1:
-            self._resign_after(problem)
+            self._resign_after(error)
 
-    def append_failed(self, problem: ApiError) -> None:
+    def append_failed(self, error: ApiError) -> None:
         """Resigns, even as the only voter, so that the next term starts from the log without the failed proposals."""
         if self._log.end_offset != self._history.end_offset:
-            self._fail(f"the metadata in memory no longer matches the log; restart the broker: {problem.message}")
+            self._fail(f"the metadata in memory no longer matches the log; restart the broker: {error.message}")
         elif not self._check_failure():
-            self._resign_after(problem)
+            self._resign_after(error)
 
-    def _resign_after(self, problem: ApiError) -> None:
+    def _resign_after(self, error: ApiError) -> None:
         if self._replica.leading:
             with contextlib.suppress(OSError):  # the replica has reported it, and this node fails
-                self._spawn(self._resign(f"it cannot append records: {problem}"), "hand over the quorum's lead")
+                self._spawn(self._resign(f"it cannot append records: {error}"), "hand over the quorum's lead")
 
     def _commit(self, high_watermark: int) -> None:
-        before, after = self._history.image, self._history.commit(high_watermark, self._tell_witnesses)
+        before = self._history.image
+        after = self._history.commit(high_watermark, self._notify_batch_listeners)
         self._replica.observe_voters(self._history.committed_voters)
         if after is not before:
             self._snapshots.committed()
             if self._log.durable_offset > 0:
                 self._replica.mark_begun()
-            self._tell(before, after)
-        self.service.news()
+            self._publish(before, after)
+
+        self.service.wake_fetches()
         self._snapshots.write_if_due()
         if self._replica.leading and self.voters_settled and self.me not in self.voters and len(self.voters):
             self._spawn(self._resign("this broker is no longer a voter"), "hand over the quorum's lead")
 
-    def _tell_witnesses(self, step: Step) -> None:
-        """Notifies the witnesses. Errors are only logged, because one bug would stop every broker at the same batch."""
-        for callback in self._witnesses:
+    def _notify_batch_listeners(self, step: Step) -> None:
+        """Notifies the listeners. Errors are only logged, because one bug would stop every broker at the same batch."""
+        for callback in self._batch_listeners:
             try:
                 callback(step)
             except Exception:
                 offset = step.batch.last_offset
                 log.exception("metadata: an observer failed at offset %d and missed the change; this is a bug", offset)
 
-    def _tell(self, before: MetadataImage, after: MetadataImage) -> None:
+    def _publish(self, before: MetadataImage, after: MetadataImage) -> None:
         """Notifies the subscribers. An error fails the broker, because that component would stay stale forever."""
-        broken = ""
+        failure = ""
         for subscriber in self._subscribers:
             try:
                 subscriber(before, after)
-            except Exception as problem:
+            except Exception as error:
                 log.exception("metadata: a subscriber failed; this is a bug")
-                broken = f"a component of the broker cannot apply the metadata: {problem}"
+                failure = f"a component of the broker cannot apply the metadata: {error}"
+
         self._proposals.committed(after.offset + 1)
-        for holds, reached in self._awaited:
-            if not reached.done() and holds(after):
-                reached.set_result(after)
-        self._awaited = [each for each in self._awaited if not each[1].done()]
-        if broken:
-            self._fail(broken)
+        for predicate, future in self._waiters:
+            if not future.done() and predicate(after):
+                future.set_result(after)
+        self._waiters = [waiter for waiter in self._waiters if not waiter[1].done()]
+
+        if failure:
+            self._fail(failure)
 
     def _snapshot_installed(self, snapshot: Snapshot) -> None:
-        before, after = MetadataImage(self._replica.cluster_id), self._history.image
+        before = MetadataImage(self._replica.cluster_id)
+        after = self._history.image
         self._snapshots.installed()
         self._replica.mark_begun()
         self._replica.observe_voters(self._history.committed_voters)
-        self._tell(before, after)
+        self._publish(before, after)
 
     def _check_failure(self) -> bool:
         reason = self._log.failure
@@ -473,12 +503,12 @@ class MetadataQuorum:
         self._replica.stop()
         self._failure.set_result(reason)
 
-    # Telling
+    # Reporting
 
     def describe(self) -> QuorumDescription:
         """Describes the quorum. Only the leader has the offsets of other replicas."""
         return describe(self._replica.raft, self.voters, self._log.end_offset, self._clock)
 
 
-def _refused(why: str) -> ApiError:
-    return ApiError(ErrorCode.NOT_CONTROLLER, why)
+def _not_controller(reason: str) -> ApiError:
+    return ApiError(ErrorCode.NOT_CONTROLLER, reason)

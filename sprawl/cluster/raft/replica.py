@@ -2,8 +2,8 @@
 
 `decide` passes one event to the state machine and executes its effects in order, so that a vote is on disk before any
 other broker hears of it. This module never waits; `MetadataQuorum` starts all asynchronous work, such as requests to
-other voters. While the log is being truncated or replaced by a snapshot (`mended`), no timer runs that could make this
-replica the leader.
+other voters. While the log is being truncated or replaced by a snapshot, `log_ready` is clear, and no timer runs that
+could make this replica the leader.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from sprawl.base.runtime import Clock, SmallState
 from sprawl.cluster.metadata.features import check_features
 from sprawl.cluster.metadata.snapshots import Snapshot
 from sprawl.cluster.metadata.voters import NOBODY, QuorumState, ReplicaKey, Voters, keep, state_in
-from sprawl.cluster.raft.decisions import Effect, Keep
+from sprawl.cluster.raft.decisions import Effect, Persist
 from sprawl.cluster.raft.history import MetadataHistory
 from sprawl.cluster.raft.metadata_log import DamagedMetadataError, LoadedMetadata, MetadataLog, MetadataLogError
 from sprawl.cluster.raft.raft import Raft, RaftTimeouts, Role
@@ -37,26 +37,31 @@ class QuorumReplica:
         history: MetadataHistory,
         state: SmallState,
         clock: Clock,
-        act: Callable[[Effect], None],
+        execute_effect: Callable[[Effect], None],
         fail: Callable[[str], None],
     ) -> None:
-        """`act` executes all effects except `Keep`. `fail` receives the reason for a fatal error."""
+        """Creates the replica.
+
+        `execute_effect` executes all effects except `Persist`. `fail` receives the reason for a fatal error.
+        """
         self.cluster_id = cluster_id
         self.me = me
         self.log = log
         self.history = history
         self.clock = clock
-        self.mended = asyncio.Event()
-        self.mended.set()
+        self.log_ready = asyncio.Event()
+        """Clear while the follower is syncing, truncating or replacing the log."""
+        self.log_ready.set()
+
         self._state = state
-        self._act = act
+        self._execute_effect = execute_effect
         self._fail = fail
         self._raft: Raft | None = None
         self.timeouts = RaftTimeouts()
-        self._decided_at = 0.0
+        self._last_event_at = 0.0
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
-        """Time of the timer, because handles of uvloop do not always know it."""
+        """The timer's deadline, which uvloop's handles do not always report."""
         self._stopped = False
 
     @property
@@ -73,9 +78,10 @@ class QuorumReplica:
         return self._raft is not None and self._raft.role is Role.LEADER
 
     def start(self, state: QuorumState, timeouts: RaftTimeouts, jitter: Callable[[], float]) -> None:
-        self.timeouts, self._decided_at = timeouts, self.clock.monotonic()
-        self._raft = Raft(self.me, state, self.log, lambda: self.history.voters, timeouts, jitter, self._decided_at)
-        self._carry_out()
+        self.timeouts = timeouts
+        self._last_event_at = self.clock.monotonic()
+        self._raft = Raft(self.me, state, self.log, lambda: self.history.voters, timeouts, jitter, self._last_event_at)
+        self._run_effects()
 
     def stop(self) -> None:
         self._stopped = True
@@ -87,48 +93,52 @@ class QuorumReplica:
 
         A new vote is durable only after `until_stored`. Raises `OSError` if the broker has failed to store it.
         """
-        raft, now = self.raft, self.clock.monotonic()
-        slept, self._decided_at = now - self._decided_at, now
-        raft.slept(slept, now)
-        answer = event(raft, now)
-        self._carry_out()
-        return answer
+        raft = self.raft
+        now = self.clock.monotonic()
+        elapsed = now - self._last_event_at
+        self._last_event_at = now
+        raft.check_process_pause(elapsed, now)
+
+        result = event(raft, now)
+        self._run_effects()
+        return result
 
     async def until_stored(self) -> None:
         """Waits until the epoch and vote are durable, which must precede sending the vote. Raises `ApiError`."""
         try:
             await self._state.until_stored()
-        except OSError as problem:
-            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, str(problem)) from None
+        except OSError as error:
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)) from None
 
     def mark_begun(self) -> None:
         """Records that the log has held a committed record, so that an empty log now means a lost log."""
         raft = self.raft
         if not raft.state.begun:
             raft.state = replace(raft.state, begun=True)
-            self._keep(raft.state)
+            self._persist(raft.state)
 
     def observe_voters(self, voters: Voters) -> None:
-        raft, others_vote = self.raft, bool(voters.keys - {self.me})
+        raft = self.raft
+        others_vote = bool(voters.keys - {self.me})
         if len(voters) and raft.state.others_vote != others_vote:
             raft.state = replace(raft.state, others_vote=others_vote)
-            self._keep(raft.state)
+            self._persist(raft.state)
 
-    def _carry_out(self) -> None:
+    def _run_effects(self) -> None:
         while effects := self.raft.take_effects():
             for effect in effects:
-                if isinstance(effect, Keep):
-                    self._keep(effect.state)
+                if isinstance(effect, Persist):
+                    self._persist(effect.state)
                 else:
-                    self._act(effect)
+                    self._execute_effect(effect)
         self._set_timer()
 
-    def _keep(self, state: QuorumState) -> None:
+    def _persist(self, state: QuorumState) -> None:
         try:
             keep(self._state, state)
-        except OSError as problem:
+        except OSError as error:
             self._stopped = True
-            self._fail(f"cannot store the quorum's epoch and vote: {problem}")
+            self._fail(f"cannot store the quorum's epoch and vote: {error}")
             raise
 
     def _set_timer(self) -> None:
@@ -149,17 +159,18 @@ class QuorumReplica:
         self._timer = None
         if self._stopped:
             return
-        if not self.mended.is_set():
+        if not self.log_ready.is_set():
             self._tick_at(asyncio.get_running_loop().time() + 0.01)
             return
+
         try:
             self.decide(lambda raft, now: raft.tick(now))
-        except Exception as problem:  # noqa: BLE001 - whatever it is, this replica can't go on
-            self._fail(f"the metadata quorum failed: {problem!r}")
+        except Exception as error:  # noqa: BLE001 - whatever it is, this replica can't go on
+            self._fail(f"the metadata quorum failed: {error!r}")
 
 
 async def restore(
-    metadata_log: MetadataLog, kept: SmallState, history: MetadataHistory, me: ReplicaKey, founders: Voters
+    metadata_log: MetadataLog, state_store: SmallState, history: MetadataHistory, me: ReplicaKey, founders: Voters
 ) -> tuple[QuorumState, int]:
     """Loads the metadata log, and the stored epoch and vote, at startup.
 
@@ -167,26 +178,28 @@ async def restore(
     damaged log is dropped if other voters have its records. Otherwise startup fails with `MetadataLogError`,
     `FeatureError` or `ApiError`, whose message has the next step.
     """
-    loaded, state = await _load(metadata_log, kept)
+    loaded, state = await _load(metadata_log, state_store)
     if metadata_log.end_offset == 0:
         history.restore(loaded.image, Voters({}) if state.log_lost else founders)
     else:
         history.restore(loaded.image, loaded.voters)
     for batch in loaded.batches:
         history.take(batch)
-    _check_that_it_is_mine(history.voters, me)
+
+    _check_directory_id(history.voters, me)
     check_features(history.newest().features)
+
     if metadata_log.last_epoch > state.epoch:
-        # It followed a leader of that epoch, and died before that was kept: whom it knew of an older one is past.
+        # The broker followed that epoch's leader, but crashed before persisting it. Its leader and vote are stale.
         epoch = metadata_log.last_epoch
         state = replace(state, epoch=epoch, leader_id=NOBODY, voted_id=NOBODY, voted_directory_id="")
-        keep(kept, state)
+        keep(state_store, state)
     return state, loaded.bytes_replayed
 
 
-async def _load(metadata_log: MetadataLog, kept: SmallState) -> tuple[LoadedMetadata, QuorumState]:
+async def _load(metadata_log: MetadataLog, state_store: SmallState) -> tuple[LoadedMetadata, QuorumState]:
     """Loads the log from the disk. Returns an empty log if it is damaged and other voters have the records."""
-    state = state_in(kept)
+    state = state_in(state_store)
     try:
         loaded = await metadata_log.load()
         if metadata_log.end_offset == 0 and state.begun and not state.log_lost:
@@ -195,21 +208,23 @@ async def _load(metadata_log: MetadataLog, kept: SmallState) -> tuple[LoadedMeta
                 "lost. Restore them from a copy, or start with a new data directory. The broker does not start, "
                 "because it would lose all topics"
             )
-    except DamagedMetadataError as problem:
+    except DamagedMetadataError as error:
         if not state.others_vote:
             raise
+
         log.error(
-            "%s. Fetching the metadata log again from the other voters; until then this broker does not vote", problem
+            "%s. Fetching the metadata log again from the other voters; until then this broker does not vote", error
         )
         state = replace(state, log_lost=True)
-        keep(kept, state)
-        await kept.until_stored()  # before anything is given up
+        keep(state_store, state)
+        await state_store.until_stored()  # before the damaged log is discarded
+
         await metadata_log.begin_anew()
         loaded = await metadata_log.load()
     return loaded, state
 
 
-def _check_that_it_is_mine(voters: Voters, me: ReplicaKey) -> None:
+def _check_directory_id(voters: Voters, me: ReplicaKey) -> None:
     """Raises `MetadataLogError` if the only voter is this broker with another directory, because nobody could lead."""
     if [key.node_id for key in voters.keys] == [me.node_id] and me not in voters:
         (owner,) = voters.keys
@@ -227,12 +242,12 @@ class SnapshotPolicy:
     max_bytes: int = 20 * 1024 * 1024
     """Bytes of records since the last snapshot."""
     max_age_ms: int = 3_600_000
-    """Age of the oldest record outside of snapshots; 0: no limit."""
+    """The age of the oldest record that is not in a snapshot, or 0 for no limit."""
     bytes_at_stop: int = 64 * 1024
-    """A clean stop takes one if there are so many bytes to replay."""
+    """A clean shutdown writes a snapshot if the next start would otherwise replay this many bytes."""
 
 
-class Snapshotting:
+class Snapshotter:
     """Decides when to write a metadata snapshot, and writes one at a time.
 
     A snapshot speeds up the next startup, and allows the log's prefix to be deleted.
@@ -245,47 +260,49 @@ class Snapshotting:
         self._history = history
         self._clock = clock
         self._policy = policy
-        self._bytes = 0
-        """Bytes of records outside of snapshots."""
-        self._since_ms = 0
+        self._bytes_since_snapshot = 0
+        """The size of the committed records that are not in a snapshot."""
+        self._last_snapshot_ms = 0
         self._task: asyncio.Task[None] | None = None
 
     def started(self, replayed: int) -> None:
         """Initializes the count with `replayed`, the bytes read after the last snapshot."""
-        self._bytes = replayed
-        self._since_ms = self._clock.wall_ms()
+        self._bytes_since_snapshot = replayed
+        self._last_snapshot_ms = self._clock.wall_ms()
 
     def committed(self) -> None:
-        self._bytes += self._log.take_bytes_appended()
+        self._bytes_since_snapshot += self._log.take_bytes_appended()
 
     def installed(self) -> None:
         """Records that the leader's snapshot has replaced the log."""
-        self._bytes = 0
+        self._bytes_since_snapshot = 0
 
     def write_if_due(self) -> None:
         policy = self._policy
-        age_ms = self._clock.wall_ms() - self._since_ms
-        due = self._bytes >= policy.max_bytes or 0 < policy.max_age_ms <= age_ms
+        age_ms = self._clock.wall_ms() - self._last_snapshot_ms
+        due = self._bytes_since_snapshot >= policy.max_bytes or 0 < policy.max_age_ms <= age_ms
         if due and (self._task is None or self._task.done()):
             self._task = asyncio.create_task(self._write(), name="metadata snapshot")
 
-    async def settled(self) -> None:
+    async def until_idle(self) -> None:
         """Returns once the current write has finished or failed."""
         if self._task is not None:
             await asyncio.gather(self._task, return_exceptions=True)
 
     async def write_at_stop(self) -> None:
-        if self._history.image.offset >= 0 and self._bytes >= self._policy.bytes_at_stop:
+        if self._history.image.offset >= 0 and self._bytes_since_snapshot >= self._policy.bytes_at_stop:
             await self._write()
 
     async def _write(self) -> None:
         """Writes a snapshot. A failure is logged and leaves the log untrimmed, and the next commit retries."""
-        image, size = self._history.image, self._bytes
+        image = self._history.image
+        size = self._bytes_since_snapshot
         try:
             written = await self._log.write_snapshot(Snapshot(image, self._history.committed_voters.to_record()))
-        except (OSError, ApiError) as problem:
-            log.warning("cannot write the metadata snapshot at offset %d: %s", image.offset + 1, problem)
+        except (OSError, ApiError) as error:
+            log.warning("cannot write the metadata snapshot at offset %d: %s", image.offset + 1, error)
             return
-        self._bytes -= size
-        self._since_ms = self._clock.wall_ms()
+
+        self._bytes_since_snapshot -= size
+        self._last_snapshot_ms = self._clock.wall_ms()
         log.info("wrote a metadata snapshot at offset %d, epoch %d: %d bytes", image.offset + 1, image.epoch, written)

@@ -48,38 +48,37 @@ from sprawl_protocol.messages import (
 )
 
 
-def check_cluster(mine: str, given: str | None) -> None:
-    if given is not None and given != mine:
-        raise ApiError(
-            ErrorCode.INCONSISTENT_CLUSTER_ID, f"This is cluster {mine}, but the request is for cluster {given}."
-        )
+def check_cluster(cluster_id: str, requested_id: str | None) -> None:
+    if requested_id is not None and requested_id != cluster_id:
+        message = f"This is cluster {cluster_id}, but the request is for cluster {requested_id}."
+        raise ApiError(ErrorCode.INCONSISTENT_CLUSTER_ID, message)
 
 
 # -- votes --------------------------------------------------------------------------------------------------------
 
 
-def vote_request(cluster_id: str, me: ReplicaKey, asked: AskForVote) -> VoteRequest:
+def vote_request(cluster_id: str, me: ReplicaKey, vote: AskForVote) -> VoteRequest:
     data = VoteRequestPartitionData(
         partition_index=0,
-        replica_epoch=asked.epoch,
+        replica_epoch=vote.epoch,
         replica_id=me.node_id,
         replica_directory_id=me.directory_id,
-        voter_directory_id=asked.voter.directory_id,
-        last_offset_epoch=asked.last_epoch,
-        last_offset=asked.end_offset,
-        pre_vote=asked.pre_vote,
+        voter_directory_id=vote.voter.directory_id,
+        last_offset_epoch=vote.last_epoch,
+        last_offset=vote.end_offset,
+        pre_vote=vote.pre_vote,
     )
     topic = VoteRequestTopicData(topic_name=METADATA_TOPIC, partitions=[data])
-    return VoteRequest(cluster_id=cluster_id, voter_id=asked.voter.node_id, topics=[topic])
+    return VoteRequest(cluster_id=cluster_id, voter_id=vote.voter.node_id, topics=[topic])
 
 
-def asked_for_vote(request: VoteRequest) -> VoteRequestPartitionData:
-    """Raises `ApiError`."""
+def vote_partition(request: VoteRequest) -> VoteRequestPartitionData:
+    """Returns the request's entry for the metadata partition. Raises `ApiError`."""
     if [topic.topic_name for topic in request.topics] == [METADATA_TOPIC]:
         partitions = request.topics[0].partitions
         if [partition.partition_index for partition in partitions] == [0]:
             return partitions[0]
-    raise _not_metadata()
+    raise _unknown_partition_error()
 
 
 def vote_response(answer: VoteAnswer) -> VoteResponse:
@@ -105,26 +104,26 @@ def vote_answer(response: VoteResponse) -> VoteAnswer | None:
 
 
 def begin_epoch_request(
-    cluster_id: str, me: ReplicaKey, to: Announce, address: Address | None
+    cluster_id: str, me: ReplicaKey, announcement: Announce, address: Address | None
 ) -> BeginQuorumEpochRequest:
     data = BeginQuorumEpochRequestPartitionData(
         partition_index=0,
-        voter_directory_id=to.voter.directory_id,
+        voter_directory_id=announcement.voter.directory_id,
         leader_id=me.node_id,
-        leader_epoch=to.epoch,
+        leader_epoch=announcement.epoch,
     )
     return BeginQuorumEpochRequest(
         cluster_id=cluster_id,
-        voter_id=to.voter.node_id,
+        voter_id=announcement.voter.node_id,
         topics=[BeginQuorumEpochRequestTopicData(topic_name=METADATA_TOPIC, partitions=[data])],
         leader_endpoints=[] if address is None else [Listener(name=LISTENER, host=address.host, port=address.port)],
     )
 
 
-def begun_epoch(request: BeginQuorumEpochRequest) -> BeginQuorumEpochRequestPartitionData:
-    """Raises `ApiError`."""
+def begin_epoch_partition(request: BeginQuorumEpochRequest) -> BeginQuorumEpochRequestPartitionData:
+    """Returns the request's entry for the metadata partition. Raises `ApiError`."""
     if not request.topics or not request.topics[0].partitions:
-        raise _not_metadata()
+        raise _unknown_partition_error()
     return request.topics[0].partitions[0]
 
 
@@ -150,10 +149,10 @@ def end_epoch_request(
     )
 
 
-def ended_epoch(request: EndQuorumEpochRequest) -> EndQuorumEpochRequestPartitionData:
-    """Raises `ApiError`."""
+def end_epoch_partition(request: EndQuorumEpochRequest) -> EndQuorumEpochRequestPartitionData:
+    """Returns the request's entry for the metadata partition. Raises `ApiError`."""
     if not request.topics or not request.topics[0].partitions:
-        raise _not_metadata()
+        raise _unknown_partition_error()
     return request.topics[0].partitions[0]
 
 
@@ -200,24 +199,21 @@ def is_metadata_fetch(request: FetchRequest) -> bool:
 
 
 def fetched_partition(request: FetchRequest) -> tuple[ReplicaKey, FetchPartition]:
-    """Raises `ApiError`."""
+    """Returns the fetching replica, and the request's entry for the metadata partition. Raises `ApiError`."""
     partitions = request.topics[0].partitions
     if len(partitions) != 1 or partitions[0].partition != 0:
-        raise _not_metadata()
+        raise _unknown_partition_error()
     return ReplicaKey(request.replica_state.replica_id, partitions[0].replica_directory_id), partitions[0]
 
 
 def fetch_response(data: PartitionData, leader_id: int, epoch: int, address: Address | None) -> FetchResponse:
     data.current_leader = LeaderIdAndEpoch(leader_id=leader_id, leader_epoch=epoch)
-    return FetchResponse(
-        responses=[FetchableTopicResponse(topic_id=METADATA_TOPIC_ID, partitions=[data])],
-        node_endpoints=[]
-        if address is None
-        else [NodeEndpoint(node_id=leader_id, host=address.host, port=address.port)],
-    )
+    topic = FetchableTopicResponse(topic_id=METADATA_TOPIC_ID, partitions=[data])
+    endpoints = [] if address is None else [NodeEndpoint(node_id=leader_id, host=address.host, port=address.port)]
+    return FetchResponse(responses=[topic], node_endpoints=endpoints)
 
 
-def fetched(response: FetchResponse) -> PartitionData:
+def fetch_response_partition(response: FetchResponse) -> PartitionData:
     """Decodes a fetch response. Raises `ApiError` if the whole request was rejected."""
     if response.error_code:
         raise ApiError(ErrorCode(response.error_code), "the fetch was rejected")
@@ -240,14 +236,14 @@ def snapshot_request(
     return FetchSnapshotRequest(cluster_id=cluster_id, replica_id=me.node_id, max_bytes=max_bytes, topics=[topic])
 
 
-def snapshot_part(answer: Sequence[PartitionSnapshot]) -> PartitionSnapshot:
-    """Raises `ApiError`."""
-    if not answer:
-        raise _not_metadata()
-    if answer[0].error_code:
-        raise ApiError(ErrorCode(answer[0].error_code), "the snapshot was rejected")
-    return answer[0]
+def snapshot_part(partitions: Sequence[PartitionSnapshot]) -> PartitionSnapshot:
+    """Returns the snapshot chunk in a FetchSnapshot response. Raises `ApiError`."""
+    if not partitions:
+        raise _unknown_partition_error()
+    if partitions[0].error_code:
+        raise ApiError(ErrorCode(partitions[0].error_code), "the snapshot was rejected")
+    return partitions[0]
 
 
-def _not_metadata() -> ApiError:
+def _unknown_partition_error() -> ApiError:
     return ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Only partition 0 of {METADATA_TOPIC} exists.")

@@ -136,7 +136,7 @@ class DisksFeature(NodeFeature):
         is_news = (self.sync_ms or 0.0) >= limit_ms > comparison.sync_times.get(me, limit_ms)
         if is_news or comparison.awaits_reports(now):
             self.report_due.set()
-        node.quorum.spare_disk(self.is_slow)
+        node.quorum.set_slow_disk(self.is_slow)
         if node.quorum.leading and (comparison.slow or self._compared_entries):
             self._orders_due.set()
 
@@ -147,7 +147,7 @@ class DisksFeature(NodeFeature):
         has_successor = len(well.intersection(quorum.voters.ids)) >= quorum.voters.majority
         if quorum.leading and has_successor and now >= self._may_resign_at:
             self._may_resign_at = now + _RESIGN_AGAIN_SECONDS
-            await quorum.give_way("its disk is far slower than those of the other brokers")
+            await quorum.transfer_leadership("its disk is far slower than those of the other brokers")
 
     async def _probe(self) -> None:
         """Syncs a file of one byte when the node is idle. A failure loses no records, so the node goes on."""

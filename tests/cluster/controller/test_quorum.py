@@ -326,7 +326,7 @@ def test_a_replica_that_waits_for_news_still_counts_as_caught_up() -> None:
     async def scenario(world: Simulation) -> None:
         member = await start(world.driver.runtime)
         raft, wait = member.quorum._replica.raft, member.quorum._replica.timeouts.fetch_wait(voter=False)
-        progress = raft.fetching.asked(other, world.driver.runtime.clock.monotonic())
+        progress = raft.fetching.record_fetch(other, world.driver.runtime.clock.monotonic())
         progress.end_offset, progress.last_caught_up = member.quorum.image.offset + 1, progress.last_fetch
         await asyncio.sleep(0.99 + wait)
         assert member.quorum.has_caught_up(other, 1.0)

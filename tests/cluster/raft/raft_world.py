@@ -14,10 +14,10 @@ from sprawl.cluster.raft.decisions import (
     Announce,
     AskForVote,
     CommittedUpTo,
-    FetchVerdict,
+    FetchOutcome,
     Follow,
-    Keep,
     Lead,
+    Persist,
     StopLeading,
     VoteAnswer,
 )
@@ -136,7 +136,7 @@ class World:
         replica = self.replicas[node]
         for effect in replica.raft.take_effects():
             match effect:
-                case Keep(state):
+                case Persist(state):
                     replica.kept = state
                 case Lead(epoch, _):
                     assert self.leader_of.setdefault(epoch, node) == node, f"two leaders in epoch {epoch}"
@@ -214,15 +214,15 @@ class World:
         other = self.replicas[leader]
         answer = other.raft.fetch_requested(key(node), epoch, log.end_offset, log.last_epoch, self.now)
         self.carry_out(leader)
-        if answer.verdict is FetchVerdict.REFUSED:
+        if answer.outcome is FetchOutcome.REFUSED:
             me.raft.epoch_seen(other.raft.epoch, other.raft.leader_id, self.now)
-        elif answer.verdict is FetchVerdict.DIVERGED:
+        elif answer.outcome is FetchOutcome.DIVERGED:
             found, end = log.end_of_epoch(answer.diverging_epoch)
             target = max(min(end, answer.diverging_end) if found == answer.diverging_epoch else end, 0)
             assert target >= me.raft.high_watermark
             log.truncate(target)
         else:
-            assert answer.verdict is FetchVerdict.READ
+            assert answer.outcome is FetchOutcome.READ
             came = log.copy_from(other.log, self.rng.randint(1, 4))
             me.raft.leader_heard(leader, epoch, other.raft.high_watermark, self.now, caught_up=not came)
         self.carry_out(node)

@@ -352,7 +352,7 @@ def test_voter_with_slow_disk_votes_at_once_but_stands_last(other_can_lead: bool
     world.settle(5)
     old = world.leader()
     slow, other = (node for node in world.up if node != old)
-    world.replicas[slow].raft.spares_disk = True
+    world.replicas[slow].raft.has_slow_disk = True
     world.replicas[other].log.writable = other_can_lead
     world.crash(old)
     world.settle(4)

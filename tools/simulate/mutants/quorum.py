@@ -35,7 +35,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "vote-not-kept",
-        "sprawl.cluster.raft.replica:QuorumReplica._keep",
+        "sprawl.cluster.raft.replica:QuorumReplica._persist",
         "keep(self._state, state)",
         "pass",
         kinds=(FaultKind.RIVALS,),
@@ -59,23 +59,23 @@ MUTANTS: Final = (
     ),
     Mutant(
         "committed-by-a-minority",
-        "sprawl.cluster.raft.raft:QuorumFetching.held_by_majority",
-        "held[voters.majority - 1]",
-        "held[0]",
+        "sprawl.cluster.raft.raft:QuorumFetching.majority_offset",
+        "offsets[voters.majority - 1]",
+        "offsets[0]",
         kinds=(FaultKind.ISOLATION, FaultKind.SPLIT),
         world=_MANY_PROPOSALS,
     ),
     Mutant(
         "a-removed-voter-does-not-stand",
         f"{_RAFT}.tick",
-        "case _ if not (self.is_voter or self._needed):",
+        "case _ if not (self.is_voter or self._must_campaign):",
         "case _ if not self.is_voter:",
         kinds=(FaultKind.VOTERS,),
         world={**_QUORUM, "nodes": 4},
     ),
     Mutant(
         "elected-by-a-minority",
-        f"{_RAFT}._count",
+        f"{_RAFT}._tally_votes",
         "if granted >= voters.majority:",
         "if granted:",
         kinds=(FaultKind.RIVALS,),
@@ -84,10 +84,13 @@ MUTANTS: Final = (
     Mutant(
         "metadata-fetched-before-it-is-durable",
         "sprawl.cluster.raft.following:Follower._append",
-        "await self._while_mending(self._sync())",
+        "await self._with_decisions_suspended(self._sync())",
         "pass",
         also=Mutant(
-            "", "sprawl.cluster.raft.following:Follower._request", "replica.log.durable_offset >= end_offset", "True"
+            "",
+            "sprawl.cluster.raft.following:Follower._build_request",
+            "replica.log.durable_offset >= end_offset",
+            "True",
         ),
         kinds=(FaultKind.SLOW_DISK,),
         world={**_QUORUM, "rhythm": (4, 1)},
