@@ -40,6 +40,7 @@ _PROOF: Final = frozenset({ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE})
 _PROOF_SECONDS: Final = 5.0
 _REVOKED_SECONDS: Final = 1.0
 """Time for the answers under way, one of which may be for the request that has revoked the session."""
+_LAST_RESPONSE_SECONDS: Final = 0.1
 _RECEIPT: Final = bytes([0, 0, 0, 4, 0, 0, 0, 0])
 """An answer to no request. It tells the other end of a relay that its bytes arrive."""
 _RECEIPT_SECONDS: Final = 0.75
@@ -370,7 +371,20 @@ class Connection(asyncio.BufferedProtocol):
         if self._pipeline.under_way:
             self.pace_reading()
         else:
+            self._close_drained()
+
+    def _close_drained(self) -> None:
+        """Closes after the last response. Unread requests make that a reset, which can discard the response."""
+        if self._draining and self.may_lose_batches and self.idle_seconds() < _LAST_RESPONSE_SECONDS:
+            self.pace_reading()
+            asyncio.get_running_loop().call_later(_LAST_RESPONSE_SECONDS, self.close)
+        else:
             self.close()
+
+    @property
+    def may_lose_batches(self) -> bool:
+        """True for a non-idempotent producer, and for a relay that may carry the batches of one."""
+        return self.context.is_idempotent is False or (self.context.relayed is not None and self._pipeline.has_produced)
 
     def idle_seconds(self) -> float:
         """Returns the time since the last request or response, or 0 while one is in progress."""
@@ -529,7 +543,7 @@ class Connection(asyncio.BufferedProtocol):
                 self._unread.add(buffers)
         self._last_activity = self._sent_at = self._now()
         if (self._draining or self._ended) and not self._pipeline.under_way and not self._pipeline.received:
-            self.close()
+            self._close_drained()
 
     def pace_reading(self) -> None:
         """Pauses or resumes reading, depending on whether there is room for more requests."""

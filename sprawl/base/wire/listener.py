@@ -151,7 +151,7 @@ class KafkaListener:
         """Accepts no further connections, and closes those of non-idempotent producers between two requests."""
         if self._listener is not None:
             self._listener.close()
-        producers = [connection for connection in self._connections if connection.context.is_idempotent is False]
+        producers = [connection for connection in self._connections if connection.may_lose_batches]
         if producers:
             await asyncio.wait([connection.close_when_idle() for connection in producers])
 

@@ -100,6 +100,10 @@ class Pipeline:
         """Returns True if any remaining request has side effects, rather than just waiting for data."""
         return bool(self.received) or any(pending.request.API_KEY not in _WAITING for pending in self.under_way)
 
+    @property
+    def has_produced(self) -> bool:
+        return self._writer is not None
+
     def oldest_unanswered(self, now: float) -> tuple[Pending | None, float]:
         """Returns the started request that is furthest past its intended wait, and by how many seconds."""
         oldest = None

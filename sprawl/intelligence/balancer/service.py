@@ -59,6 +59,8 @@ _PAUSE_FACTOR: Final = 5.0
 """Pause after each step of an evaluation, as a multiple of the step's duration. The thread competes with the event loop
 for the GIL, and without pauses it more than doubled the p99 latency of a busy controller's clients."""
 _MAX_PAUSE: Final = 0.4
+_MOVE_INTERVAL: Final = 1.0
+"""Seconds between automatic moves, so that an overloaded broker redirects one partition's clients at a time."""
 _PAST: Final = 2000
 """Number of events that are read to learn earlier moves."""
 
@@ -254,7 +256,7 @@ class BalancerService:
             if proposal.is_automatic:
                 if not self._is_measuring() and not self._watch.is_settling:
                     self._automatic_plan = proposal.id
-                    await self._make(self._unpinned(proposal.moves))
+                    await self._make(self._unpinned(proposal.moves), is_automatic=True)
             elif proposal.id != self._proposed:
                 self._proposed = proposal.id
                 moves = [move.event_fields() for move in proposal.moves]
@@ -368,11 +370,12 @@ class BalancerService:
             static.auto_leader_rebalance_enable and broker.id not in self._controller.periodic_tasks.ineligible_leaders,
         )
 
-    async def _make(self, moves: Iterable[BalancerMove]) -> PlanResult:
+    async def _make(self, moves: Iterable[BalancerMove], *, is_automatic: bool = False) -> PlanResult:
         """Executes moves and withdraws the current plan, because the cluster has changed."""
         from sprawl.intelligence.balancer.move_history import make_move
 
         balancer, done = await self._of_this_term(), PlanResult()
+        mode = self.mode
         for move in moves:
             made = replace(move, time_ms=self._runtime.clock.wall_ms())
             try:
@@ -383,6 +386,11 @@ class BalancerService:
                 break
             balancer.move_history.add(made)
             done.made.append(made)
+            if is_automatic:
+                await sleep(_MOVE_INTERVAL)
+                if self.paused or self.mode is not mode:
+                    break
+
         if done.made and done.made[0].undoes:
             self._watch.restored()
         elif done.made:
