@@ -24,7 +24,7 @@ Safety:
   acknowledged may be committed and exist only on the leader's disk (`QuorumState.log_lost`).
 
 For stability, pre-votes (KIP-996) keep a partitioned replica from disrupting the others, and check-quorum deposes a
-partitioned leader. Timeouts grow while some replicas are slow (`AdaptiveTimeout`). A replica with a slow disk
+partitioned leader. Timeouts grow while some replicas are slow (`RaftTimeoutScaler`). A replica with a slow disk
 (`has_slow_disk`) stands for election only after several seconds without a leader, when the others appear unable to
 lead.
 
@@ -92,7 +92,7 @@ class RaftTimeouts:
         return 1.5 * self.fetch
 
 
-class AdaptiveTimeout:
+class RaftTimeoutScaler:
     """Extends a replica's timeouts while its peers respond late because their hosts are overloaded.
 
     An election does not make a host faster, and delays all metadata changes. After a silence ends, the replica
@@ -157,8 +157,8 @@ class Raft:
         """True if this follower has received a fetch response from the leader in this epoch."""
         self._last_leader_response = (-1, 0.0)
         """The epoch and time of the latest response from a leader. It is kept after that leader times out."""
-        self._slow_leader = AdaptiveTimeout(timeouts.fetch)
-        self._slow_followers = AdaptiveTimeout(timeouts.fetch)
+        self._slow_leader = RaftTimeoutScaler(timeouts.fetch)
+        self._slow_followers = RaftTimeoutScaler(timeouts.fetch)
         self._must_campaign = False
         """True if this replica has denied its vote to a candidate with a shorter log.
 

@@ -28,7 +28,7 @@ MUTANTS: Final = (
     Mutant(
         "controller-stays-after-a-failed-write",
         "sprawl.cluster.raft.quorum:MetadataQuorum.append_failed",
-        "self._resign_after(problem)",
+        "self._resign_after(error)",
         "pass",
         kinds=(FaultKind.FAILING_WRITE,),
         world=_FAILING_WRITES,
