@@ -490,7 +490,9 @@ class BrokerNode:
 
     async def _hand_over(self, services: Services) -> None:
         partitions = services.records.partitions
-        await partitions.hand_over((partition.topic_id, partition.index) for partition in partitions)
+        await partitions.hand_over(
+            (partition.topic_id, partition.index) for partition in partitions if partition.leading
+        )
         await services.records.lifecycle.leave(self._config.drain_seconds)
 
         has_successors = any(

@@ -286,9 +286,7 @@ class AnyNodeProduce:
             if row.base_offset == NOT_APPENDED:
                 row.base_offset = -1
                 is_not_appended = True
-                line.is_probing = True
-                # The time that the batch was held for a handover does not count as time without a leader.
-                line.troubled_since = min(line.troubled_since, asyncio.get_running_loop().time())
+                self._restart_leader_search(line)
 
             if not row.error_code or not (row.error_code in MOVED or isinstance(outcome, ClientError)):
                 answer.put(batch, row)
@@ -310,6 +308,13 @@ class AnyNodeProduce:
                 completed += _give_back(batch, row)
             completed += self._go_on(line)
         _settle(completed)
+
+    def _restart_leader_search(self, line: _PartitionLine) -> None:
+        """Handles a rejection before the append. Time in a handover's hold does not count as time without a leader."""
+        now = asyncio.get_running_loop().time()
+        line.is_probing = True
+        if line.troubled_since == inf or self._moves.elected.contains(line.key, now):
+            line.troubled_since = now
 
     def _may_wait(self, batch: _RoutedBatch) -> bool:
         """Decides about a batch that has found no leader. An isolated node learns of no new leaders."""

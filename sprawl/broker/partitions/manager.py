@@ -171,6 +171,7 @@ class PartitionManager:
     def opened(self, partition: Partition) -> None:
         """Makes the partition visible to requests."""
         self.open_partitions.add(partition)
+        self._handover.role_changed(partition.replica)
 
     def closed(self, partition: Partition) -> None:
         self.open_partitions.remove(partition)
@@ -226,8 +227,15 @@ class PartitionManager:
 
     async def hand_over(self, partitions: Iterable[TopicIdPartition]) -> list[TopicIdPartition]:
         """Drains partitions before a leadership transfer. Returns those that could not be drained in time."""
-        local = (self.find_by_id(*key) for key in partitions)
-        undrained = await self._handover.drain(partition.replica for partition in local if partition is not None)
+        leaders: list[Replica] = []
+        async for topic_id, index in cooperatively(partitions):
+            partition = self.find_by_id(topic_id, index)
+            if partition is not None and partition.leading:
+                leaders.append(partition.replica)
+            elif self._wanted is not None and (topic := self._wanted.topics_by_id.get(topic_id)) is not None:
+                self._handover.hold_once_leading(topic.name, topic_id, index)
+
+        undrained = await self._handover.drain(leaders)
         return [(replica.log.topic_id, replica.log.partition) for replica in undrained]
 
     async def give_up_lost_leaderships(self) -> None:
@@ -434,6 +442,7 @@ class PartitionManager:
                 return  # `give_up_lost_leaderships` has seen a later image
             if wanted.leader == self._node_id:
                 partition.lead(wanted)
+                self._handover.role_changed(partition.replica)
             else:
                 partition.follow(wanted)
         if self._fetchers is not None:

@@ -1,7 +1,7 @@
 """Serves other replicas' requests: votes, the start and end of epochs, fetches and snapshots.
 
-Only authenticated brokers may send them. A fetch without new records long-polls, up to its own limit. Voters also get
-uncommitted records, while observers get only committed ones. `describe` reports the leader's view of the replicas.
+Only authenticated brokers may send them. A fetch without new records long-polls, up to its own limit. Responses include
+uncommitted records. `describe` reports the leader's view of the replicas.
 """
 
 from __future__ import annotations

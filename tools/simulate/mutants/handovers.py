@@ -51,6 +51,14 @@ MUTANTS: Final = (
         steps=["stall_follower"],
     ),
     _bug(
+        "second-move-skips-an-opening-partition",
+        "sprawl.broker.partitions.handover:LeaderHandover.role_changed",
+        "replica.hand_over(HOLD_SECONDS)",
+        "pass",
+        steps=_ELECTIONS,
+        diskless=True,
+    ),
+    _bug(
         "new-batch-overtakes-forwarded-ones",
         "sprawl.broker.any_node.former_leader:FormerLeaderProduce._needs_routing",
         "bool(connection.routed_batches.lines)",
