@@ -52,7 +52,7 @@ class LeaderMoves:
     def __init__(self, node_id: int) -> None:
         self._node_id = node_id
         self.handing_over = RecentPartitions(_HANDOVER_SECONDS)
-        """Partitions whose leadership this broker is about to transfer."""
+        """Partitions whose leadership this broker may be about to transfer."""
         self.handed_over = RecentPartitions(seconds=0.0)
         """Partitions that this broker has transferred. They expire after `sprawl.produce.forwarding.ms`."""
         self.elected = RecentPartitions(_PROPAGATION_SECONDS)

@@ -46,6 +46,7 @@ from sprawl.cluster.controller.lifecycle import BrokerLifecycle
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, MetadataImage
+from sprawl.cluster.metadata.own_settings import topic_settings
 from sprawl.cluster.metadata.records import NO_CHANGE, PartitionChangeRecord
 from sprawl.cluster.raft.history import Step
 from sprawl.node.feature import NodeFeature, NodeParts
@@ -298,12 +299,21 @@ class RecordsFeature(NodeFeature):
 
     def _record_leader_changes(self, step: Step) -> None:
         now = asyncio.get_running_loop().time()
+        moves = self.partitions.moves
         for record in step.batch.records:
             if not isinstance(record, PartitionChangeRecord) or record.leader == NO_CHANGE:
                 continue
-            if (topic := step.before.topics_by_id.get(record.topic_id)) is not None:
-                self.partitions.moves.leader_changed(topic.name, topic.id, record.partition_id, record.leader, now)
-            if record.leader == self._node.identity.node_id:
+            topic = step.before.topics_by_id.get(record.topic_id)
+            if topic is None:
+                continue
+
+            moves.leader_changed(topic.name, topic.id, record.partition_id, record.leader, now)
+            if record.leader != self._node.identity.node_id:
+                continue
+            if topic_settings(step.before, topic.name).is_diskless:
+                # Batches wait for the takeover, which a second move can cancel, so they must remain forwardable.
+                moves.handing_over.add(topic.name, topic.id, record.partition_id, now)
+            else:
                 self._fetch.expect_followers()
 
     def _apply_forwarding_time(self, *_: MetadataImage | None) -> None:
