@@ -6,6 +6,7 @@ import sys
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Final
 
 import click
@@ -37,6 +38,7 @@ from sprawl.admin.operations.records.record_writing import NoPartitionError, Wri
 from sprawl.admin.operations.records.table_records import TableRecords
 from sprawl.admin.operations.records.topic_registry import schemas_of
 from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_rows, target
+from sprawl.admin.output import CONTROL_ESCAPES, say
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import run
 from sprawl.admin.standard_input import input_lines
@@ -49,6 +51,7 @@ from sprawl.base.schemas.record_filter import FilterError, RecordFilter
 from sprawl.broker.reading.budget import ANY_SIZE
 from sprawl.broker.reading.reader import RecordReader
 from sprawl.broker.reading.record_fields import FieldsOfRecord
+from sprawl.broker.reading.record_matching import RecordMatcher
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.text import is_unicode
 
@@ -335,12 +338,20 @@ def topic_consume(
             metavar="CONDITION",
         ),
     ] = None,
+    words: Annotated[
+        list[str] | None,
+        Option(
+            "--contains",
+            help="Only records with this text in the key, value or headers; `!TEXT` excludes. May be repeated.",
+            metavar="TEXT",
+        ),
+    ] = None,
     registry: RegistryOption = None,
     raw: Annotated[bool, Option("--raw", help="Show records without decoding them by schema.")] = False,
     bootstrap: Bootstrap = LOCAL,
     timeout: Timeout = 10.0,
 ) -> None:
-    """Print records, up to the current end of the log. No group is involved; nothing is committed.
+    """Print records in time order, up to the current end of the log. No group is involved; nothing is committed.
 
     Example: `sprawl-admin topic consume orders --from 2026-01-31T12:00:00 --format json --count 10`
     """
@@ -354,14 +365,20 @@ def topic_consume(
     async def work(session: Session) -> None:
         reader = Reader(session, await begins(session, topic, partition, place), committed=not uncommitted)
         schemas = None if raw else await schemas_for(settings, session, timeout)
+        decoder = reader_of(topic, schemas)
+        matcher = RecordMatcher(decoder.codecs, words=words or ())
+        escapes = _terminal_escapes(shape) if sys.stdout.isatty() else None
         reported: set[str] = set()
         shown = 0
-        async with aclosing(reader.records(follow=follow)) as records:
+        async with aclosing(reader.records_by_time(follow=follow)) as records:
             async for (name, number), record in records:
+                if words and await decoder.run(partial(matcher.match, record), is_short=True) is None:
+                    continue
                 decoded = {} if schemas is None else await schemas.contents(name, record)
                 if not fits(record, number, decoded):
                     continue
-                click.echo(write_line(name, number, record, shape, separator, decoded))
+                line = write_line(name, number, record, shape, separator, decoded)
+                say(line if escapes is None else line.translate(escapes))
                 for part, content in decoded.items():
                     _tell(reported, f"{name}-{number}@{record.offset}", part, content.problem)
                 shown += 1
@@ -374,6 +391,13 @@ def topic_consume(
         run(target(bootstrap, timeout), work, once=True)
     except KeyboardInterrupt:
         raise CommandExit(0 if follow else 1) from None
+
+
+def _terminal_escapes(shape: LineFormat) -> Mapping[int, str]:
+    """Returns escapes for the control characters that a terminal would execute. Pipes get records unchanged."""
+    if shape is LineFormat.JSON:
+        return {code: f"\\u{code:04x}" for code in CONTROL_ESCAPES}
+    return {code: escape for code, escape in CONTROL_ESCAPES.items() if chr(code) not in "\t\n"}
 
 
 async def _written(writer: Writer, lines: list[RecordLine], written_before: int) -> list[Written]:

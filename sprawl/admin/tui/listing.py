@@ -51,6 +51,13 @@ class Row(NamedTuple):
     """The object that the row describes, for the view's actions."""
 
 
+class CursorPlace(NamedTuple):
+    key: str | None = None
+    """The key of the selected row. None if there are no rows, or if the user has sorted them."""
+    has_moved: bool = False
+    is_sorted: bool = False
+
+
 class Listing:
     def __init__(self, columns: Sequence[Column], *, follows: bool = False) -> None:
         """With `follows`, a cursor on the last row moves on to new rows."""
@@ -60,7 +67,7 @@ class Listing:
         self.words = ""
         self.sorted_by: int | None = None
         self.descending = False
-        self._follows = follows
+        self.follows = follows
         self._has_moved = False
         self._rows: tuple[Row, ...] = ()
         self._needed = [len(column.title) for column in self.columns]
@@ -72,6 +79,11 @@ class Listing:
     @property
     def current(self) -> Row | None:
         return self.shown[self.cursor] if self.shown else None
+
+    @property
+    def place(self) -> CursorPlace:
+        is_sorted = self.sorted_by is not None
+        return CursorPlace(None if self.current is None or is_sorted else self.current.key, self._has_moved, is_sorted)
 
     @property
     def header_height(self) -> int:
@@ -131,7 +143,7 @@ class Listing:
 
     def _arrange(self) -> None:
         before = self.current
-        at_end = self._follows and self.cursor >= len(self.shown) - 1
+        at_end = self.follows and self.cursor >= len(self.shown) - 1
         rows = matching(self._rows, self.words)
         if (column := self.sorted_by) is not None:
             rows.sort(key=lambda row: _sort_key(row.cells[column]), reverse=self.descending)

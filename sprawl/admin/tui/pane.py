@@ -54,6 +54,7 @@ class LiveView:
     def update(self, content: ViewContent) -> None:
         self.content, self.problem, self.exit_code = content, "", None
         self._updated_at = monotonic()
+        self.listing.follows = self.view.follows or content.follows
         self.listing.update(content.rows)
 
     @property

@@ -9,10 +9,11 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from time import monotonic
 from typing import TYPE_CHECKING, ClassVar, Final, cast
 
+from rich.cells import cell_len
 from rich.text import Text
 from textual import work
 from textual.app import ComposeResult
@@ -38,6 +39,7 @@ from sprawl.admin.tui.pane import STALE_SECONDS, LiveView, Pane
 from sprawl.admin.tui.survey import DENIED_SECONDS
 from sprawl.admin.tui.view import Change, Form, Jump, TextView, View, ViewContent
 from sprawl.base.contract.diagnosis import Level
+from sprawl.base.schemas.record_filter import FilterError
 
 if TYPE_CHECKING:
     from sprawl.admin.tui.app import AdminApp
@@ -50,6 +52,7 @@ _DETAIL_DELAY: Final = 0.15
 """The detail pane fetches only after the cursor has rested this long, so scrolling sends no requests."""
 _REMEMBERED: Final = 32
 _PINNED: Final = 100
+_FILTER_HINT: Final = "Filter: all words must occur, !word must not"
 
 
 @dataclass(slots=True)
@@ -106,7 +109,8 @@ class FrameScreen(Screen[None]):
         self._header, self._keys = Static(id="header"), Static(id="keys")
         self._tabs = Tabs(*(Tab(f"{number} {tab}", id=tab) for number, tab in enumerate(TABS, 1)), active=self.page.tab)
         self._tabs.can_focus = False
-        self._filter = Input(id="filter", placeholder="Filter: all words must occur, !word must not", compact=True)
+        self._filter = Input(id="filter", compact=True)
+        self._filter_problem = Static(id="filter-problem", classes="problem")
         self._command_line = CommandLine()
 
     @property
@@ -119,7 +123,7 @@ class FrameScreen(Screen[None]):
 
     def compose(self) -> ComposeResult:
         yield from (self._header, self._tabs, Container(*self.panes, id="panes"))
-        yield from (self._keys, self._filter, self._command_line)
+        yield from (self._keys, self._filter_problem, self._filter, self._command_line)
 
     def on_mount(self) -> None:
         self.set_interval(_TICK, self._poll)
@@ -181,6 +185,8 @@ class FrameScreen(Screen[None]):
 
     def on_table_moved(self) -> None:
         self.page.is_focus_chosen = True
+        if self.page.focused.view.search_hint:  # it loads the rows around the cursor
+            self.page.focused.due = min(self.page.focused.due, monotonic() + _DETAIL_DELAY)
         self.redraw()
 
     def action_back(self) -> None:
@@ -188,6 +194,9 @@ class FrameScreen(Screen[None]):
             if not self._command_line.display:
                 self.page.focused.listing.filter("")
             self._close_prompts()
+        elif (main := self.page.main).view.is_stoppable and not main.problem:
+            main.view.stop()
+            main.content = replace(main.content or ViewContent(), summary=Styled("stopping…", Tone.WARNING))
         elif self.page.focus and not self.page.main.view.is_dashboard:
             self.page.focus = 0
         elif len(self.pages) > 1:
@@ -221,6 +230,7 @@ class FrameScreen(Screen[None]):
     def action_reload(self) -> None:
         self.admin.connection.survey.expire()
         for live in self.page.panes:
+            live.view.resume()
             live.due = 0.0
         self._poll()
 
@@ -240,6 +250,7 @@ class FrameScreen(Screen[None]):
     @work
     async def _fetch(self, live: LiveView) -> None:
         connection, view, pause = self.admin.connection, live.view, live.view.interval
+        view.observe_cursor(live.listing.place)
         try:
             content = view.local_content() or await connection.ask(view.fetch)
         except ClusterRefusedError as problem:
@@ -251,7 +262,8 @@ class FrameScreen(Screen[None]):
             live.problem = f"The response lacks {missing}. The broker may run a different version."
         else:
             live.update(content)
-            if connection is self.admin.connection:
+            pause = 0.0 if content.is_partial else pause
+            if connection is self.admin.connection and view.is_remembered:
                 self.health = content.health or self.health
                 self.remembered.pop(view.identity, None)
                 self.remembered = dict([*self.remembered.items(), (view.identity, content)][-_REMEMBERED:])
@@ -347,6 +359,8 @@ class FrameScreen(Screen[None]):
         if summary.text:
             if width_of([*title, summary]) + 9 > region.width:
                 title = [span for span in title if span.tone not in (Tone.FAINT, Tone.TRACK)]
+            if live.view.query:  # a long query must not hide the progress
+                title = fitted(title, min(width_of(title), max(region.width - width_of([summary]) - 9, 8)))
             title += [Styled(" ─ ", Tone.TRACK), summary]
         footer = [span for key in (live.content or ViewContent()).legend for span in (key, Styled("  "))]
         if len(listing) and (is_focused or len(listing) > region.height - 3):
@@ -403,7 +417,14 @@ class FrameScreen(Screen[None]):
             own.insert(0, ("enter", "open"))
         general = [("tab", "pane")] if len(self._placement) > 1 else []
         general += [("[ ]", "view")] if not page.path and len(tab_views(page.tab)) > 1 else []
-        general += [("/", "filter"), (":", "go to"), ("esc", "back") if len(self.pages) > 1 else ("q", "quit")]
+        if page.main.view.search_hint:
+            own.insert(0, ("/", "search"))
+        else:
+            general.append(("/", "filter"))
+        if page.main.view.is_stoppable:
+            own.insert(0, ("esc", "stop"))
+        else:
+            general += [(":", "go to"), ("esc", "back") if len(self.pages) > 1 else ("q", "quit")]
         line: list[Styled] = []
         for key, label in [("?", "help"), *own, *general]:
             hint = [Styled(f" {key} ", Tone.HEADING), Styled(f"{label} ")]
@@ -427,16 +448,23 @@ class FrameScreen(Screen[None]):
 
     def open_filter(self) -> None:
         self.page.is_focus_chosen = True
-        self._filter.value = self.page.focused.listing.words
+        self._filter.placeholder = self.page.main.view.search_hint or _FILTER_HINT
+        self._filter.value = self.page.main.view.query or self.page.focused.listing.words
         self._filter.display = True
         self.set_focus(self._filter)
 
     def on_input_changed(self, event: Input.Changed) -> None:
+        if self.page.main.view.search_hint:
+            return
         if self._filter.display and event.value != self.page.focused.listing.words:
             self.page.focused.listing.filter(event.value)
             self.redraw()
 
     def submit_prompt(self) -> None:
+        if self._filter.display and self.page.main.view.search_hint:
+            self._submit_search(self._filter.value.rstrip())
+            return
+
         view = None
         if self._filter.display:
             self.page.focused.listing.filter(self._filter.value)
@@ -451,13 +479,40 @@ class FrameScreen(Screen[None]):
         else:
             self.go_to(view)
 
+    def _submit_search(self, query: str) -> None:
+        current = self.page.main.view
+        try:
+            results = current.search(query)
+        except FilterError as problem:
+            self._show_filter_problem(query, problem)
+            return
+
+        self._close_prompts()
+        if query:
+            self.show(results, replaces=bool(current.query))
+        elif current.query:
+            self.pages.pop()
+            self.redraw()
+
+    def _show_filter_problem(self, query: str, problem: FilterError) -> None:
+        """Keeps the prompt open, and points at the invalid character unless the query is wider than the window."""
+        lines = [f"✖ {visible(problem)}"]
+        if problem.position is not None:
+            self._filter.cursor_position = problem.position
+            if cell_len(query) < self.app.size.width - 2:
+                lines.append(" " * cell_len(query[: problem.position]) + "▼")
+        self._filter_problem.update(Text("\n".join(lines)))
+        self._filter_problem.display = True
+
     def _close_prompts(self) -> None:
+        self._filter_problem.display = False
         self._filter.display = self._command_line.display = False
         self.set_focus(self.panes[self.page.focus].focus_target, scroll_visible=False)
 
     def _actions(self) -> dict[str, Jump | Change | Form]:
         view = self.page.focused.view
-        return {action.key: action for action in (*view.jumps(), *(() if self.admin.readonly else view.changes()))}
+        jumps = (jump for jump in view.jumps() if not (jump.writes_file and self.app.is_web))
+        return {action.key: action for action in (*jumps, *(() if self.admin.readonly else view.changes()))}
 
     def action_keys(self) -> None:
         own = [(key, action.label) for key, action in self._actions().items()]
@@ -475,11 +530,12 @@ class FrameScreen(Screen[None]):
         event.stop()
 
     async def _jump(self, jump: Jump, row: Row | None) -> None:
-        answer = await self.app.push_screen_wait(Question(jump.label, jump.question)) if jump.question else ""
-        if answer is None:
-            return
+        answer: str | None = ""
         try:
-            self.show(jump.to(row, answer), replaces=jump.replaces and not self.page.focus)
+            if jump.question:
+                answer = await self.app.push_screen_wait(Question(jump.label, jump.question, jump.default(row)))
+            if answer is not None:
+                self.show(jump.to(row, answer), replaces=jump.replaces and not self.page.focus)
         except ValueError as problem:
             self.notify(str(problem), severity="error", markup=False)
 

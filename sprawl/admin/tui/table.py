@@ -49,12 +49,20 @@ class Table(ScrollView, can_focus=True):
         self._widths: list[int] = []
         self._gap = GAP
         self._state: object = None
+        self._selected: tuple[str | None, int] = None, 0
         self._base_style = Style()
 
     def show(self, listing: Listing) -> None:
         state = listing.shown, listing.cursor, listing.sorted_by, listing.descending, self.size, self.keeps_cursor
         if listing is self.listing and state == self._state:
             return
+
+        # Rows that arrive above the selected row must not move it on the screen.
+        key = listing.place.key
+        shift = (
+            listing.cursor - self._selected[1] if listing is self.listing and key and key == self._selected[0] else 0
+        )
+        self._selected = key, listing.cursor
         self.listing, self._state = listing, state
         has_scrollbar = len(listing.shown) + listing.header_height > self.size.height
         room = max(self.size.width - _MARGINS - has_scrollbar, 1)
@@ -62,7 +70,7 @@ class Table(ScrollView, can_focus=True):
         gaps = max(sum(map(bool, self._widths)) - 1, 1)
         self._gap = max(GAP, min((room - sum(self._widths)) // gaps, _MAX_GAP)) if listing.header_height else GAP
         self.virtual_size = Size(room, len(listing.shown) + listing.header_height)
-        self._reveal_cursor()
+        self._reveal_cursor(shift if self.scroll_offset.y else 0)
         self.refresh()
 
     def on_resize(self) -> None:
@@ -137,9 +145,9 @@ class Table(ScrollView, can_focus=True):
         self.show(self.listing)
         self.post_message(self.Moved())
 
-    def _reveal_cursor(self) -> None:
+    def _reveal_cursor(self, shift: int) -> None:
         room, cursor = max(1, self.size.height - self.listing.header_height), self.listing.cursor
-        top = max(0, min(max(self.scroll_offset.y, cursor + 1 - room), cursor, len(self.listing.shown) - room))
+        top = max(0, min(max(self.scroll_offset.y + shift, cursor + 1 - room), cursor, len(self.listing.shown) - room))
         if top != self.scroll_offset.y:
             self.scroll_to(y=top, animate=False, immediate=True, force=True)
 

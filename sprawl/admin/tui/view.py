@@ -19,7 +19,7 @@ from sprawl.admin.operations.offsets import Partition
 from sprawl.admin.operations.records.record_schemas import RecordSchemas
 from sprawl.admin.session import Session
 from sprawl.admin.tui.cells import BLANK, Graphic, Samples, Styled, Tone, compact, text_of
-from sprawl.admin.tui.listing import Column, Row
+from sprawl.admin.tui.listing import Column, CursorPlace, Row
 from sprawl.admin.tui.survey import Survey
 
 if TYPE_CHECKING:
@@ -100,6 +100,10 @@ class ViewContent:
     legend: tuple[Styled, ...] = ()
     health: ClusterHealth | None = None
     """The state that the content shows. The header adopts it, so that the two always agree."""
+    follows: bool = False
+    """True if a cursor on the last row moves on to the new rows of this content."""
+    is_partial: bool = False
+    """True while the view has more to load, so that the next fetch starts immediately."""
     created: float = field(default_factory=monotonic, compare=False)
 
 
@@ -160,6 +164,9 @@ class Jump:
     question: str = ""
     replaces: bool = False
     """True if the new view takes the place of the current one, so that Esc does not return to it."""
+    default: Callable[[Row | None], str] = field(default=lambda row: "")
+    writes_file: bool = False
+    """Such a key is disabled in a browser, because that page has no authentication."""
 
 
 def selected(row: Row | None) -> Row:
@@ -188,6 +195,12 @@ class View:
     is_dashboard: ClassVar[bool] = False
     urgency: ClassVar[int] = 0
     """Ranks the panes of a dashboard while nothing is wrong."""
+    is_remembered: ClassVar[bool] = True
+    """True if the view shows its previous content immediately when it is reopened."""
+    search_hint: ClassVar[str] = ""
+    """If set, `/` calls `search` instead of filtering the loaded rows."""
+    query = ""
+    """The search whose results the view shows."""
     empty = "No results."
     profile: str | None = None
     """If set, opening the view switches to the cluster of this profile."""
@@ -207,6 +220,24 @@ class View:
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         raise NotImplementedError
+
+    def observe_cursor(self, place: CursorPlace) -> None:
+        """Receives the cursor before each fetch, so that a view can load the rows around it."""
+
+    def search(self, query: str) -> View:
+        """Returns the view with the results. Raises `FilterError`."""
+        raise NotImplementedError
+
+    @property
+    def is_stoppable(self) -> bool:
+        """True during long work, when Esc calls `stop` instead of leaving the view."""
+        return False
+
+    def stop(self) -> None:
+        """Stops the long work after its current step."""
+
+    def resume(self) -> None:
+        """Continues the work that `stop` has stopped."""
 
     def companions(self) -> Sequence[View]:
         """Returns the views of further panes on the same screen."""

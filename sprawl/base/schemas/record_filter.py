@@ -60,6 +60,11 @@ _COMPARISONS: Final = ("==", "!=", *_ORDERS, "contains")
 class FilterError(ValueError):
     """The text says what is wrong, and where."""
 
+    def __init__(self, message: str, position: int | None = None) -> None:
+        super().__init__(message)
+        self.position = position
+        """Index of the first invalid character, or None if the error has no single position."""
+
 
 class _TooManyPairs(Exception):
     """Two lists are too long to compare all their values."""
@@ -167,11 +172,12 @@ class _FilterParser:
                 raise self._wrong("a comparison such as == is missing before")
             return RecordFilter(lambda record: any(each not in (None, False) for each in left(record)))
         self._next()
+        right_begin = self._begin
         right, other_root, other = self._operand()
         if root == "timestamp" and isinstance(other, str):
-            right = _constant(_milliseconds(other))
+            right = _constant(_milliseconds(other, right_begin))
         elif other_root == "timestamp" and isinstance(constant, str):
-            left = _constant(_milliseconds(constant))
+            left = _constant(_milliseconds(constant, begin))
         if sign == "!=":
             return RecordFilter(lambda record: not _fits(_equal, left(record), right(record)))
         test = _equal if sign == "==" else _contains if sign == "contains" else _ordered(_ORDERS[sign])
@@ -259,8 +265,8 @@ class _FilterParser:
 
     def _wrong(self, what: str) -> FilterError:
         if self._kind == "end":
-            return FilterError(f"the filter is not complete: {what} its end")
-        return FilterError(f"{what} {self._token} (character {self._begin + 1})")
+            return FilterError(f"the filter is not complete: {what} its end", len(self._text))
+        return FilterError(f"{what} {self._token} (character {self._begin + 1})", self._begin)
 
 
 def _constant(value: Any) -> _Operand:
@@ -344,10 +350,10 @@ def _numbers(*values: Any) -> tuple[Any, ...] | None:
     return found if len(found) == len(values) and all(each.is_finite() for each in found) else None
 
 
-def _milliseconds(text: str) -> int:
+def _milliseconds(text: str, position: int) -> int:
     try:
         return int(datetime.fromisoformat(text).timestamp() * 1000)
     except (ValueError, OverflowError, OSError):
         raise FilterError(
-            f'"{text}" is not a time: write it as 2026-01-31T12:00, or with a trailing Z for UTC'
+            f'"{text}" is not a time: write it as 2026-01-31T12:00, or with a trailing Z for UTC', position
         ) from None

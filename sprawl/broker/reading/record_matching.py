@@ -6,6 +6,13 @@ is not loaded, `match` raises `SchemaNeeded`, and the caller loads it and retrie
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Final
+
+from sprawl.base.schemas.errors import SchemaError
+from sprawl.base.schemas.exact_json import write_json
+from sprawl.base.schemas.framing import RecordPart
 from sprawl.base.schemas.record_filter import RecordFilter
 from sprawl.base.schemas.text_search import TextSearch
 from sprawl.broker.reading.field_mask import MaskedRecord
@@ -14,17 +21,34 @@ from sprawl.broker.reading.loaded_codecs import LoadedCodecs
 from sprawl.broker.reading.record_fields import FieldsOfRecord
 from sprawl_protocol.records import Record
 
+_MAGIC_BYTES: Final = (0, 1)
+_KEY_HEADER: Final = RecordPart.KEY.header
+_VALUE_HEADER: Final = RecordPart.VALUE.header
+
 
 class RecordMatcher:
-    def __init__(self, codecs: LoadedCodecs | None, contains: str = "", wanted: RecordFilter | None = None) -> None:
-        """`codecs`: None without a registry. `contains`: a text in a key, value or header, in any case and spelling."""
-        self._search = TextSearch(contains) if contains else None
+    def __init__(
+        self,
+        codecs: LoadedCodecs | None,
+        contains: str = "",
+        wanted: RecordFilter | None = None,
+        *,
+        words: Sequence[str] = (),
+    ) -> None:
+        """Matches records that pass the filter, and contain `contains` and all `words` in their key, value or headers.
+
+        A word that starts with `!` must be absent. `codecs` is None without a registry.
+        """
+        self._searches = [(TextSearch(contains), True)] if contains else []
+        for word in words:
+            is_excluded = len(word) > 1 and word.startswith("!")
+            self._searches.append((TextSearch(word[1:] if is_excluded else word), not is_excluded))
         self._wanted = wanted
         self._codecs = codecs
 
     @property
     def takes_all(self) -> bool:
-        return self._search is None and self._wanted is None
+        return not self._searches and self._wanted is None
 
     @property
     def key(self) -> bytes:
@@ -34,7 +58,7 @@ class RecordMatcher:
     def match(self, record: Record, partition: int = 0) -> Record | LeftOut | None:
         """Returns the record if it is wanted, and a `LeftOut` if that is not known. Raises `SchemaNeeded`."""
         problems = dict(record.problems) if isinstance(record, MaskedRecord) else {}
-        if self._search is None or _contains(record, self._search):
+        if not self._searches or self._matches_text(record):
             if self._wanted is None:
                 return record
             value = bytes(record.value or b"")
@@ -49,7 +73,26 @@ class RecordMatcher:
         reasons = "; ".join(f"its {part} was not searched: {problem}" for part, problem in problems.items())
         return LeftOut(record.offset, record.offset + 1, record.timestamp, LeftOutCause.UNDECODED, reasons)
 
+    def _matches_text(self, record: Record) -> bool:
+        parts = [record.value or b"", record.key or b""]
+        for name, value in record.headers:
+            parts += (name.encode(errors="replace"), value or b"")
+        if self._codecs is not None:
+            parts += _decoded_texts(record, self._codecs)
 
-def _contains(record: Record, search: TextSearch) -> bool:
-    parts = (record.value, record.key, *(value for _, value in record.headers))
-    return any(part is not None and search.is_in(bytes(part)) for part in parts)
+        text = b"\0".join(parts)
+        for search, is_required in self._searches:  # noqa: SIM110 - a generator would cost as much as the search
+            if search.is_in(text) != is_required:
+                return False
+        return True
+
+
+def _decoded_texts(record: Record, codecs: LoadedCodecs) -> Iterator[bytes]:
+    """Yields the JSON of the parts that have a schema, because their bytes contain numbers and enums only in binary."""
+    for part, header, data in (
+        (RecordPart.KEY, _KEY_HEADER, record.key),
+        (RecordPart.VALUE, _VALUE_HEADER, record.value),
+    ):
+        if data and (data[0] in _MAGIC_BYTES or header in dict(record.headers)):
+            with suppress(SchemaError):  # such a part is also displayed as its bytes, which are searched
+                yield write_json(codecs.decode(record, part).value).encode(errors="replace")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sprawl.admin.tui.views.messages import Shape, line_of, lines_of
+from sprawl.admin.tui.record_text import Shape, line_of, lines_of
 
 
 def test_a_value_is_one_line_of_text_or_bytes() -> None:

@@ -6,13 +6,14 @@ import json
 
 import pytest
 
+from sprawl.admin.operations.records import record_search
 from sprawl.base.schemas.avro import AvroCodec
 from sprawl.base.schemas.decoded_size import TooManyValues
 from sprawl.base.schemas.framing import Framed
 from sprawl.base.schemas.json_schema import JsonSchemaCodec
 from sprawl.base.schemas.protobuf import ProtobufCodec
 from sprawl.features.delays.batches import first_batches
-from sprawl.server.api import record_search, records
+from sprawl.server.api import records
 from sprawl.storage.log.reading import LogRead
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode

@@ -10,12 +10,13 @@ from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
+from heapq import heappop, heappush, heapreplace
 from typing import TYPE_CHECKING, Final
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError, NoAnswerError, must_succeed
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, offsets_at, topic_clients
-from sprawl.base.client.topic_client import LED_ELSEWHERE
+from sprawl.base.client.topic_client import FETCHED_BYTES, LED_ELSEWHERE
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import ANY_SIZE
 from sprawl.broker.reading.cursor import TopicCursor
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
     from sprawl.broker.reading.quota import ReadQuota  # imports the quorum, which commands do not need
 
 _WAIT_MS: Final = 500
+_MERGE_BYTES: Final = 64 * 1024 * 1024
 _SEARCH_WAIT_SECONDS: Final = 0.25
 
 
@@ -41,6 +43,14 @@ class StartPosition:
     timestamp: int | None = None
     tail: int | None = None
     """Number of records before the end of each partition."""
+
+    def offset_between(self, start: int, end: int) -> int:
+        """Returns the position in a log with these bounds. The caller must resolve a `timestamp` to `start`."""
+        if self.latest:
+            return end
+        if self.tail is not None:
+            return max(start, end - self.tail)
+        return min(max(start, self.offset or 0), end)
 
 
 async def begins(
@@ -57,16 +67,10 @@ async def _begins(
     if not parts:
         raise ClusterRefusedError(f"{topic} has no partition {partition}", NOT_FOUND)
     starts, ends = await offsets_at(cluster, parts, EARLIEST), await offsets_at(cluster, parts, LATEST)
-    if begin.latest:
-        return ends
-    if begin.tail is not None:
-        return {part: max(starts[part], ends[part] - begin.tail) for part in parts}
-    if begin.offset is not None:
-        return {part: min(max(starts[part], begin.offset), ends[part]) for part in parts}
     if begin.timestamp is not None:
         offsets = await offsets_at(cluster, parts, begin.timestamp)
         return {part: offsets[part] if offsets[part] >= 0 else ends[part] for part in parts}
-    return starts
+    return {part: begin.offset_between(starts[part], ends[part]) for part in parts}
 
 
 def search_cursor(cluster: ClusterQueries, leaders: Mapping[Partition, int], quota: ReadQuota | None) -> TopicCursor:
@@ -96,15 +100,7 @@ class Reader:
 
     async def records(self, *, follow: bool) -> AsyncGenerator[tuple[Partition, Record], None]:
         """Reads up to the present ends, or without an end if it should follow."""
-        if not follow:
-            ends = partial(offsets_at, self._cluster, self.position, LATEST)
-            self._ends = await self._cluster.with_retries(ends, only_reads=True)
-        cluster = self._cluster
-        find_leaders = partial(leaders_of, cluster, {topic for topic, _ in self.position})
-        topics = topic_clients(cluster, await cluster.with_retries(find_leaders, only_reads=True))
-        cursor = TopicCursor(
-            cluster, topics, wait_limit=cluster.timeout_ms / 1000, committed=self._committed, unless=(NoAnswerError,)
-        )
+        cursor = await self._open(follow=follow)
         while wanted := {part: at for part, at in self.position.items() if follow or at < self._ends[part]}:
             if self._stopped:
                 return
@@ -112,6 +108,57 @@ class Reader:
                 self.position[part] = start
                 for record in self._taken(part, data):
                     yield part, record
+
+    async def records_by_time(self, *, follow: bool) -> AsyncGenerator[tuple[Partition, Record], None]:
+        """Reads as `records` does, but merges the partitions by timestamp. `position` runs one record ahead.
+
+        The merge does not wait for a partition that is offline, or whose batches do not fit into `_MERGE_BYTES`.
+        """
+        cursor = await self._open(follow=follow)
+        partition_bytes = min(FETCHED_BYTES, _MERGE_BYTES // (2 * len(self.position)))
+        heads: list[tuple[int, Partition, Record, Iterator[Record]]] = []
+        buffered: dict[Partition, PartitionData] = {}
+        while True:
+            unread = {part: at for part, at in self.position.items() if follow or at < self._ends[part]}
+            wanted = {part: at for part, at in unread.items() if part not in buffered}
+            if not wanted and not heads:
+                return
+
+            if wanted and sum(len(data.records or b"") for data in buffered.values()) < _MERGE_BYTES:
+                reads = await cursor.read(wanted, wait_ms=0 if heads else _WAIT_MS, partition_bytes=partition_bytes)
+                for part, (start, data) in reads.items():
+                    self.position[part] = start
+                    records = self._taken(part, data)
+                    if (first := next(records, None)) is not None:
+                        heappush(heads, (first.timestamp, part, first, records))
+                        buffered[part] = data
+                has_advanced = any(self.position[part] > at for part, at in wanted.items())
+                if has_advanced and any(
+                    part not in buffered and self.position[part] < data.last_stable_offset
+                    for part, (_, data) in reads.items()
+                ):
+                    continue  # the response had no room for a partition, or only its transaction markers
+
+            while heads:
+                _, part, record, records = heads[0]
+                yield part, record
+                if (following := next(records, None)) is not None:
+                    heapreplace(heads, (following.timestamp, part, following, records))
+                    continue
+                heappop(heads)
+                if self.position[part] < buffered.pop(part).high_watermark:
+                    break  # its next record may be the oldest
+
+    async def _open(self, *, follow: bool) -> TopicCursor:
+        if not follow:
+            ends = partial(offsets_at, self._cluster, self.position, LATEST)
+            self._ends = await self._cluster.with_retries(ends, only_reads=True)
+        cluster = self._cluster
+        find_leaders = partial(leaders_of, cluster, {topic for topic, _ in self.position})
+        topics = topic_clients(cluster, await cluster.with_retries(find_leaders, only_reads=True))
+        return TopicCursor(
+            cluster, topics, wait_limit=cluster.timeout_ms / 1000, committed=self._committed, unless=(NoAnswerError,)
+        )
 
     async def take(self, maximum: int) -> list[tuple[Partition, Record]]:
         """Returns the next records, at most up to the present ends."""

@@ -174,12 +174,6 @@ class ShareGroupsView(ListedView):
         return GroupOffsetsView(str(row.cells[0]), share=True)
 
 
-class UnreadMessagesView(MessagesView):
-    """Keeps the cursor on the next record of a group."""
-
-    follows = False
-
-
 class GroupOffsetsView(View):
     """Shows one group of any type by partition: lag, members, and the deliveries of a share group."""
 
@@ -281,9 +275,7 @@ class GroupOffsetsView(View):
         topic, partition, offset, end, lag = row.cells[:5]
         if not self._share and isinstance(end, int) and isinstance(lag, int):
             offset = end - lag
-        return UnreadMessagesView(
-            str(topic), int(str(partition)), place_of("earliest" if offset is None else str(offset))
-        )
+        return MessagesView(str(topic), int(str(partition)), place_of("earliest" if offset is None else str(offset)))
 
     def jumps(self) -> Sequence[Jump]:
         if self._share:

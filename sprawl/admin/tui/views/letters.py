@@ -16,8 +16,9 @@ from sprawl.admin.operations.records.dead_letters import (
 from sprawl.admin.operations.records.record_reading import StartPosition
 from sprawl.admin.times import local
 from sprawl.admin.tui.listing import Row, header, matching
+from sprawl.admin.tui.record_text import Shape, line_of
 from sprawl.admin.tui.view import Change, ClusterAccess, Plan, View, ViewContent
-from sprawl.admin.tui.views.messages import MessageView, Shape, line_of
+from sprawl.admin.tui.views.message import MessageView
 from sprawl.base.contract.diagnosis import counted
 
 _LAST: Final = 200

@@ -1,268 +1,197 @@
-"""The records of a topic, one record in full, and the actions that produce records. Uses no consumer group."""
+"""The record browser: follows, pages through and searches a topic. It uses no consumer group."""
 
 from __future__ import annotations
 
-import enum
-import json
 import shlex
-from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
-from sprawl.admin.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError
-from sprawl.admin.operations.layout import layout
-from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition
-from sprawl.admin.operations.records.record_lines import Content, RecordLine, one_line
-from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins
-from sprawl.admin.operations.records.record_writing import Writer
-from sprawl.admin.times import moment, typed_ms
+from sprawl.admin.operations.offsets import EARLIEST, LATEST
+from sprawl.admin.operations.records.record_reading import StartPosition
+from sprawl.admin.times import typed_ms
 from sprawl.admin.tui.cells import (
-    UNKNOWN,
-    HighlightedText,
     Styled,
     Tone,
+    marked,
 )
-from sprawl.admin.tui.listing import Row, header
-from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Jump, Note, Plan, View, ViewContent
-from sprawl.base.schemas.framing import RecordPart, SchemaName
-from sprawl_protocol.compression import Codec
-from sprawl_protocol.primitives import Buffer
+from sprawl.admin.tui.listing import CursorPlace, Row, header
+from sprawl.admin.tui.record_browser import RecordBrowser
+from sprawl.admin.tui.record_selection import RecordSelection
+from sprawl.admin.tui.record_text import Shape, excerpt_of, line_of
+from sprawl.admin.tui.view import Change, ClusterAccess, Form, Jump, Note, View, ViewContent, selected
+from sprawl.admin.tui.views.export import export_key
+from sprawl.admin.tui.views.message import MessageView, contents_of, readable, record_name, record_time
+from sprawl.admin.tui.views.produce import new_record
+from sprawl.base.contract.diagnosis import Level, some_names
+from sprawl.base.schemas.framing import RecordPart
+from sprawl.broker.reading.budget import size_of
+from sprawl.broker.reading.left_out import LeftOut
 from sprawl_protocol.records import Record
 
-_BYTES: Final = 16
-_MAX_SHOWN_BYTES: Final = 64 * 1024
-"""Longest value that is shown completely."""
-
-
-class Shape(enum.StrEnum):
-    """Shows record data as text, JSON or bytes. Data that are not UTF-8 are always shown as bytes."""
-
-    TEXT = "text"
-    JSON = "json"
-    HEX = "hex"
-
-    def next(self) -> Shape:
-        shapes = list(Shape)
-        return shapes[(shapes.index(self) + 1) % len(shapes)]
-
-
-def line_of(data: Buffer | None, shape: Shape, limit: int = 300) -> str | None:
-    """Returns the data on one shortened line; None if there are none."""
-    if data is None:
-        return None
-    raw = bytes(data[: limit * 4])
-    text = _text(raw, whole=len(raw) == len(data))
-    if shape is Shape.HEX or text is None:
-        return raw[:limit].hex(" ")
-    return HighlightedText(" ".join(text.split())[:limit])
-
-
-def lines_of(data: Buffer | None, shape: Shape) -> Iterator[str]:
-    """Yields the whole value: text as it is, JSON indented, or a hex dump with 16 bytes per line."""
-    if data is None:
-        yield "null"
-        return
-    raw = bytes(data[:_MAX_SHOWN_BYTES])
-    text = _text(raw, whole=len(raw) == len(data))
-    if shape is Shape.HEX or text is None:
-        yield from _dumped(raw)
-    else:
-        indented = _indented(text) if shape is Shape.JSON else None
-        yield from (text.splitlines() or [""]) if indented is None else map(HighlightedText, indented.splitlines())
-    if len(data) > _MAX_SHOWN_BYTES:
-        yield f"… {len(data) - _MAX_SHOWN_BYTES:,} more bytes"
-
-
-def _text(raw: bytes, *, whole: bool) -> str | None:
-    """Returns None for binary data. Unless the data is `whole`, its last character may be incomplete."""
-    try:
-        text = raw.decode()
-    except UnicodeDecodeError as problem:
-        if whole or problem.start < len(raw) - 3:
-            return None
-        text = raw[: problem.start].decode()
-    return text if all(letter.isprintable() or letter.isspace() for letter in text) else None
-
-
-def _indented(text: str) -> str | None:
-    try:
-        return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
-    except (ValueError, RecursionError):
-        return None
-
-
-def _dumped(raw: bytes) -> Iterator[str]:
-    for at in range(0, max(1, len(raw)), _BYTES):
-        part = raw[at : at + _BYTES]
-        letters = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in part)
-        yield f"{at:06x}  {part.hex(' '):<{3 * _BYTES}} {letters}"
-
-
-_KEPT: Final = 2000
-_AT_ONCE: Final = 1000
 _TAIL: Final = 50
-_HEADERS: Final = 100
-Contents = Mapping[RecordPart, Content]
-"""Key and value by their schemas; empty without a registry."""
+_MAX_KEPT_BYTES: Final = 16 * 1024
+"""A row keeps only the preview of a larger record, which is fetched again when it is opened."""
 _FROM: Final = "Start at: earliest, latest, an offset, -N records before the end, or a time such as 2026-01-31T12:00:00"
 
 
 class MessagesView(View):
     name = "messages"
     interval = 1.0
-    follows = True
     has_detail = True
     detail_beside = True
-    empty = "No records yet. New ones will appear here."
+    is_remembered = False
+    search_hint = 'Search the topic: words, "a phrase", !word, or value.total > 100 && key == "a"'
     columns = header("(TIME)", "#>", "OFFSET>", "KEY", "VALUE")
 
     def __init__(
-        self, topic: str, partition: int | None = None, place: SeekPosition | None = None, shape: Shape = Shape.TEXT
+        self,
+        topic: str,
+        partition: int | None = None,
+        place: SeekPosition | None = None,
+        shape: Shape = Shape.TEXT,
+        query: str = "",
     ) -> None:
-        """Without a place, shows the last few records and follows new ones."""
-        self._topic = topic
-        self._partition = partition
-        self._place = place
+        """Without a place, starts at the newest records and follows new ones. Raises `FilterError`."""
+        self._selection = RecordSelection.parse(topic, partition, query)
         self._shape = shape
-        self._position: Mapping[Partition, int] | None = None
-        self._rows: deque[Row] = deque(maxlen=_KEPT)
-        self._problem = ""
-        """The last reason why a value was not decoded."""
-        self.title = f"Messages of {topic}" + ("" if partition is None else f"-{partition}")
-        part = "" if partition is None else f" --partition {partition}"
-        self.command = f"topic consume {topic}{part} {_option(place)}"
+        self._browser = RecordBrowser(self._selection, _start(place))
+        self._cursor = CursorPlace()
+        self._schema_problem = ""
+        self.query = query
+        self.title = f"Search /{query}" if query else f"Messages of {self._selection.name}"
+
+        words = ["topic", "consume", topic]
+        words += [] if partition is None else ["--partition", str(partition)]
+        words += [] if query and place is None else _option(place).split()
+        self.command = shlex.join([*words, *self._selection.options])
+
+    def observe_cursor(self, place: CursorPlace) -> None:
+        self._cursor = place
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
-        if self._position is None:
-            begin = _begin(self._place)
-            self._position = await begins(access.session, self._topic, self._partition, begin)
-        room = _AT_ONCE if self._tails else min(_AT_ONCE, _KEPT - len(self._rows))
-        reader = Reader(access.session, self._position, committed=True)
-        records = await reader.take(room)
-        self._position = reader.position
-        for part, record in sorted(records, key=lambda entry: entry[1].timestamp):
-            contents = await _contents(access, part[0], record)
-            self._rows.append(self._row(part, record, contents))
-            if RecordPart.VALUE in contents and contents[RecordPart.VALUE].problem:
-                self._problem = f"{_name(part, record)} is not decoded: {contents[RecordPart.VALUE].problem}"
-        notes = (
-            []
-            if self._tails
-            else [Note("", f"Showing up to {_KEPT:,} records. Press o to start elsewhere.", Tone.FAINT)]
+        browser = self._browser
+        await browser.load(access, self._cursor, partial(self._row, access))
+
+        if self.query:
+            self.empty = "No record matches. Press / to edit the search." if browser.is_complete else "No matches yet."
+        elif browser.is_busy:
+            self.empty = "Loading…"
+        else:
+            self.empty = "No records yet. New ones will appear here."
+            self.empty += " Press ↑ for older records." if browser.window.older else ""
+        return ViewContent(
+            browser.window.rows,
+            tuple(self._notes()),
+            summary=self._search_summary() if self.query else self._summary(),
+            follows=browser.is_live,
+            is_partial=browser.is_busy,
         )
-        if self._problem:
-            notes.append(Note("Schema", self._problem, Tone.WARNING))
-        return ViewContent(tuple(self._rows), tuple(notes))
 
-    @property
-    def _tails(self) -> bool:
-        return self._place is None or self._place.timestamp == LATEST
+    def _summary(self) -> Styled:
+        browser = self._browser
+        window = browser.window
+        if not browser.is_live:
+            bound = "≥ " if browser.unavailable else ""
+            return Styled(f"{bound}{window.older:,} older and {bound}{window.newer:,} newer not loaded", Tone.FAINT)
+        if browser.skipped_share:
+            return marked(Level.WARNING, f"live sample: skipping {min(browser.skipped_share, 0.99):.0%}")
+        if window.newer:
+            return marked(Level.WARNING, f"live, {window.newer:,} behind")
+        return marked(Level.WARNING, "live, incomplete") if browser.unavailable else marked(Level.OK, "live")
 
-    def _row(self, part: Partition, record: Record, contents: Contents) -> Row:
-        key = line_of(_readable(record.key, contents.get(RecordPart.KEY), self._shape), self._shape)
-        value = line_of(_readable(record.value, contents.get(RecordPart.VALUE), self._shape), self._shape)
-        cells = Styled(_time(record)[5:23], Tone.FAINT), str(part[1]), record.offset, key, value
-        return Row(_name(part, record), cells, source=(part, record))
+    def _search_summary(self) -> Styled:
+        browser = self._browser
+        window = browser.window
+        count = len(window) - window.unreadable
+        matches = f"{count:,} {'match' if count == 1 else 'matches'}"
+        if browser.is_complete:
+            return marked(Level.OK, f"{matches}, all {window.total:,} searched")
 
-    def open(self, row: Row) -> View:
+        percent = 100 * (window.total - window.older - window.newer) // max(window.total, 1)
+        progress = f"{matches} in {percent}% of {window.total:,}"
+        if browser.is_stopped:
+            return marked(Level.WARNING, f"stopped: {progress}")
+        if browser.is_busy:
+            return Styled(f"searching: {progress}", Tone.ACCENT)
+        if window.older or window.newer:
+            return Styled(f"{progress}, scroll for more")
+        return marked(Level.WARNING, f"{matches}, incomplete")
+
+    def _notes(self) -> Iterator[Note]:
+        browser = self._browser
+        if browser.unavailable:
+            names = some_names(list(map(str, browser.unavailable)))
+            yield Note("Missing", f"No leader responds for partition {names}.", Tone.WARNING)
+        if browser.held_back:
+            yield Note("", "Records after an open transaction appear once it ends.", Tone.FAINT)
+        if browser.skipped and browser.is_live:
+            yield Note("", f"Skipped {browser.skipped:,} records to keep up. Scroll up to load them.", Tone.WARNING)
+        if self._schema_problem:
+            yield Note("Schema", self._schema_problem, Tone.WARNING)
+
+    async def _row(self, access: ClusterAccess, partition: int, record: Record | LeftOut) -> Row:
+        part = self._selection.topic, partition
+        name = record_name(part, record.offset)
+        place = Styled(record_time(record.timestamp)[5:23], Tone.FAINT), str(partition), record.offset
+        if isinstance(record, LeftOut):
+            return Row(name, (*place, None, f"▲ {record.problem}"), Tone.WARNING, source=(part, record.offset))
+
+        contents = await contents_of(access, part[0], record)
+        if RecordPart.VALUE in contents and contents[RecordPart.VALUE].problem:
+            self._schema_problem = f"{name} is not decoded: {contents[RecordPart.VALUE].problem}"
+        key = line_of(readable(record.key, contents.get(RecordPart.KEY), self._shape), self._shape)
+        value = readable(record.value, contents.get(RecordPart.VALUE), self._shape)
+        preview = excerpt_of(value, self._shape, self._selection.words)
+        kept = record if size_of(record) <= _MAX_KEPT_BYTES else record.offset
+        return Row(name, (*place, key, preview), source=(part, kept))
+
+    def open(self, row: Row) -> MessageView:
         part, record = row.source
         return MessageView(part, record, self._shape if self._shape is Shape.HEX else Shape.JSON)
 
+    def search(self, query: str) -> View:
+        return MessagesView(self._selection.topic, self._selection.partition, None, self._shape, query)
+
+    @property
+    def is_stoppable(self) -> bool:
+        return bool(self.query) and self._browser.is_busy and not self._browser.is_stopped
+
+    def stop(self) -> None:
+        self._browser.is_stopped = True
+
+    def resume(self) -> None:
+        self._browser.is_stopped = False
+
     def jumps(self) -> Sequence[Jump]:
-        def again(place: SeekPosition | None, shape: Shape) -> View:
-            return MessagesView(self._topic, self._partition, place, shape)
+        selection = self._selection
+
+        def start_at(place: SeekPosition | None) -> View:
+            return MessagesView(selection.topic, selection.partition, place, self._shape, self.query)
+
+        def in_next_shape(row: Row | None, _: str) -> View:
+            view = MessagesView(selection.topic, selection.partition, None, self._shape.next(), self.query)
+            if row is not None and not self._browser.is_live:
+                view._browser = self._browser.restarted_at(row)
+            return view
 
         return (
-            Jump("o", "start at", lambda row, answer: again(place_of(answer), self._shape), _FROM, replaces=True),
-            Jump("f", f"as {self._shape.next()}", lambda row, _: again(self._place, self._shape.next()), replaces=True),
+            Jump("o", "start at", lambda row, answer: start_at(place_of(answer)), _FROM, replaces=True),
+            Jump("g", "oldest", lambda row, _: start_at(place_of("earliest")), replaces=True),
+            Jump("G", "live", lambda row, _: start_at(None), replaces=True),
+            export_key("e", "export", lambda row: self.open(selected(row)).selection),
+            export_key("x", "export matches" if self.query else "export all", lambda row: selection),
+            Jump("f", f"as {self._shape.next()}", in_next_shape, replaces=True),
         )
 
     def changes(self) -> Sequence[Change | Form]:
-        return (new_record(self._topic, self._partition),)
+        return (new_record(self._selection.topic, self._selection.partition),)
 
 
-class MessageView(View):
-    name = "message"
-    interval = 3600.0
-
-    def __init__(self, part: Partition, record: Record, shape: Shape) -> None:
-        self._part = part
-        self._record = record
-        self._shape = shape
-        self._key = ""
-        self.title = _name(part, record)
-        topic, partition = part
-        self.command = f"topic consume {topic} --partition {partition} --from {record.offset} --count 1 --format json"
-
-    @property
-    def identity(self) -> str:
-        return f"{self.title} as {self._shape}"
-
-    async def fetch(self, access: ClusterAccess) -> ViewContent:
-        record = self._record
-        contents = await _contents(access, self._part[0], record)
-        size = "tombstone" if record.value is None else f"{len(record.value):,} bytes"
-        self._key = line_of(_readable(record.key, contents.get(RecordPart.KEY), self._shape), self._shape) or UNKNOWN
-        notes = [Note("Time", _time(record)), Note("Key", self._key)]
-        for part, content in contents.items():
-            if content.schema or content.problem:
-                tone = Tone.WARNING if content.problem else Tone.PLAIN
-                notes.append(Note(f"{part.capitalize()} schema", content.problem or content.schema, tone))
-        notes += [
-            Note("Header", f"{name}={line_of(value, self._shape) or ''}") for name, value in record.headers[:_HEADERS]
-        ]
-        if len(record.headers) > _HEADERS:
-            notes.append(Note("Header", f"and {len(record.headers) - _HEADERS:,} more", Tone.FAINT))
-        value = _readable(record.value, contents.get(RecordPart.VALUE), self._shape)
-        body = tuple(lines_of(value, self._shape))
-        return ViewContent(notes=tuple(notes), body=body, summary=Styled(size, Tone.FAINT))
-
-    def jumps(self) -> Sequence[Jump]:
-        shape = self._shape.next()
-        return (Jump("f", f"as {shape}", lambda row, _: MessageView(self._part, self._record, shape), replaces=True),)
-
-    def changes(self) -> Sequence[Change]:
-        return (Change("P", "produce again", self._again, "Target topic", lambda row: self._part[0], anywhere=True),)
-
-    async def _again(self, access: ClusterAccess, row: Row, topic: str) -> Plan:
-        record = self._record
-        await writable_partitions(access, topic)
-        line = RecordLine.of(record)
-        return Plan(
-            f"Produce this record to {topic}?",
-            [
-                f"{self.title}: key {self._key}, {len(record.headers)} headers",
-                "It gets a new timestamp, and its key selects the partition.",
-            ],
-            f"{self.command} --raw | sprawl-admin topic produce {topic} --format json",
-            lambda access: Writer(access.session, topic, Codec.NONE).write([line]),
-            f"Produced the record to {topic}.",
-        )
-
-
-async def _contents(access: ClusterAccess, topic: str, record: Record) -> Contents:
-    return {} if access.schemas is None else await access.schemas.contents(topic, record)
-
-
-def _readable(data: Buffer | None, content: Content | None, shape: Shape) -> Buffer | None:
-    """Returns the JSON of decoded data, unless bytes are wanted."""
-    decoded = content is not None and content.schema and shape is not Shape.HEX
-    return one_line(content.json).encode() if decoded and content is not None else data
-
-
-def _name(part: Partition, record: Record) -> str:
-    return f"{part[0]}-{part[1]}@{record.offset}"
-
-
-def _time(record: Record) -> str:
-    """Returns the record's timestamp in local time, which is also what the prompts accept."""
-    return moment(record.timestamp).astimezone().isoformat(sep=" ", timespec="milliseconds")
-
-
-def _begin(place: SeekPosition | None) -> StartPosition:
+def _start(place: SeekPosition | None) -> StartPosition | None:
     if place is None:
-        return StartPosition(tail=_TAIL)
+        return None
     if place.by is not None:
         return StartPosition(tail=abs(place.by))
     if place.offset is not None:
@@ -278,105 +207,6 @@ def _option(place: SeekPosition | None) -> str:
     if place.by is not None:
         return f"--tail {abs(place.by)}"
     return f"--from {place.option.rpartition(' ')[2].removeprefix('--to-')}"
-
-
-_SCHEMA_SAMPLE: Final = 20
-"""Number of records that are searched for a schema."""
-
-
-def new_record(topic: str | None = None, partition: int | None = None) -> Form:
-    """Returns the form that produces a record. Without a topic, it uses the selected row's."""
-
-    def topic_of(row: Row) -> str:
-        return row.key if topic is None else topic
-
-    async def entries(access: ClusterAccess, row: Row) -> Sequence[FormEntry]:
-        lines = [
-            FormEntry("key", "none"),
-            FormEntry("value", "empty: a tombstone"),
-            FormEntry("headers", "such as source=shell 'note=with spaces'"),
-            FormEntry("partition", "chosen by the key", "" if partition is None else str(partition)),
-        ]
-        if access.schemas is None:
-            return lines
-        schema_ids = await _newest_schemas(access, topic_of(row))
-        hint = "none, an ID, a subject, or `topic` for the latest"
-        return [*lines, *(FormEntry(f"{part} schema", hint, schema_ids.get(part, "")) for part in RecordPart)]
-
-    async def plan(access: ClusterAccess, row: Row, answers: Mapping[str, str]) -> Plan:
-        return await _plan(access, topic_of(row), answers)
-
-    title = f"New record in {'{name}' if topic is None else topic}"
-    return Form("P", "produce", title, entries, plan, anywhere=topic is not None)
-
-
-async def _newest_schemas(access: ClusterAccess, topic: str) -> dict[RecordPart, str]:
-    """Returns the schemas of the topic's last records."""
-    assert access.schemas is not None
-    schema_ids: dict[RecordPart, str] = {}
-    reader = Reader(access.session, await begins(access.session, topic, None, StartPosition(tail=1)), committed=True)
-    for _, record in await reader.take(_SCHEMA_SAMPLE):
-        contents = await access.schemas.contents(topic, record)
-        schema_ids |= {part: content.schema for part, content in contents.items() if content.schema}
-    return schema_ids
-
-
-async def _plan(access: ClusterAccess, topic: str, answers: Mapping[str, str]) -> Plan:
-    """Raises `ValueError`, `ClusterRefusedError` if the record cannot be produced."""
-    key, value, partition = answers["key"], answers["value"], answers["partition"]
-    if not key and not value:
-        raise ValueError("Enter a key or a value.")
-    if partition and not partition.isdecimal():
-        raise ValueError(f"The partition must be a number, not {partition}.")
-    there = await writable_partitions(access, topic)
-    if partition and int(partition) not in there:
-        raise ClusterRefusedError(f"{topic} has no partition {partition}. The highest is {max(there)}.", NOT_FOUND)
-    headers = list(assignments(answers["headers"], "expected NAME=VALUE, such as source=shell"))
-    line = RecordLine(
-        key.encode() if key else None,
-        value.encode() if value else None,
-        tuple((name, text.encode()) for name, text in headers),
-        int(partition) if partition else None,
-    )
-    words = ["topic", "produce", topic]
-    if key:
-        words += ["--key", key]
-    words += ["--value", value] if value else ["--tombstone"]
-    words += [word for name, text in headers for word in ("--header", f"{name}={text}")]
-    words += ["--partition", partition] if partition else []
-    if access.schemas is not None:
-        named = {part: answers[f"{part} schema"] for part in RecordPart if answers[f"{part} schema"]}
-        words += [word for part, text in named.items() for word in (f"--{part}-schema", text)]
-        line = await access.schemas.encode(topic, line, {part: SchemaName.parse(text) for part, text in named.items()})
-    return Plan(
-        f"Produce this record to {topic}?",
-        [
-            f"Key: {key or 'none'}",
-            f"Value: {line_of(value.encode(), Shape.TEXT) if value else 'none (a tombstone)'}",
-            f"Headers: {len(line.headers)}, value size: {len(line.value or b''):,} bytes",
-            f"Partition: {partition or ('chosen by the key' if key else 'any')}",
-        ],
-        shlex.join(words),
-        lambda access: Writer(access.session, topic, Codec.NONE).write([line]),
-        f"Produced the record to {topic}.",
-    )
-
-
-async def writable_partitions(access: ClusterAccess, topic: str) -> list[int]:
-    """Raises `ClusterRefusedError` if there is no such topic, or if only the cluster writes to it."""
-    placed = await layout(access.session, topic)
-    if placed[0].internal:
-        raise ClusterRefusedError(f"{topic} is an internal topic, which only brokers may write to.", DENIED)
-    return [partition.partition for partition in placed]
-
-
-def assignments(answer: str, wrong: str) -> Iterator[tuple[str, str]]:
-    """Splits `a=1 'b=with blanks'`. Raises `ValueError` with the text `wrong`."""
-    for word in shlex.split(answer):
-        name, separator, value = word.partition("=")
-        if not separator or not name:
-            raise ValueError(f"{word}: {wrong}")
-        yield name, value
 
 
 @dataclass(frozen=True, slots=True)

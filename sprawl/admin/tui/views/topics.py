@@ -24,8 +24,9 @@ from sprawl.admin.tui.cells import (
 from sprawl.admin.tui.health import partition_state
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Jump, Plan, View, ViewContent, selected
-from sprawl.admin.tui.views.messages import MessagesView, assignments, new_record
+from sprawl.admin.tui.views.messages import MessagesView
 from sprawl.admin.tui.views.partitions import STATES, PartitionsView
+from sprawl.admin.tui.views.produce import assignments, new_record
 from sprawl.base.contract.topics import NewTopic
 
 _DELETION: Final = "delete.topic.enable"
