@@ -18,6 +18,7 @@ from sprawl.admin.declarations import CommandSet, DeclaredCommand, parameters_of
 from sprawl.admin.errors import INTERRUPTED, CommandExit, tolerate
 from sprawl.admin.kafka_flags import CommandShape, KafkaFlagError, translated
 from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, USAGE
+from sprawl.admin.standard_streams import exit_on_broken_pipe, replace_closed_streams
 from sprawl_protocol.text import is_unicode
 
 _LAST_COUNTS: Final = frozenset(("bootstrap", "http", "output", "timeout", "watch"))
@@ -132,12 +133,18 @@ class TopLevelGroup(CommandGroup):
         self.params += shell_completion.options()
 
     def main(self, *args: Any, **settings: Any) -> Any:
+        replace_closed_streams()
         shell_completion.answer_request(self)
         return super().main(*args, **settings)
 
+    def make_context(self, *args: Any, **settings: Any) -> click.Context:
+        with exit_on_broken_pipe():  # `--help` prints here
+            return super().make_context(*args, **settings)
+
     def invoke(self, ctx: click.Context) -> Any:
         try:
-            return super().invoke(ctx)
+            with exit_on_broken_pipe():  # Click would exit with code 1
+                return super().invoke(ctx)
         except CommandExit as end:
             ctx.exit(end.exit_code)
         except KeyboardInterrupt:  # Click would exit with code 1

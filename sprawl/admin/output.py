@@ -12,11 +12,13 @@ import json
 import re
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from os import devnull, environ
+from os import environ
 from shutil import get_terminal_size
 from typing import Final, TypeVar
 
 from msgspec import UNSET, Struct, structs, to_builtins
+
+from sprawl.admin.standard_streams import replace_closed_streams
 
 R = TypeVar("R")
 Cells = Mapping[str, object]
@@ -271,8 +273,7 @@ def shows_styles() -> bool:
 
 def accept_all_characters() -> None:
     """Files and pipes get UTF-8, as records have it. A terminal with another encoding shows escapes for missing
-    characters. A command whose caller has closed standard output (`>&-`) writes nothing."""
-    if not sys.stdout:
-        sys.stdout = open(devnull, "w", encoding="utf-8")  # noqa: SIM115, PTH123 - as long as the command runs
+    characters. Closed streams are replaced first."""
+    replace_closed_streams()
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(encoding=None if sys.stdout.isatty() else "utf-8", errors="backslashreplace")
