@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import urlencode
 
 from sprawl.admin.errors import fail, fail_by
@@ -91,6 +91,16 @@ _SILENCE: Final = 2.0
 """Seconds after which a broker counts as silent."""
 _DIRECT_SECONDS: Final = 1.0
 """Time for a connection to a broker's own address. Then a tunnel is tried."""
+_MIN_BACKOFF: Final = 0.2
+_MAX_BACKOFF: Final = 10.0
+
+
+class _TunnelFailure(NamedTuple):
+    """Delays the next tunnel to an offline broker, because each attempt opens a connection to a healthy one."""
+
+    reason: str
+    backoff: float
+    retry_at: float
 
 
 class Session:
@@ -114,6 +124,8 @@ class Session:
         self._http: dict[int, str | None] = {}
         """HTTP addresses of brokers; None for a broker without HTTP."""
         self._refused_certificates: dict[int, str] = {}
+        self._failed_tunnels: dict[tuple[int, tuple[str, int]], _TunnelFailure] = {}
+        """By the target broker and the address that was connected to."""
         self.timeout_ms = int(min(timeout * 1000, INT32_MAX))
 
     async def ask(
@@ -275,6 +287,7 @@ class Session:
 
     async def _is_gone(self, broker: int) -> bool:
         """Returns True if a tunnel fails at once. A broker that hangs lets the tunnel wait."""
+        self._failed_tunnels.pop((broker, self._client.address), None)  # the result must be current
         try:
             async with asyncio.timeout(_SILENCE):
                 client = await self._tunnel(broker, self._client.address, is_own=False)
@@ -422,13 +435,27 @@ class Session:
 
         Raises `ClientError`, `ClusterRefusedError`.
         """
+        now = self._runtime.clock.monotonic()
+        failure = self._failed_tunnels.get((broker, address))
+        if failure is not None and now < failure.retry_at:
+            raise NotConnectedError(failure.reason)
+
         client = await _connect(self._runtime, self._target, *address)
         async with AsyncExitStack() as on_failure:
             on_failure.push_async_callback(client.close)
-            if await open_tunnel(client, broker, self._cluster_id) is None and not is_own:
-                raise NotConnectedError("that broker runs an older version")
+            try:
+                if await open_tunnel(client, broker, self._cluster_id) is None and not is_own:
+                    raise NotConnectedError("that broker runs an older version")
+            except ClientError as problem:
+                backoff = _MIN_BACKOFF if failure is None else min(1.5 * failure.backoff, _MAX_BACKOFF)
+                self._failed_tunnels[broker, address] = _TunnelFailure(str(problem), backoff, now + backoff)
+                raise
             on_failure.pop_all()
+        self._forget_failed_tunnels(broker)
         return client
+
+    def _forget_failed_tunnels(self, broker: int) -> None:
+        self._failed_tunnels = {key: failure for key, failure in self._failed_tunnels.items() if key[0] != broker}
 
     async def _kept(self, connecting: Awaitable[KafkaClient]) -> KafkaClient:
         """Closes a connection that opens after the session has ended."""

@@ -135,10 +135,11 @@ def replication_health(
         problems.append((Level.WARNING, counted(under_replicated, "under-replicated partition")))
     online = len(active - unresponsive)
     user_topics = [partition.topic for partition in placed if not partition.internal]
+    internal = len(placed) - len(user_topics)  # the counts of problems include them
     return problems, [
         Styled(f"{online}/{len(known)} brokers", Tone.PLAIN if online == len(known) else Tone.BAD),
         Styled(counted(len(set(user_topics)), "topic")),
-        Styled(counted(len(user_topics), "partition")),
+        Styled(counted(len(user_topics), "partition") + (f" + {internal:,} internal" if internal else "")),
         Styled(f"{offline:,} offline", Tone.BAD if offline else Tone.FAINT),
         *([Styled(f"{unavailable:,} unavailable", Tone.BAD)] if unavailable else []),
         Styled(f"{under_replicated:,} under-replicated", Tone.WARNING if under_replicated else Tone.FAINT),

@@ -35,6 +35,8 @@ class NotesText(ScrollView, can_focus=True):
     def __init__(self, palette: Palette) -> None:
         super().__init__()
         self.lines: list[list[Styled]] = []
+        self.essential_lines = 0
+        """The number of lines up to the end of the first fix. The table below gives way to them."""
         self._palette = palette
         self._shown: object = None
 
@@ -42,7 +44,11 @@ class NotesText(ScrollView, can_focus=True):
         if (notes, body, width) == self._shown:
             return
         self._shown, room = (notes, body, width), max(width - _MARGINS, 10)
-        self.lines = list(self._record_lines(notes, room))
+        wrapped = list(self._record_lines(notes, room))
+        self.lines = [line for _, line in wrapped]
+        is_fix = [note.is_fix for note, _ in wrapped]
+        self.essential_lines = [*is_fix, False].index(False, is_fix.index(True)) if any(is_fix) else 0
+
         if body:
             self.lines.append([Styled("─" * room, Tone.TRACK)])
         for line in body:
@@ -57,7 +63,7 @@ class NotesText(ScrollView, can_focus=True):
         spans = self.lines[index] if index < len(self.lines) else []
         return self._palette.line([Styled(" "), *spans], self.size.width, self.rich_style)
 
-    def _record_lines(self, notes: Sequence[Note], room: int) -> Iterator[list[Styled]]:
+    def _record_lines(self, notes: Sequence[Note], room: int) -> Iterator[tuple[Note, list[Styled]]]:
         labels = [visible(note.name) for note in notes]
         label_width = min(max(map(cell_len, labels), default=0), _MAX_LABEL, room // 3)
         for note, label in zip(notes, labels, strict=True):
@@ -65,7 +71,7 @@ class NotesText(ScrollView, can_focus=True):
             text = Text("\n".join(map(visible, note.text.split("\n"))))
             for number, line in enumerate(text.wrap(self.app.console, room - indent, overflow="fold")):
                 name = [*fitted([Styled("" if number else label, Tone.FAINT)], label_width), Styled("  ")]
-                yield [*(name if label else ()), Styled(line.plain, note.tone)]
+                yield note, [*(name if label else ()), Styled(line.plain, note.tone)]
 
 
 def _folded(spans: Iterable[Styled], width: int) -> list[list[Styled]]:

@@ -129,6 +129,7 @@ class Pane(Vertical):
         room = max(region.height - _BORDER, 0)
         rows = len(listing.shown) + listing.header_height if listing.shown else 0
         reserved = min(rows, room if is_compact and room <= MIN_CHART_HEIGHT and not problem else room - room // 2)
+        reserved = min(reserved, max(room - self.notes.essential_lines, 0))
         notes = min(len(self.notes.lines), room - reserved)
         room -= notes
         charts = room - rows if content.plots else 0

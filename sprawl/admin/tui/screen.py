@@ -525,6 +525,8 @@ class FrameScreen(Screen[None]):
             self.run_worker(self._jump(action, row))
         elif action is not None and (action.anywhere or row is not None):
             self.run_worker(self._change(action, row or Row("", ())))
+        elif action is not None:
+            self.notify("This key needs a selected row.", title=action.label.capitalize(), severity="warning")
         else:
             return
         event.stop()

@@ -11,7 +11,7 @@ import asyncio
 import math
 from asyncio.tasks import sleep
 from collections import defaultdict, deque
-from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
@@ -253,8 +253,9 @@ class Survey:
         return placed
 
     async def _fetch_ends(self, session: Session) -> Mapping[Partition, int]:
-        ends = await known_offsets(session, leaders(await self.layout.get(session)), LATEST)
-        self.rates.record(session.now_ms() / 1000, ends)
+        partitions = leaders(await self.layout.get(session))
+        ends = await known_offsets(session, partitions, LATEST)
+        self.rates.record(session.now_ms() / 1000, ends, partitions)
         return ends
 
     async def _fetch_begins(self, session: Session) -> Mapping[Partition, int]:
@@ -289,8 +290,11 @@ class Rates:
         self._partitions: deque[dict[Partition, float]] = deque(maxlen=_RATE_SAMPLES)
         """One sample per interval, with only the partitions that grew."""
         self._topics: deque[dict[str, float]] = deque(maxlen=_RATE_SAMPLES)
+        self._unknown: deque[set[Partition | str]] = deque(maxlen=_RATE_SAMPLES)
+        """The partitions without a rate in each interval, and their topics."""
 
-    def record(self, now: float, ends: Mapping[Partition, int]) -> None:
+    def record(self, now: float, ends: Mapping[Partition, int], partitions: Iterable[Partition] = ()) -> None:
+        """Adds a sample. `partitions` includes those whose leaders did not respond."""
         if self._times and now > self._times[-1]:
             seconds, before = now - self._times[-1], self._ends
             rates = {part: (end - before[part]) / seconds for part, end in ends.items() if end > before.get(part, end)}
@@ -299,6 +303,9 @@ class Rates:
                 topics[topic] += rate
             self._partitions.append(rates)
             self._topics.append(topics)
+
+            unknown = {part for part in (*ends, *partitions) if ends.get(part, -1) < before.get(part, math.inf)}
+            self._unknown.append({*unknown, *(topic for topic, _ in unknown)})
         self._ends = ends
         self._times.append(now)
 
@@ -311,8 +318,14 @@ class Rates:
         return tuple(sum(rate for topic, rate in rates.items() if topic not in without) for rates in self._topics)
 
     def latest(self, partition: Partition) -> float | None:
-        """Returns None before the second sample, and for a partition whose leader did not respond."""
-        return self._partitions[-1].get(partition, 0.0) if self._partitions and partition in self._ends else None
+        """Returns None unless the partition's leader has responded for both of the last two samples."""
+        is_known = self._unknown and partition in self._ends and partition not in self._unknown[-1]
+        return self._partitions[-1].get(partition, 0.0) if is_known else None
+
+    @property
+    def is_complete(self) -> bool:
+        """True if the latest total covers all partitions."""
+        return bool(self._unknown) and not self._unknown[-1]
 
     def busiest(self, without: Container[str] = (), samples: int = 1) -> list[tuple[Partition, float]]:
         """Returns mean rates over the latest `samples`, so that the ranking does not flicker with bursty producers."""
@@ -329,8 +342,10 @@ class Rates:
         samples = self._topics if of_topics else self._partitions
         return max((max(sample.values(), default=0) for sample in samples), default=0)
 
-    def of_partition(self, partition: Partition) -> tuple[float, ...]:
-        return tuple(rates.get(partition, 0.0) for rates in self._partitions)
+    def of_partition(self, partition: Partition) -> tuple[float | None, ...]:
+        samples = zip(self._partitions, self._unknown, strict=True)
+        return tuple(None if partition in unknown else rates.get(partition, 0.0) for rates, unknown in samples)
 
-    def of_topic(self, topic: str) -> tuple[float, ...]:
-        return tuple(rates.get(topic, 0.0) for rates in self._topics)
+    def of_topic(self, topic: str) -> tuple[float | None, ...]:
+        samples = zip(self._topics, self._unknown, strict=True)
+        return tuple(None if topic in unknown else rates.get(topic, 0.0) for rates, unknown in samples)

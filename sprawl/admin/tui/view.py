@@ -75,6 +75,7 @@ class Note:
     name: str
     text: str
     tone: Tone = Tone.PLAIN
+    is_fix: bool = False
 
 
 @dataclass(frozen=True, slots=True)

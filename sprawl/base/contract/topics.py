@@ -129,7 +129,10 @@ class ActiveTopic(TopicSummary, kw_only=True):
     newest: Annotated[
         int | None, "Time of the newest record, in milliseconds since 1970. Null if there are no records."
     ] = None
-    bytes_in: Annotated[float | None, "Bytes from producers per second, in the last minute."] = None
+    bytes_in: Annotated[
+        float | None,
+        "Bytes from producers per second, in the last minute. Null for some seconds after a leader change.",
+    ] = None
     records_in: Annotated[float | None, "Records from producers per second, in the last minute."] = None
     memory_bytes: Annotated[int | None, "Newest records in the leaders' memory. Null if not reported."] = None
     bucket_bytes: Annotated[int | None, "Bytes in the object store. Null if a leader did not report its size."] = None

@@ -15,6 +15,7 @@ from itertools import pairwise
 from typing import Final
 
 from sprawl.base.contract.loads import NodeLoad
+from sprawl.base.reporting.leader_rates import LeaderRates
 
 SAMPLES: Final = 120
 MAX_GROUPS: Final = 1000
@@ -85,6 +86,7 @@ class NodeHistory:
         """Latest lag by group."""
         self.lag_seconds: Mapping[str, Mapping[tuple[str, int], float]] = {}
         """Age of the next record to read, by group, then by topic and partition."""
+        self.leader_rates = LeaderRates()
         self.writers = TopicWriters()
         self.load: NodeLoad | None = None
         """None if nothing watches this node."""

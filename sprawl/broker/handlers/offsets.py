@@ -235,6 +235,8 @@ class OffsetHandlers(ApiHandlers):
                 self._coordinator.activity.counters.commit_refused(context, request.group_id, refusal.code)
             _reject(fitting, refusal)
             return response
+        if moved and context.client_id.startswith(_TOOLS):
+            self._coordinator.activity.reset_offsets(request.group_id)
         if moved:
             self._observe(context, OFFSETS_MOVED, [f"{request.group_id}: {partition}" for partition in moved])
         answer = _CommitAnswer(response, fitting, written)

@@ -264,6 +264,7 @@ class ShareGroupHandlers(ApiHandlers):
         try:
             self._must(context, Operation.READ, request.group_id)
             results = await self._coordinator.reset_share_offsets(request.group_id, offsets) if offsets else {}
+            self._coordinator.activity.reset_offsets(request.group_id)
         except ApiError as refusal:
             return AlterShareGroupOffsetsResponse(error_code=int(refusal.code), error_message=refusal.message)
         missing = ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist")

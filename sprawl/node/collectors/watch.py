@@ -42,6 +42,7 @@ from sprawl.node.collectors.partitions import (
 )
 from sprawl.node.collectors.traffic import QuotaMetrics, Traffic
 from sprawl.node.collectors.unread_records import UnreadRecords
+from sprawl.node.wiring.topic_queries import leader_counts
 from sprawl_protocol.api import ApiKey
 
 if TYPE_CHECKING:
@@ -237,6 +238,8 @@ class Watch:
             self._runtime.clock.wall_ms(),
             {name: (each.bytes_in, each.bytes_out, each.records_in) for name, each in self.traffic.topics.items()},
         )
+        counts = await leader_counts(self.services.records.partitions)
+        self.services.monitoring.history.leader_rates.record(self._runtime.clock.monotonic(), counts)
         await self._measure_groups()
         await self.transactions.measure()
         await self.quotas.measure()

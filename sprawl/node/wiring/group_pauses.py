@@ -125,6 +125,7 @@ class GroupPauseCalls:
             await self._move_shares(requester, query.group, starts)
         else:
             await shard.move_paused(query.group, offsets)
+        self._groups.activity.reset_offsets(query.group)
         places = some_names([f"{at.topic}-{at.partition} to {commit.offset}" for at, commit in offsets.items()])
         self._observe(OFFSETS_MOVED, requester, query, f"reset its offsets during a pause: {places}")
         return shard.pauses.status(query.group)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Final
 
 from sprawl.base.contract.topic_activity import ActivityQuery, NodeActivity, RecentWriter, TierSums, TopicSums
 from sprawl.base.contract.topics import LocatedSegment, OneTopic, SegmentsQuery
 from sprawl.base.reporting.history import NodeHistory
+from sprawl.base.reporting.leader_rates import LeaderCounts
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Operation, Requester, Resource, ResourceType, check_access, group, topic
 from sprawl.broker.partitions.partition import Partition
@@ -16,8 +16,20 @@ from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl.node.wiring.records_feature import RecordsFeature
 from sprawl.node.wiring.tiers_feature import TiersFeature
 
-_RATE_MS: Final = 60_000
-"""Rates are averages over this time."""
+
+async def leader_counts(partitions: Iterable[Partition]) -> dict[str, LeaderCounts]:
+    """Sums the produce counters of the led partitions by topic."""
+    topics: dict[str, LeaderCounts] = {}
+    async for partition in cooperatively(partitions):
+        if partition.leading:
+            _add_counts(topics, partition)
+    return topics
+
+
+def _add_counts(topics: dict[str, LeaderCounts], partition: Partition) -> None:
+    leadership, bytes_in, records_in = topics.get(partition.topic) or (0, 0, 0)
+    leadership ^= hash((partition.topic_id, partition.index, partition.leader_epoch))
+    topics[partition.topic] = LeaderCounts(leadership, bytes_in + partition.bytes_in, records_in + partition.records_in)
 
 
 class TopicQueries:
@@ -41,12 +53,13 @@ class TopicQueries:
         scope = self._authorizer.scope(requester, Operation.DESCRIBE, ResourceType.TOPIC)
         by_topic: dict[str, TopicSums | None] = {}
         tiers: dict[str, TierSums] = {}
+        counts: dict[str, LeaderCounts] = {}
         async for partition in cooperatively(partitions):
             if not partition.leading:
                 continue
             if (name := partition.topic) not in by_topic:
                 is_visible = name in scope if scope is not None else self._may_see(requester, topic(name))
-                by_topic[name] = self._traffic(name) if is_visible else None
+                by_topic[name] = TopicSums(name, partitions=0) if is_visible else None
             if sums := by_topic[name]:
                 partition.log.flusher.write_logged()  # so that the segment knows the time of the newest record
                 records = max(partition.high_watermark - partition.log.log_start_offset, 0)
@@ -54,6 +67,15 @@ class TopicQueries:
                 sums.records += records
                 tiers.setdefault(name, TierSums(0, 0, 0, 0)).add(self._tier_sums(partition, records))
                 sums.newest = max(sums.newest, partition.log.segments[-1].newest_ms if records else -1)
+                sums.partitions = (sums.partitions or 0) + 1
+                _add_counts(counts, partition)
+
+        now = self._node.runtime.clock.monotonic()
+        async for sums in cooperatively(filter(None, by_topic.values())):
+            rates = self._history.leader_rates.rates(now, sums.name, counts[sums.name])
+            sums.has_rates = rates is not None
+            sums.bytes_in, sums.records_in = rates or (0.0, 0.0)
+
         groups = {
             name: sorted({topic_name for topic_name, _ in lags})
             for name, lags in self._history.lag_seconds.items()
@@ -87,12 +109,6 @@ class TopicQueries:
             memory_records=0 if memory_start is None else max(0, min(records, end - memory_start)),
             disk_records=max(0, min(records, end - log.local_start_offset)),
         )
-
-    def _traffic(self, name: str) -> TopicSums:
-        now_ms = self._node.runtime.clock.wall_ms()
-        [rates] = self._history.rates(name, (now_ms - _RATE_MS, now_ms))
-        bytes_in, _, records_in = rates or (0.0, 0.0, 0.0)
-        return TopicSums(name, bytes_in=bytes_in * 1000, records_in=records_in * 1000)
 
     def _partitions_of(self, names: Iterable[str]) -> Iterator[Partition]:
         """Yields the partitions of these topics that this node has."""

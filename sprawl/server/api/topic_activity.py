@@ -44,7 +44,10 @@ class TopicActivity:
         return (self.tiers.get(health.topic.name) or _no_tiers()) if _is_told(health, self.without_tiers) else None
 
     def of(self, health: TopicHealth) -> TopicSums | None:
-        return self.sums.get(health.topic.name, _NOTHING) if _is_told(health, self.silent) else None
+        """Returns None if a partition is missing or counted twice, as it can be while its leader changes."""
+        sums = self.sums.get(health.topic.name)
+        is_complete = sums is not None and sums.partitions in (None, len(health.topic.partitions))
+        return sums if is_complete and _is_told(health, self.silent) else None
 
 
 def _no_tiers() -> TierSums:
@@ -119,7 +122,9 @@ class TopicActivityRoutes(HttpRoutes):
         add_traits(self._cluster, caller, row)
         if sums := known.of(health):
             row.bytes, row.records = sums.bytes, sums.records
-            row.bytes_in, row.records_in = round(sums.bytes_in, 1), round(sums.records_in, 1)
+            if sums.has_rates:
+                row.bytes_in = round(sums.bytes_in, 1)
+                row.records_in = round(sums.records_in, 1)
             row.newest = max(sums.newest, 0) if sums.records else None
         if tiers := known.tiers_of(health):
             row.memory_bytes, row.bucket_bytes = tiers.memory, tiers.bucket
@@ -146,12 +151,7 @@ class TopicActivityRoutes(HttpRoutes):
         groups: defaultdict[str, list[str]] = defaultdict(list)
         for answer in answers.by_node.values():
             async for part in cooperatively(answer.topics):
-                total = sums.setdefault(part.name, TopicSums(part.name))
-                total.bytes += part.bytes
-                total.records += part.records
-                total.newest = max(total.newest, part.newest)
-                total.bytes_in += part.bytes_in
-                total.records_in += part.records_in
+                sums.setdefault(part.name, TopicSums(part.name, partitions=0)).add(part)
                 if answer.tiers is not None:
                     tiers[part.name].add(answer.tiers[part.name])
             for group, topics in answer.groups.items():

@@ -27,11 +27,15 @@ _LIMIT: Final = 500
 
 
 def diagnosis_notes(diagnosis: Diagnosis) -> list[Note]:
-    """Returns the headline, the evidence and the fix, as the command line and the console show them."""
+    """Returns the headline, the fix and the evidence. The evidence is last, because it can fill a small pane."""
     headline = marked(diagnosis.level, diagnosis.title_line)
-    fields = {"Evidence": diagnosis.headline and diagnosis.evidence, "Fix": diagnosis.step}
-    notes = [Note("", headline.text, headline.tone), *(Note(name, text) for name, text in fields.items() if text)]
-    return [*notes, Note("Run", diagnosis.command, Tone.PRIMARY)] if diagnosis.command else notes
+    notes = [
+        Note("", headline.text, headline.tone),
+        Note("Fix", diagnosis.step or "", is_fix=True),
+        Note("Run", diagnosis.command or "", Tone.PRIMARY, is_fix=True),
+        Note("Evidence", diagnosis.evidence if diagnosis.headline else ""),
+    ]
+    return [note for note in notes if note.text]
 
 
 def alert_view(alert: Alert) -> View:

@@ -237,9 +237,10 @@ class GroupOffsetsView(View):
                 f"{progress.group.state}, {members}, coordinator {progress.coordinator}",
             ),
             Note("Lag", lag),
-            *_verdict_notes(verdicts),
             *([_delivery_note(list(delivered.values()))] if delivered else []),
         ]
+        has_fix = bool(verdicts and (verdicts[0].step or verdicts[0].command))  # a small pane must show it
+        notes = [*_verdict_notes(verdicts), *notes] if has_fix else [*notes, *_verdict_notes(verdicts)]
         return ViewContent(tuple(_rows(progress, measured, delivered, access.session.now_ms())), (*notes, *more), plots)
 
     async def _lags(self, access: ClusterAccess, coordinator: int) -> list[LagRow]:
@@ -336,10 +337,10 @@ def _departure_note(change: GroupMemberChange) -> Note:
 
 def _verdict_notes(verdicts: Sequence[Verdict]) -> Iterator[Note]:
     """Shows only the worst diagnoses, so that the partitions keep their room."""
-    if verdicts and verdicts[0].last_departure and not verdicts[0].members:
-        yield _departure_note(verdicts[0].last_departure)
     for verdict in verdicts[:_VERDICTS_SHOWN]:
         yield from diagnosis_notes(with_fields(verdict, level=_shown_level(verdict)))
+    if verdicts and verdicts[0].last_departure and not verdicts[0].members:
+        yield _departure_note(verdicts[0].last_departure)
     if len(verdicts) > _VERDICTS_SHOWN:
         yield Note(
             "More",

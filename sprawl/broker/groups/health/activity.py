@@ -13,7 +13,14 @@ from sprawl.broker.groups.consumer.group import ConsumerGroup
 from sprawl.broker.groups.consumer.members import JOINING, ConsumerHeartbeat
 from sprawl.broker.groups.coordinator.shard import AnyGroup
 from sprawl.broker.groups.deadlines import session_of
-from sprawl.broker.groups.health.facts import GroupEvent, MemberFacts, MemberJoined, MemberLeft, OffsetsFetched
+from sprawl.broker.groups.health.facts import (
+    GroupEvent,
+    MemberFacts,
+    MemberJoined,
+    MemberLeft,
+    OffsetsFetched,
+    OffsetsReset,
+)
 from sprawl.broker.groups.share.group import ShareGroup
 from sprawl.broker.groups.share.members import ShareHeartbeat
 from sprawl.broker.groups.streams.group import StreamsGroup
@@ -64,6 +71,9 @@ class GroupActivity:
 
     def fetched_offsets(self, group_id: str, connection: int) -> None:
         self._events.append((group_id, OffsetsFetched(self._now(), connection)))
+
+    def reset_offsets(self, group_id: str) -> None:
+        self._events.append((group_id, OffsetsReset(self._now())))
 
     def committed_without_member(self, group_id: str, client: str, host: str) -> None:
         if len(self._committers) < (self._events.maxlen or 0):

@@ -92,7 +92,14 @@ class OffsetsFetched:
     connection: int
 
 
-GroupEvent = MemberJoined | MemberLeft | OffsetsFetched
+@dataclass(frozen=True, slots=True)
+class OffsetsReset:
+    """An operator has moved the group's offsets."""
+
+    at: float
+
+
+GroupEvent = MemberJoined | MemberLeft | OffsetsFetched | OffsetsReset
 
 
 class LossReason(Enum):

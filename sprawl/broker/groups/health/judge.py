@@ -18,7 +18,14 @@ from sprawl.base.contract.verdicts import GroupMemberChange, MarkerRange, Member
 from sprawl.broker.groups.health.causes import REPEATED, RESTART_SECONDS, TopicCase
 from sprawl.broker.groups.health.demand import ConsumerDemand
 from sprawl.broker.groups.health.departures import failed_at
-from sprawl.broker.groups.health.facts import BEHIND_SECONDS, GroupFacts, MemberJoined, PartitionLag, UnreadLoss
+from sprawl.broker.groups.health.facts import (
+    BEHIND_SECONDS,
+    GroupFacts,
+    MemberJoined,
+    OffsetsReset,
+    PartitionLag,
+    UnreadLoss,
+)
 from sprawl.broker.groups.health.known_causes import KnownCauses
 from sprawl.broker.groups.health.losses import LossCase, LossMemory
 from sprawl.broker.groups.health.member_stays import MemberStays
@@ -64,6 +71,8 @@ class GroupJudge:
         self._topics: dict[str, _TopicMemory] = {}
         self._began_at = inf
         self._polled_at = -inf
+        self._was_reset = False
+        self._has_commit_without_member = False
 
     def wants_positions(self, topic: str, lags: Sequence[PartitionLag]) -> bool:
         """Returns True if the next poll needs the fetch positions of `clients`."""
@@ -75,6 +84,7 @@ class GroupJudge:
         self._began_at = min(self._began_at, facts.now)
         self.stays.observe(facts)
         self._observe_clients(facts)
+        self._observe_resets(facts)
         judgement = Judgement()
         cases = []
         for name in sorted({*facts.partitions, *facts.unanswered}):
@@ -101,6 +111,22 @@ class GroupJudge:
             self.history = GroupHistory(topics, clients, self.demand.pace, self.demand.wanted)
         self._polled_at = facts.now
         return judgement
+
+    def _observe_resets(self, facts: GroupFacts) -> None:
+        """Restarts the rates after an offset reset, because skipped offsets are not progress.
+
+        An unknown tool commits like a consumer with `assign()`, so its commit counts as a reset once members appear.
+        """
+        is_reset = any(isinstance(event, OffsetsReset) for event in facts.events)
+        self._has_commit_without_member |= bool(facts.committers)
+        if facts.members and self._has_commit_without_member:
+            is_reset = True
+            self._has_commit_without_member = False
+
+        if is_reset or self._was_reset:  # the poll that gets the event may have read the offsets before it
+            for memory in self._topics.values():
+                memory.progress.forget_rates()
+        self._was_reset = is_reset
 
     def _observe_clients(self, facts: GroupFacts) -> None:
         if not facts.events and not facts.committers and facts.now > self._began_at:

@@ -13,7 +13,7 @@ from math import inf
 from typing import Final
 
 from sprawl.base.contract.verdicts import GroupMemberChange, MemberChangeKind
-from sprawl.broker.groups.health.facts import GroupFacts, MemberFacts, MemberJoined, MemberLeft
+from sprawl.broker.groups.health.facts import GroupFacts, MemberFacts, MemberJoined, MemberLeft, OffsetsFetched
 
 _MAX_STAYS: Final = 100
 _KEPT_SECONDS: Final = 6 * 3600.0
@@ -83,7 +83,7 @@ class MemberStays:
                 self._joined(event)
             elif isinstance(event, MemberLeft):
                 self._left(event)
-            else:
+            elif isinstance(event, OffsetsFetched):
                 self._outsiders.setdefault(event.connection, event.at)
                 if len(self._outsiders) > _MAX_STAYS:
                     del self._outsiders[next(iter(self._outsiders))]

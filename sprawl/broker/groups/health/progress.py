@@ -179,12 +179,15 @@ class TopicProgress:
                 moved.append(progress)
             was_moving = was_moving and not went_back
         if not was_moving:
-            self._marks.clear()
-            self.growing_since = None
+            self.forget_rates()
         if moved and (not self._marks or now - self._marks[-1].at >= _MARK_SECONDS):
             places = {lag.partition: (lag.next_offset, lag.end) for lag in lags}
             age = max(progress.age_at_move for progress in moved)
             self._mark(ProgressMark(now, age, sum(lag.seconds or 0.0 for lag in lags), places))
+
+    def forget_rates(self) -> None:
+        self._marks.clear()
+        self.growing_since = None
 
     def _mark(self, mark: ProgressMark) -> None:
         self._marks = marks = [*self._marks[1 - _MARKS :], mark]
