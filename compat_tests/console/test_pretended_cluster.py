@@ -266,9 +266,7 @@ def test_the_help_on_lag_is_a_link_away_and_shows_each_column(page: Browser) -> 
 def test_a_topic_names_its_unread_records_before_a_change(page: Browser) -> None:
     cluster = PretendedCluster()
     message = "group billing has not read 990 records of orders.placed"
-    cluster.answers["/v1/topics/{name}/unread"] = lambda name, setting="": [
-        {"group": "billing", "records": 990, "message": message}
-    ]
+    cluster.posts["/v1/plans"] = lambda **_: {"effects": [], "warnings": [message], "details": []}
     with served(cluster) as url:
         page.open(f"{url}/console/#/topics/orders.placed/settings")
         for button in ("[aria-label='Change retention.ms']", "button.danger"):
@@ -293,7 +291,8 @@ def test_offsets_are_reset_once_their_consequence_is_shown(page: Browser) -> Non
     with served(cluster) as url:
         page.open(f"{url}/console/#/groups/orders-reader")
         page.click("button", "Reset offsets")
-        page.shows("In 2 partitions, the group reads 800 records again.", "The group has 3 members")
+        page.shows("to=earliest", "live=True")
+        page.find("dialog .primary:enabled")
         page.click("dialog .primary")
         page.find("body:not(:has(dialog))")
         assert asked == [{"to": "earliest", "live": True, "plan": True}, {"to": "earliest", "live": True}]

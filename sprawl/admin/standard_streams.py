@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from os import devnull
 from typing import Final
 
 BROKEN_PIPE: Final = 141
@@ -16,7 +16,7 @@ def replace_closed_streams() -> None:
     """Treats a stream that the caller has closed, as with `<&-`, like the null device."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
-            setattr(sys, name, open(os.devnull, mode, encoding="utf-8"))  # noqa: SIM115, PTH123 - until the exit
+            setattr(sys, name, open(devnull, mode, encoding="utf-8"))  # noqa: SIM115, PTH123 - until the exit
 
 
 @contextmanager

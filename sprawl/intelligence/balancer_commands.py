@@ -7,10 +7,17 @@ from typing import Annotated
 import click
 
 from sprawl.admin.declarations import Argument, CommandSet, Option
-from sprawl.admin.errors import fail
-from sprawl.admin.operations.errors import CONFLICT, PARTIAL
-from sprawl.admin.options import Confirmed, NodeTarget, Output, OutputOption, for_people, show, show_rows
+from sprawl.admin.errors import fail, fail_by
+from sprawl.admin.operations.errors import CONFLICT, PARTIAL, ClusterRefusedError
+from sprawl.admin.operations.plans.balancer import (
+    UNDO_HISTORY,
+    approval_plan,
+    balancer_pause_plan,
+    undo_plan,
+)
+from sprawl.admin.options import Confirmed, DryRun, NodeTarget, Output, OutputOption, for_people, show, show_rows
 from sprawl.admin.output import Cells
+from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import ask
 from sprawl.admin.times import utc
 from sprawl.base.contract.balancer import BalancerState, MadeMoves, MoveRow, NewPlan, PinOrder, PlanApproval
@@ -75,49 +82,60 @@ def balancer_apply(
 
     Example: `sprawl-admin balancer apply --yes`
     """
+    waiting = None if plan and yes else ask(where, "GET", "/v1/balancer", answer=BalancerState).plan
     if not plan:
-        waiting = ask(where, "GET", "/v1/balancer", answer=BalancerState).plan
         if waiting is None:
             click.echo("No plan is waiting for approval.", err=True)
             if not for_people(output):
                 show_rows([], output)
             return
         plan = waiting.id
-        if not yes:
-            for move in waiting.moves:
-                click.echo(f"{move.place}: {move.reason}", err=True)
     if not yes:
+        if waiting is not None and waiting.id == plan:
+            print_plan(approval_plan(waiting))
         click.confirm(f"Execute plan {plan}?", abort=True)
     _done(ask(where, "POST", "/v1/balancer/approve", PlanApproval(plan), answer=MadeMoves), output)
 
 
 @app.command("undo")
 def balancer_undo(where: NodeTarget, yes: Confirmed = False, output: OutputOption = None) -> None:
-    """Revert the moves of the last plan. The balancer does not repeat them within the next hour.
+    """Revert the moves of the last plan. The balancer does not repeat them for 90 minutes.
 
     Example: `sprawl-admin balancer undo --yes`
     """
     if not yes:
+        try:
+            print_plan(undo_plan(ask(where, "GET", f"/v1/balancer/history?limit={UNDO_HISTORY}", answer=list[MoveRow])))
+        except ClusterRefusedError as problem:
+            fail_by(problem)
         click.confirm("Revert the moves of the last plan?", abort=True)
     _done(ask(where, "POST", "/v1/balancer/undo", answer=MadeMoves), output)
 
 
 @app.command("pause")
-def balancer_pause(where: NodeTarget) -> None:
+def balancer_pause(where: NodeTarget, dry_run: DryRun = False) -> None:
     """Stop automatic moves until `resume`. Moves in progress continue.
 
     Example: `sprawl-admin balancer pause`
     """
+    if dry_run:
+        print_plan(balancer_pause_plan(pauses=True))
+        return
+
     ask(where, "POST", "/v1/balancer/pause", answer=BalancerState)
     click.echo("Balancer paused.")
 
 
 @app.command("resume")
-def balancer_resume(where: NodeTarget) -> None:
+def balancer_resume(where: NodeTarget, dry_run: DryRun = False) -> None:
     """Resume a paused balancer.
 
     Example: `sprawl-admin balancer resume`
     """
+    if dry_run:
+        print_plan(balancer_pause_plan(pauses=False))
+        return
+
     mode = ask(where, "POST", "/v1/balancer/resume", answer=BalancerState).mode
     click.echo(f"Balancer resumed in mode {mode}.")
 

@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.admin.operations.plans.balancer import (
+    UNDO_HISTORY,
+    approval_plan,
+    balancer_pause_plan,
+    undo_plan,
+    waiting_plan,
+)
 from sprawl.base.contract.balancer import (
     APPROVE,
     BALANCER_STATE,
@@ -25,6 +32,7 @@ from sprawl.base.contract.balancer import (
 )
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.fields import Spec
+from sprawl.base.contract.plans import ActionPlan
 
 
 class BalancerRoutes(HttpRoutes):
@@ -62,6 +70,19 @@ class BalancerRoutes(HttpRoutes):
     async def pin_topic(self, call: ApiCall, body: PinOrder) -> BalancerState:
         """Exclude a topic from automatic leader moves, or include it again."""
         return await self._cluster.calls.ask_controller(PIN_TOPIC, body, call.caller)
+
+    @route("GET", "/v1/balancer/order-plan", problems=(409,))
+    async def plan_order(
+        self, call: ApiCall, order: Annotated[Literal["pause", "resume", "approve", "undo"], "The order."] = "pause"
+    ) -> ActionPlan:
+        """What an order to the balancer would do."""
+        if order == "undo":
+            return undo_plan(await self.list_moves(call, UNDO_HISTORY))
+
+        state = await self.describe_balancer(call)  # also checks the caller's permissions
+        return (
+            approval_plan(waiting_plan(state)) if order == "approve" else balancer_pause_plan(pauses=order == "pause")
+        )
 
     @route("GET", "/v1/balancer/history")
     async def list_moves(

@@ -29,6 +29,7 @@ from sprawl.server.api.loads import BackupRoutes, DiskRoutes, LoadRoutes
 from sprawl.server.api.login_routes import LoginRoutes
 from sprawl.server.api.nodes import NodeRoutes
 from sprawl.server.api.overlay import OverlayRoutes
+from sprawl.server.api.plans import PlanRoutes
 from sprawl.server.api.queues import QueueRoutes
 from sprawl.server.api.record_search import SearchRoutes
 from sprawl.server.api.records import RecordRoutes
@@ -67,6 +68,7 @@ ROUTES: Final[tuple[type[HttpRoutes], ...]] = (
     BucketRoutes,
     DiskRoutes,
     AlertRoutes,
+    PlanRoutes,
     *(resolve_name(routes) for manifest in INSTALLED_FEATURES for routes in manifest.routes),
 )
 

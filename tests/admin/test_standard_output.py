@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -72,3 +73,24 @@ def test_a_full_disk_is_an_error_and_no_traceback(program: str) -> None:
             [sys.executable, "-c", program], stdout=full, stderr=subprocess.PIPE, text=True, check=False
         )
     assert (done.returncode, done.stderr) == (1, "Error: [Errno 28] No space left on device\n")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("words", [["--version"], ["profile", "list"]])
+def test_a_closed_pipe_ends_a_command_silently(words: list[str], tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    reading, writing = os.pipe()
+    os.close(reading)
+    with open(writing, "wb") as pipe:
+        done = subprocess.run(
+            [sys.executable, "-m", cli.__name__, *words], stdout=pipe, stderr=subprocess.PIPE, check=False
+        )
+    assert (done.returncode, done.stderr) == (141, b"")
+
+
+@pytest.mark.long
+def test_a_closed_standard_input_is_empty(refused_address: str) -> None:
+    command = [sys.executable, "-m", cli.__name__, "user", "create", "ada", "-b", refused_address]
+    done = subprocess.run(["sh", "-c", '"$@" <&-', "sh", *command], capture_output=True, check=False)
+    assert done.returncode == 2
+    assert b"empty" in done.stderr

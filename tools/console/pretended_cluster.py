@@ -79,6 +79,11 @@ def _found(answers: Mapping[str, Answer], path: str) -> tuple[Answer, dict[str, 
     return None
 
 
+def _plan(**request: Any) -> Any:
+    """Returns a plan that repeats its request, so that a test can see what the console has asked for."""
+    return {"effects": [f"{name}={value}" for name, value in request.items()], "warnings": [], "details": []}
+
+
 def _json(answer: Any) -> HttpPage:
     return HttpPage(200, "application/json", json.dumps(answer).encode())
 
@@ -106,7 +111,12 @@ class PretendedCluster:
         self.now = now_ms
         self.changes: list[tuple[str, str, Any]] = []
         """Requests that would have changed something: method, path and body."""
-        self.posts: dict[str, Answer] = {"/v1/sql": lambda query, **_: ROWS}
+        self.posts: dict[str, Answer] = {
+            "/v1/sql": lambda query, **_: ROWS,
+            "/v1/plans": _plan,
+            "/v1/groups/{id}/seek-plan": _plan,
+            "/v1/topics/{name}/redrive-plan": _plan,
+        }
         """Answers to POST requests, by path. They get the body as arguments."""
         self.answers: dict[str, Answer] = {
             "/v1/session": self._session,
@@ -129,7 +139,8 @@ class PretendedCluster:
             "/v1/topics/{name}": lambda name: next(each for each in self.topics if each["name"] == name),
             "/v1/topics/{name}/partitions": self._partitions,
             "/v1/topics/{name}/configs": lambda name: CONFIGS,
-            "/v1/topics/{name}/unread": lambda name, setting="": [],
+            "/v1/balancer/order-plan": _plan,
+            "/v1/links/{name}/deletion-plan": _plan,
             "/v1/topics/{name}/schemas": lambda name: [],
             "/v1/topics/{name}/refusals": lambda name: {"validates": False, "refusals": []},
             "/v1/topics/{name}/clients": lambda name: {"groups": ["orders-reader"], "writers": [WRITER]},

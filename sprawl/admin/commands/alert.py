@@ -12,8 +12,10 @@ from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.diagnosis_output import print_diagnosis
 from sprawl.admin.operations.cluster import alerts
 from sprawl.admin.operations.cluster.alerts import list_alerts, silence_alert, unknown_alerts
-from sprawl.admin.options import NodeTarget, OutputOption, Watch, for_people, show_rows, shown_again
+from sprawl.admin.operations.plans.fixed import silence_plan
+from sprawl.admin.options import DryRun, NodeTarget, OutputOption, Watch, for_people, show_rows, shown_again
 from sprawl.admin.output import Cells, Output, chosen, flat_rows
+from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import lasted, utc
@@ -87,11 +89,16 @@ def alert_silence(
     name: Annotated[str, Argument(help="Name of the alert, such as `SprawlLagGrowing`.")],
     subject: Annotated[str, Option("--subject", help="Only alerts about this subject, as `list` shows it.")] = "",
     minutes: Annotated[int, Option("--minutes", help="Duration of the silence; 0 ends it.", min=0)] = 60,
+    dry_run: DryRun = False,
 ) -> None:
     """Stop sending an alert to the webhook for a while. It stays in the list.
 
     Example: `sprawl-admin alert silence SprawlLagGrowing --subject billing/orders --minutes 120`
     """
+    if dry_run:
+        print_plan(silence_plan(name, minutes))
+        return
+
     until = run(where, lambda session: silence_alert(session, name, subject, minutes))
     click.echo(f"{name} is no longer silenced" if until is None else f"{name} is silenced until {utc(until)}")
 

@@ -22,7 +22,13 @@ from sprawl.admin.operations.cluster.loads import (
 from sprawl.admin.operations.cluster.quorum import is_majority_offline, known_voters
 from sprawl.admin.operations.errors import CONFLICT, USAGE, ClusterRefusedError
 from sprawl.admin.operations.machines import brokers_on, list_brokers_with_machines
+from sprawl.admin.operations.plans.cluster import (
+    drain_cancellation_plan,
+    drain_plan,
+    unregistration_plan,
+)
 from sprawl.admin.options import (
+    DryRun,
     NodeTarget,
     OutputOption,
     Watch,
@@ -34,6 +40,7 @@ from sprawl.admin.options import (
     shown_again,
 )
 from sprawl.admin.output import Cells, all_cells
+from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import Session, ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import utc
@@ -161,6 +168,7 @@ def broker_drain(
     broker: IdOrNone = None,
     machine: MachineName = "",
     no_wait: Annotated[bool, Option("--no-wait", help="Do not wait until the broker is empty.")] = False,
+    dry_run: DryRun = False,
 ) -> None:
     """Move all partitions of a broker or a host to other brokers, before you remove it.
 
@@ -172,6 +180,9 @@ def broker_drain(
     Drain all brokers of a host: `sprawl-admin broker drain --machine kafka-2`
     """
     chosen = _choose(where, broker, machine)
+    if dry_run:
+        print_plan(run(where, lambda session: drain_plan(session, chosen.brokers)))
+        return
     if no_wait:
         run(where, lambda session: drain(session, chosen.brokers, None))
         click.echo(f"{chosen.name}: drain started")
@@ -195,13 +206,15 @@ def broker_drain(
 
 
 @app.command("resume")
-def broker_resume(where: Target, broker: IdOrNone = None, machine: MachineName = "") -> None:
+def broker_resume(where: Target, broker: IdOrNone = None, machine: MachineName = "", dry_run: DryRun = False) -> None:
     """Cancel a drain, and give a broker or host its share of partitions again.
 
     Example: `sprawl-admin broker resume 3`
     """
     chosen = _choose(where, broker, machine)
-    if run(where, lambda session: resume(session, chosen.brokers)):
+    if dry_run:
+        print_plan(run(where, lambda session: drain_cancellation_plan(session, chosen.brokers)))
+    elif run(where, lambda session: resume(session, chosen.brokers)):
         click.echo(f"{chosen.name}: drain canceled; partitions move back gradually")
     else:
         click.echo(f"{chosen.name} was not drained, and has its usual weight")
@@ -218,6 +231,8 @@ def broker_unregister(
     chosen = _choose(where, broker, machine)
     rows = run(where, lambda session: unregister(session, chosen.brokers, execute=yes))
     show_rows(rows, output)
+    if not yes:
+        print_plan(unregistration_plan(rows))
     click.echo(f"{chosen.name} is unregistered" if yes else "nothing was changed; add --yes to proceed", err=True)
 
 

@@ -13,10 +13,13 @@ from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.operations.configs import alter_settings, dead_letter_problem, describe_settings
 from sprawl.admin.operations.errors import USAGE
+from sprawl.admin.operations.plans.topics import (
+    settings_plan,
+)
 from sprawl.admin.options import DryRun, OutputOption, settings_in, show_rows
+from sprawl.admin.plan_output import print_plan, warn_of_unread
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
-from sprawl.admin.unread_warnings import warn_of_unread
 from sprawl.base.config.share_groups import DEAD_LETTER_QUEUE
 
 app = CommandSet()
@@ -83,9 +86,13 @@ def config_alter(
             changes[key] = f"{changes[key]},{items}" if key in changes else items
     if not changes:
         fail("Nothing to change: add --set KEY=VALUE or --unset KEY.", USAGE)
-    if kind is ResourceKind.TOPIC:
-        run(where, partial(warn_of_unread, question=lambda readers: readers.before_settings(name, changes)))
-    run(where, lambda session: alter_settings(session, kind, name, changes, only_check=dry_run, append=bool(append)))
+
+    if dry_run:
+        print_plan(run(where, lambda session: settings_plan(session, kind, name, changes, append=bool(append))))
+    else:
+        if kind is ResourceKind.TOPIC:
+            run(where, partial(warn_of_unread, question=lambda readers: readers.before_settings(name, changes)))
+        run(where, lambda session: alter_settings(session, kind, name, changes, only_check=False, append=bool(append)))
     click.echo(f"{kind} {name or '(all)'}: " + ("would be changed" if dry_run else "changed"))
     queue = changes.get(DEAD_LETTER_QUEUE)
     if queue and (problem := run(where, lambda session: dead_letter_problem(session, queue))):

@@ -8,7 +8,11 @@ import click
 
 from sprawl.admin.declarations import Argument, CommandSet
 from sprawl.admin.operations.cluster.features import list_features, set_levels
+from sprawl.admin.operations.plans.cluster import (
+    feature_plan,
+)
 from sprawl.admin.options import OutputOption, Yes, levels_in, listed, show_rows
+from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 
@@ -41,6 +45,8 @@ def feature_alter(
     wanted = levels_in(levels or ())
     rows = run(where, lambda session: set_levels(session, wanted, execute=yes))
     show_rows(rows, output)
+    if not yes:
+        print_plan(feature_plan(rows))
     click.echo(
         "changed" if yes and rows else "nothing was changed" + ("; add --yes to proceed" if rows else ""), err=True
     )

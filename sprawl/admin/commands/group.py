@@ -27,14 +27,27 @@ from sprawl.admin.operations.groups.pausing import (
     LIVE_SECONDS,
     RELEASE_SECONDS,
     GroupControl,
+    HttpPauseOrders,
     must_stand_still,
 )
 from sprawl.admin.operations.groups.seeking import Aim, forget_topics, seek_to, undo_seek
 from sprawl.admin.operations.groups.skipping import MAX_SKIPPED, STOP_FIRST, skip_records
 from sprawl.admin.operations.listings import list_groups
 from sprawl.admin.operations.offsets import EARLIEST, LATEST, Partition
-from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, for_people, listed, show_rows, shown_again
+from sprawl.admin.operations.plans.groups import fix_plan, group_deletion_plan, pause_plan, reset_plan, resume_plan
+from sprawl.admin.options import (
+    DryRun,
+    NodeTarget,
+    OutputOption,
+    Watch,
+    Yes,
+    for_people,
+    listed,
+    show_rows,
+    shown_again,
+)
 from sprawl.admin.output import Cells, Output, all_cells, say, show, visible
+from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import age_text, change, counts_text, lasted, typed_ms, typed_seconds, utc
@@ -154,6 +167,8 @@ class Commands:
             else f"{names}, including all committed offsets"
         )
         if not yes:
+            for group in () if topics else groups:
+                print_plan(run(where, partial(group_deletion_plan, name=group)))
             click.echo(f"would delete {what}; add --yes to proceed", err=True)
             return
 
@@ -220,10 +235,13 @@ class Commands:
             if undo:
                 return await control.move(partial(undo_seek, session, group), execute=yes, live=live)
             seeking = partial(seek_to, session, group, topics or (), aim, share=share)
-            return await control.move(seeking, execute=yes, live=live)
+            offsets = await control.move(seeking, execute=yes, live=live)
+            if not yes:
+                print_plan(reset_plan(offsets, live=live))
+            return offsets
 
         show_rows(run(where, work, once=yes and (undo or live)), output)  # a second run would move the group again
-        unchanged = "nothing was changed; --yes applies the plan" + (f", and {LIVE_EFFECT}" if live else "")
+        unchanged = "nothing was changed; --yes applies the plan" + (f", and {LIVE_EFFECT}" if live and undo else "")
         click.echo(f"{group} has new offsets" if yes else unchanged, err=True)
 
     def pause(
@@ -246,6 +264,7 @@ class Commands:
                 min=0,
             ),
         ] = RELEASE_SECONDS,
+        dry_run: DryRun = False,
     ) -> None:
         """Take all partitions from the running members, until `{noun} resume`.
 
@@ -260,6 +279,10 @@ class Commands:
         if (options.seconds or 0) > LONGEST_PAUSE_SECONDS:
             fail("--for: the maximum is 365d. Omit --for to pause the group until it is resumed.", USAGE)
 
+        if dry_run:
+            print_plan(run(where, lambda session: pause_plan(HttpPauseOrders(session, group))))
+            return
+
         async def work(session: Session) -> PauseStatus:
             status = await GroupControl.over_http(session, group).pause(options, wait)
             must_stand_still(status, f"{group} is paused, but has not stopped consuming yet")
@@ -271,11 +294,15 @@ class Commands:
             members = "it has no members now; consumers that call assign() are not paused"
         click.echo(visible(f"{group} is {status.pause}; {members}"))
 
-    def resume(self, where: NodeTarget, group: Group) -> None:
+    def resume(self, where: NodeTarget, group: Group, dry_run: DryRun = False) -> None:
         """Give the members of a paused group their partitions again.
 
         Example: `sprawl-admin {noun} resume {example}`
         """
+        if dry_run:
+            print_plan(run(where, lambda session: resume_plan(HttpPauseOrders(session, group))))
+            return
+
         was_paused = run(where, lambda session: GroupControl.over_http(session, group).resume(), once=True)
         click.echo(f"{group} resumes" if was_paused else f"{group} was not paused")
 
@@ -373,7 +400,7 @@ def group_cure(
         )
     plan = ask(where, "POST", f"/v1/groups/{quote(group, safe='')}/cures", body, LIVE_SECONDS, answer=CurePlan)
     if for_people(output):
-        say("\n  ".join(map(visible, [plan.action, *plan.effects])))
+        say("\n  ".join(map(visible, fix_plan(plan).summary)))
     if plan.partitions or not for_people(output):
         show(plan, output, plan.partitions, facts={})
     if not yes:

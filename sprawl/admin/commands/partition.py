@@ -12,9 +12,16 @@ from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.operations.errors import USAGE
+from sprawl.admin.operations.plans.cluster import (
+    election_plan,
+)
+from sprawl.admin.operations.plans.topics import (
+    reassignment_plan,
+)
 from sprawl.admin.operations.topics.partitions import describe_partition, elect, list_partitions, move, moves, plan_move
 from sprawl.admin.options import (
     Confirmed,
+    DryRun,
     NodeTarget,
     OutputOption,
     Watch,
@@ -26,6 +33,7 @@ from sprawl.admin.options import (
     show_rows,
 )
 from sprawl.admin.output import all_cells
+from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import utc
@@ -125,7 +133,10 @@ def partition_move(
             await move(session, topic, {partition: brokers})
         return rows
 
-    show_rows(run(where, work), output)
+    rows = run(where, work)
+    show_rows(rows, output)
+    if not yes:
+        print_plan(reassignment_plan(rows))
     moving = f"{topic}-{partition} is moving to {','.join(map(str, brokers))}"
     click.echo(moving if yes else "nothing was changed; add --yes to proceed", err=True)
 
@@ -155,6 +166,7 @@ def partition_elect(
         ),
     ] = False,
     yes: Confirmed = False,
+    dry_run: DryRun = False,
     output: OutputOption = None,
 ) -> None:
     """Elect the preferred leader of a partition: its first replica, if it is in sync.
@@ -163,6 +175,12 @@ def partition_elect(
     """
     if (topic is None) != (partition is None):
         fail("Specify both a topic and a partition, or neither.", USAGE)
+    if dry_run:
+        if topic is None or partition is None or unclean:
+            fail("--dry-run requires a topic and a partition, and cannot be combined with --unclean.", USAGE)
+        print_plan(run(where, lambda session: election_plan(session, topic, partition)))
+        return
+
     if unclean and not yes:
         which = "every offline partition" if topic is None else f"{topic}-{partition}"
         click.confirm(f"Run an unclean leader election for {which}? Records may be lost.", abort=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Final
 from urllib.parse import quote
@@ -15,6 +14,13 @@ from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.operations.access.renaming import check_new_name
 from sprawl.admin.operations.errors import PARTIAL, USAGE
 from sprawl.admin.operations.listings import list_topics
+from sprawl.admin.operations.plans.topics import (
+    creation_plan,
+    deletion_plan,
+    partitions_plan,
+    reassignment_plan,
+    redrive_plan,
+)
 from sprawl.admin.operations.records.dead_letters import LetterSource, plan_redrive, read_letters, redrive
 from sprawl.admin.operations.records.record_reading import StartPosition
 from sprawl.admin.operations.topics.partitions import set_replicas
@@ -45,10 +51,10 @@ from sprawl.admin.options import (
     show_rows,
 )
 from sprawl.admin.output import Cells
+from sprawl.admin.plan_output import print_plan, warn_of_unread
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import lasted, utc
-from sprawl.admin.unread_warnings import warn_of_unread
 from sprawl.base.contract.deleted_topics import DELETED_TOPICS, KeptTopic, UndeletedTopic, UndeleteOptions
 from sprawl.base.contract.deliveries import ListedLetter, ReturnedLetter
 from sprawl.base.contract.diagnosis import some_names
@@ -119,6 +125,7 @@ def topic_create(
     settings: Annotated[
         list[str] | None, Option("--set", "-s", help="A topic setting; may be repeated.", metavar="KEY=VALUE")
     ] = None,
+    dry_run: DryRun = False,
     output: OutputOption = None,
 ) -> None:
     """Create a topic.
@@ -126,6 +133,10 @@ def topic_create(
     Example: `sprawl-admin topic create orders --partitions 6 --set retention.ms=86400000`
     """
     topic = NewTopic(name, partitions, replicas, settings_in(settings or ()))
+    if dry_run:
+        print_plan(run(where, lambda session: creation_plan(session, topic)))
+        return
+
     made = run(where, lambda session: create_topic(session, topic))
     show_one(made, output)
 
@@ -163,11 +174,18 @@ def topic_delete(
 
     Example: `sprawl-admin topic delete orders --yes`
     """
+    if not yes and not purge:
+        topics = run(where, lambda session: plan_delete(session, names))
+        plan = run(where, lambda session: deletion_plan(session, topics))
+        show_rows(topics, output)
+        print_plan(plan)
+        click.echo("nothing was deleted; add --yes to proceed", err=True)
+        return
+
     notes = ["a purge cannot be undone"] if purge else run(where, lambda session: undo_notes(session, names))
     run(where, partial(warn_of_unread, question=lambda readers: readers.before_deletion(*names)))
     if not yes:
-        plan: Callable[[Session, list[str]], Awaitable[Sequence[NamedTopic]]] = plan_purge if purge else plan_delete
-        show_rows(run(where, lambda session: plan(session, names)), output)
+        show_rows(run(where, lambda session: plan_purge(session, names)), output)
         click.echo("\n".join([*notes, "nothing was deleted; add --yes to proceed"]), err=True)
         return
     if purge:
@@ -229,13 +247,18 @@ def topic_alter(
         fail("Choose one of --partitions and --replicas.", USAGE)
 
     if partitions is not None:
-        run(where, partial(warn_of_unread, question=lambda readers: readers.before_more_partitions(name)))
-        run(where, lambda session: add_partitions(session, name, partitions, only_check=dry_run))
+        if dry_run:
+            print_plan(run(where, lambda session: partitions_plan(session, name, partitions)))
+        else:
+            run(where, partial(warn_of_unread, question=lambda readers: readers.before_more_partitions(name)))
+            run(where, lambda session: add_partitions(session, name, partitions, only_check=False))
         click.echo(f"{name} {'would have' if dry_run else 'has'} {partitions} partitions")
         return
     assert replicas is not None, "one of both is given"
-    moving = len(run(where, lambda session: set_replicas(session, name, replicas, execute=not dry_run)))
+    moves = run(where, lambda session: set_replicas(session, name, replicas, execute=not dry_run))
+    moving = len(moves)
     if dry_run:
+        print_plan(reassignment_plan(moves))
         click.echo(f"{moving} partitions of {name} would get {replicas} replicas")
     else:
         progress = "; `sprawl-admin partition moves` shows the progress" if moving else ""
@@ -372,6 +395,7 @@ def topic_redrive(
     rows, done = run(where, work, once=True)  # again would write some of them twice
     show_rows(rows, output)
     if not yes:
+        print_plan(redrive_plan(rows))
         click.echo("nothing was written; add --yes to proceed", err=True)
         return
     click.echo(f"{done} of {len(rows)} were written", err=True)

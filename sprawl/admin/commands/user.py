@@ -15,7 +15,9 @@ from sprawl.admin.errors import fail
 from sprawl.admin.operations.access.acls import create_acls
 from sprawl.admin.operations.access.users import DEFAULT_MECHANISM, delete_users, list_users, set_password
 from sprawl.admin.operations.errors import NOT_FOUND, USAGE
+from sprawl.admin.operations.plans.fixed import user_deletion_plan
 from sprawl.admin.options import OutputOption, Watch, Yes, listed, show_one
+from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import run
 from sprawl.admin.standard_input import first_line
 from sprawl.admin.target import Target
@@ -135,6 +137,8 @@ def user_delete(
     Example: `sprawl-admin user delete alice --yes`
     """
     if not yes:
+        for name in names:
+            print_plan(user_deletion_plan(name))
         click.echo(f"would delete {', '.join(names)}; add --yes to proceed", err=True)
         return
     run(where, lambda session: delete_users(session, names))

@@ -82,6 +82,11 @@ class FormDialog(Dialog[dict[str, str] | None]):
         problem = [_text(["", f"✖ {self.problem}"], "problem")] if self.problem else []
         yield self.box(self._title, "enter continue · tab next field · esc cancel", *fields, *problem)
 
+    def on_mount(self) -> None:
+        for entry in self.entries:
+            if entry.has_focus:
+                self.set_focus(self._inputs[entry.name])
+
     def on_input_submitted(self, event: Input.Submitted) -> None:
         event.stop()
         self.dismiss({name: line.value for name, line in self._inputs.items()})

@@ -21,6 +21,7 @@ from sprawl.admin.session import Session
 from sprawl.admin.tui.cells import BLANK, Graphic, Samples, Styled, Tone, compact, text_of
 from sprawl.admin.tui.listing import Column, CursorPlace, Row
 from sprawl.admin.tui.survey import Survey
+from sprawl.base.contract.plans import ActionPlan
 
 if TYPE_CHECKING:
     from sprawl.admin.tui.health import ClusterHealth
@@ -113,11 +114,16 @@ class Plan:
     """Describes a change, so that the user can confirm it."""
 
     title: str
-    lines: Sequence[str]
+    content: ActionPlan
+    """From `sprawl.admin.operations.plans`, unless it only repeats the user's input."""
     command: str
     """The equivalent command."""
     do: Callable[[ClusterAccess], Awaitable[object]]
     done: str
+
+    @property
+    def lines(self) -> list[str]:
+        return [*self.content.summary, *self.content.details]
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +146,7 @@ class FormEntry:
     hint: str
     """Shown while the field is empty."""
     value: str = ""
+    has_focus: bool = False
 
 
 @dataclass(frozen=True, slots=True)

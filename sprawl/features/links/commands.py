@@ -18,12 +18,13 @@ from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.operations.errors import PARTIAL, UNHEALTHY, USAGE
 from sprawl.admin.options import NodeTarget, OutputOption, Yes, for_people, report, settings_in, show, show_rows
 from sprawl.admin.output import Cells, flat_rows, say, visible
+from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import ask
 from sprawl.admin.times import utc
 from sprawl.base.config.named_files import read_file
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.fields import with_fields
-from sprawl.base.contract.link_findings import LinkAspect, LinkFindingRow, MoveStep, RecordRange, outcomes_of
+from sprawl.base.contract.link_findings import LinkAspect, LinkFindingRow, RecordRange, outcomes_of
 from sprawl.base.contract.links import (
     LinkChanges,
     LinkDetails,
@@ -43,6 +44,7 @@ from sprawl.base.contract.links import (
     VerificationReport,
 )
 from sprawl.features.links.client_file import link_settings_of
+from sprawl.features.links.deletion_plan import link_deletion_plan
 
 _SIDES: Final = {
     "source": "read at the source",
@@ -467,13 +469,7 @@ def link_delete(
     """
     path = _path(name)
     link = ask(where, "GET", path, answer=LinkDetails)
-    for finding in link.findings or ():
-        if finding.matters or MoveStep.DELETE in finding.stops:
-            click.echo(f"warning: {visible(str(finding))}", err=True)
-    following = [topic.topic for topic in link.topics if not topic.stopped]
-    if following and link.promoted:
-        warning = f"these topics are not promoted, and get no new records without the link: {some_names(following)}"
-        click.echo(f"warning: {visible(warning)}", err=True)
+    print_plan(link_deletion_plan(link))
     if not yes:
         show_rows(link.topics, output)
         click.echo("nothing was changed; --yes deletes the link", err=True)

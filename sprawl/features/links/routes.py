@@ -32,7 +32,9 @@ from sprawl.base.contract.links import (
     TopicsToVerify,
     VerificationReport,
 )
+from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.wire.client import ClientError
+from sprawl.features.links.deletion_plan import link_deletion_plan
 from sprawl.features.links.operations import (
     obstacles_of,
     refusal_of,
@@ -64,6 +66,11 @@ class LinkRoutes(HttpRoutes):
         if plan.problem:
             raise ApiError(ErrorCode.POLICY_VIOLATION, f"The link was not created: {plan.problem}.")
         return with_progress(await self._order(call, link_calls.CREATE_LINK, order))
+
+    @route("GET", "/v1/links/{link}/deletion-plan")
+    async def plan_link_deletion(self, call: ApiCall, link: str) -> ActionPlan:
+        """What deleting the link would do."""
+        return link_deletion_plan(await self.describe_link(call, link))
 
     @route("GET", "/v1/links/{link}")
     async def describe_link(self, call: ApiCall, link: str) -> LinkDetails:

@@ -28,6 +28,7 @@ from sprawl.base.security.access import Operation, Requester, check_access, grou
 from sprawl.broker.coordinators.led_partitions import LedPartitions
 from sprawl.broker.events.event_log import OFFSETS_MOVED
 from sprawl.broker.groups.coordinator.coordinator_shard import GroupCoordinatorShard
+from sprawl.broker.groups.health.activity import GroupActivity
 from sprawl.broker.groups.health.consumer_lag import ConsumerLag
 from sprawl.broker.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.broker.groups.saved_offsets import NO_OFFSET
@@ -47,6 +48,7 @@ class GroupPauseCalls:
         node: NodeParts,
         metadata: MetadataFeature,
         groups: LedPartitions[GroupCoordinatorShard],
+        activity: GroupActivity,
         lag: ConsumerLag,
         starts: PauseStarts,
         reload_shares: Callable[[str], None],
@@ -56,6 +58,7 @@ class GroupPauseCalls:
         self._node = node
         self._metadata = metadata
         self._groups = groups
+        self._activity = activity
         self._lag = lag
         self._starts = starts
         self._reload_shares = reload_shares
@@ -125,7 +128,7 @@ class GroupPauseCalls:
             await self._move_shares(requester, query.group, starts)
         else:
             await shard.move_paused(query.group, offsets)
-        self._groups.activity.reset_offsets(query.group)
+        self._activity.reset_offsets(query.group)
         places = some_names([f"{at.topic}-{at.partition} to {commit.offset}" for at, commit in offsets.items()])
         self._observe(OFFSETS_MOVED, requester, query, f"reset its offsets during a pause: {places}")
         return shard.pauses.status(query.group)

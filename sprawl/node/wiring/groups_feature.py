@@ -95,7 +95,13 @@ class GroupsFeature(NodeFeature):
         self._starts = PauseStarts(node, metadata, self.service.topic.led, self.consumer_lag)
         self.service.coordinator.before_reset = self._starts.before_reset
         self.pauses = GroupPauseCalls(
-            node, metadata, self.service.topic.led, self.consumer_lag, self._starts, shares.partitions.reload
+            node,
+            metadata,
+            self.service.topic.led,
+            self.service.coordinator.activity,
+            self.consumer_lag,
+            self._starts,
+            shares.partitions.reload,
         )
         self.pauses.serve()
 

@@ -15,6 +15,7 @@ from sprawl.admin.operations.groups.pausing import GroupControl
 from sprawl.admin.operations.groups.seeking import Aim, seek_to
 from sprawl.admin.operations.listings import all_groups
 from sprawl.admin.operations.offsets import EARLIEST, LATEST
+from sprawl.admin.operations.plans.groups import reset_plan
 from sprawl.base.contract.calls import NodeCall, Row
 from sprawl.base.contract.cures import CureOptions, CurePlan
 from sprawl.base.contract.deliveries import DELIVERIES, WAITING, PartitionDeliveries, WaitingQuery, WaitingRecord
@@ -33,6 +34,7 @@ from sprawl.base.contract.groups import (
     LagRow,
     OffsetBeforeSeek,
     OneGroup,
+    PlannedOffset,
     Rebalance,
     RebalanceMember,
     RebalanceOptions,
@@ -40,6 +42,7 @@ from sprawl.base.contract.groups import (
     SeekOptions,
     SoughtOffset,
 )
+from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.contract.verdicts import GroupMemberChange, Verdict
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import may_see_topic
@@ -191,6 +194,15 @@ class GroupRoutes(HttpRoutes):
     @route("POST", "/v1/groups/{group}/seek", problems=(404, 409, 501))
     async def seek_group(self, call: ApiCall, group: str, body: SeekOptions) -> list[SoughtOffset]:
         """Set the offsets of a group, in all partitions of the topics that it has read. Members need `live`."""
+        plan = await self._seek(call, group, body, execute=not body.plan)
+        return [SoughtOffset(row.topic, row.partition, row.present, row.target, row.lag) for row in plan]
+
+    @route("POST", "/v1/groups/{group}/seek-plan", problems=(404, 409, 501))
+    async def plan_seek(self, call: ApiCall, group: str, body: SeekOptions) -> ActionPlan:
+        """What setting these offsets would do. Changes nothing."""
+        return reset_plan(await self._seek(call, group, body, execute=False), live=body.live)
+
+    async def _seek(self, call: ApiCall, group: str, body: SeekOptions, *, execute: bool) -> list[PlannedOffset]:
         cluster = self._cluster.of(call.caller)
         aim = _aim_of(body)
         only = None if body.topic is UNSET else body.topic
@@ -205,8 +217,7 @@ class GroupRoutes(HttpRoutes):
         if body.partitions is not UNSET:
             topics = [f"{only}:{','.join(map(str, body.partitions))}"]
         work = partial(seek_to, cluster, group, topics, aim, share=share)
-        plan = await self._control(call, group).move(work, execute=not body.plan, live=body.live)
-        return [SoughtOffset(row.topic, row.partition, row.present, row.target, row.lag) for row in plan]
+        return await self._control(call, group).move(work, execute=execute, live=body.live)
 
 
 def _aim_of(body: SeekOptions) -> Aim:

@@ -20,12 +20,16 @@ from sprawl.admin.http.decoded_records import shown_record
 from sprawl.admin.http.problems import Problem, problem_of
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.offsets import EARLIEST, LATEST
-from sprawl.admin.operations.records.dead_letters import LetterSource, plan_redrive, redrive
+from sprawl.admin.operations.plans.topics import (
+    redrive_plan,
+)
+from sprawl.admin.operations.records.dead_letters import LetterSource, Return, plan_redrive, redrive
 from sprawl.admin.operations.records.record_lines import Content, RecordLine
 from sprawl.admin.operations.records.record_reading import refusal_for
 from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.base.contract.deliveries import ChosenLetters, ReturnedLetter
 from sprawl.base.contract.fields import INT64, Spec, or_none
+from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.contract.records import (
     MAX_RECORDS,
     JsonBySchema,
@@ -152,6 +156,16 @@ class RecordRoutes(HttpRoutes):
     @route("POST", "/v1/topics/{topic}/redrive", problems=(404, 413, 429), long=LongRunning(WorkKind.SEARCH))
     async def redrive_letters(self, call: ApiCall, topic: str, body: ChosenLetters) -> list[ReturnedLetter]:
         """Write dead letters to their original topics again. The letters stay in this topic."""
+        returns = await self._returns(call, topic, body)
+        await redrive(self._cluster.of(call.caller), returns, partial(self._cluster.budget.in_thread, call.caller))
+        return [planned.row(with_reason=False) for planned in returns]  # reasons may quote masked fields
+
+    @route("POST", "/v1/topics/{topic}/redrive-plan", problems=(404, 413, 429), long=LongRunning(WorkKind.SEARCH))
+    async def plan_letters(self, call: ApiCall, topic: str, body: ChosenLetters) -> ActionPlan:
+        """What redriving these dead letters would do. Changes nothing."""
+        return redrive_plan([planned.row(with_reason=False) for planned in await self._returns(call, topic, body)])
+
+    async def _returns(self, call: ApiCall, topic: str, body: ChosenLetters) -> list[Return]:
         cluster = self._cluster.of(call.caller)
         in_thread = partial(self._cluster.budget.in_thread, call.caller)
         places = list(dict.fromkeys((letter.partition, letter.offset) for letter in body.letters))
@@ -159,9 +173,7 @@ class RecordRoutes(HttpRoutes):
         source = LetterSource(
             cluster, partial(RecordReader, mask=None, quota=quota, in_thread=in_thread), _REDRIVE_BYTES
         )
-        returns = await plan_redrive(source, await source.letters_at(topic, places))
-        await redrive(cluster, returns, in_thread)
-        return [planned.row(with_reason=False) for planned in returns]  # reasons may quote masked fields
+        return await plan_redrive(source, await source.letters_at(topic, places))
 
 
 async def read_partition(

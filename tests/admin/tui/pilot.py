@@ -8,11 +8,12 @@ from typing import Any
 
 from textual.pilot import Pilot
 
-from sprawl.admin.session import Target
+from sprawl.admin.session import Target, connected
 from sprawl.admin.tui.app import AdminApp
 from sprawl.admin.tui.cells import text_of
 from sprawl.admin.tui.listing import Row
 from sprawl.admin.tui.pane import LiveView
+from sprawl.admin.tui.view import ClusterAccess
 
 
 class Hands:
@@ -72,3 +73,13 @@ async def screens(servers: str | Target, size: tuple[int, int] = (80, 24), **opt
     async with app.run_test(size=size) as pilot:
         await pilot.pause()
         yield Hands(app, pilot)
+
+
+@asynccontextmanager
+async def cluster_access(address: str) -> AsyncIterator[ClusterAccess]:
+    """Connects views to a cluster without a screen."""
+    session = await connected(Target((address,), 30.0))
+    try:
+        yield ClusterAccess(session)
+    finally:
+        await session.close()

@@ -52,7 +52,7 @@ async def test_a_group_shows_its_last_member_its_next_record_and_its_cure(monkey
     content = await view.fetch(access)
     (row,) = content.rows
     assert "2 min ago" in row.cells
-    assert content.notes[2].text.startswith("app@10.0.0.1 stopped sending heartbeats")
+    assert any(note.text.startswith("app@10.0.0.1 stopped sending heartbeats") for note in content.notes)
     assert "--from 7" in view.open(row).command
 
     resume = view.changes()[0]

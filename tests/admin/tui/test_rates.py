@@ -30,3 +30,12 @@ def test_places_are_said_in_many_ways() -> None:
     assert place_of("2026-01-31T12:00:00Z").timestamp == 1769860800000
     with pytest.raises(ValueError, match="yesterday"):
         place_of("yesterday")
+
+
+def test_a_rate_is_unknown_until_a_leader_has_responded_twice() -> None:
+    rates = Rates()
+    part = "a", 0
+    for now, ends in enumerate([{part: 0}, {}, {part: 20}, {part: 30}]):
+        assert rates.latest(part) is None
+        rates.record(now, ends, [part])
+    assert rates.of_topic("a") == rates.of_partition(part) == (None, None, 10)

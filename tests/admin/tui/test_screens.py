@@ -12,7 +12,7 @@ from sprawl.admin.operations.errors import USAGE
 from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_writing import Writer
-from sprawl.admin.tui.dialogs import PlanDialog, Question
+from sprawl.admin.tui.dialogs import FormDialog, PlanDialog, Question
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
 from tests.admin.tui.pilot import Hands, screens
@@ -94,7 +94,7 @@ async def test_a_group_is_moved_after_its_plan_was_agreed_to(cluster: Cluster) -
             await hands.press("enter")
             await hands.until(lambda: isinstance(hands.app.screen, PlanDialog), "the plan is shown")
             assert isinstance(hands.app.screen, PlanDialog)
-            assert hands.app.screen.plan.lines == ["orders-0: 0 → 3, lag 0"]
+            assert hands.app.screen.plan.content.details == ["orders-0: 0 → 3, lag 0"]
             await hands.press(answer)
             await hands.until(lambda lag=lag: hands.screen.listing.shown[0].cells[4] == lag, f"{answer}: lag {lag}")  # type: ignore[misc]
 
@@ -157,14 +157,16 @@ async def test_a_setting_is_changed_once_the_broker_has_checked_it(cluster: Clus
         hands.screen.listing.go(hands.keys.index("retention.ms"))
         for value, agreed in (("soon", False), ("60000", True)):
             await hands.press("S")
-            await hands.until(lambda: isinstance(hands.app.screen, Question), "it asks for the value")
+            await hands.until(lambda: isinstance(hands.app.screen, FormDialog), "it asks for the value")
             await hands.press("end", *["backspace"] * 12)
             await hands.type(value)
             await hands.press("enter")
-            await hands.until(lambda: not isinstance(hands.app.screen, Question), "the broker has checked it")
             if agreed:
                 await hands.until(lambda: isinstance(hands.app.screen, PlanDialog), "the plan is shown")
                 await hands.press("y")
+            else:
+                await hands.shows("INVALID_CONFIG")
+                await hands.press("escape")
         await hands.until(lambda: hands.screen.listing.current.cells[1] == "60000", "it is changed")  # type: ignore[union-attr]
 
 

@@ -84,8 +84,11 @@ async def undo_notes(cluster: ClusterQueries, names: Sequence[str]) -> list[str]
         answering = sorted(set(brokers) - set(await cluster.silent(brokers)))
         kept_ms = min([int(await setting_of(cluster, "broker", node, _KEPT_MS) or 0) for node in answering], default=0)
         return [await _undo_note(cluster, name, kept_ms) for name in names]
-    except ClusterRefusedError:  # a user may have the right to delete a topic, but not to read settings
-        return [("`topic undelete NAME` can restore the topic for as long as `topic list --deleted` shows it")]
+    except ClusterRefusedError as problem:  # a user may have the right to delete a topic, but not to read settings
+        return [
+            f"the deletion may be permanent, because the settings for undeleting are unknown ({problem}); "
+            "`topic undelete NAME` works only if `topic list --deleted` shows the topic"
+        ]
 
 
 async def _undo_note(cluster: ClusterQueries, name: str, kept_ms: int) -> str:

@@ -12,6 +12,7 @@ from sprawl.admin.operations.cluster.events import events
 from sprawl.admin.operations.doctor.checks import diagnose
 from sprawl.admin.operations.doctor.incidents import incidents_of
 from sprawl.admin.operations.doctor.summary import summarize
+from sprawl.admin.operations.plans.fixed import silence_plan
 from sprawl.admin.session import Session
 from sprawl.admin.times import local
 from sprawl.admin.tui.cells import Tone, marked, seconds_cell, seconds_text
@@ -91,8 +92,8 @@ async def _silence(access: ClusterAccess, row: Row, answer: str) -> Plan:
         raise ValueError("Enter a whole number of minutes.")
     name, subject, minutes = row.source.kind, row.source.subject, int(answer)
     return Plan(
-        f"Silence {name}?" if minutes else f"End the silence of {name}?",
-        [f"Subject: {subject}", *([f"The webhook is not notified for {minutes} minutes."] if minutes else [])],
+        f"Silence {name} for {subject}?" if minutes else f"End the silence of {name}?",
+        silence_plan(name, minutes),
         f"alert silence {name} --subject {shlex.quote(subject)} --minutes {minutes}",
         lambda access: silence_alert(access.session, name, subject, minutes),
         f"Silenced {name}." if minutes else f"{name} is no longer silenced.",

@@ -6,6 +6,13 @@ from collections.abc import Sequence
 from typing import Final
 
 from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
+from sprawl.admin.operations.plans.balancer import (
+    UNDO_HISTORY,
+    approval_plan,
+    balancer_pause_plan,
+    undo_plan,
+    waiting_plan,
+)
 from sprawl.admin.times import local
 from sprawl.admin.tui.cells import (
     Tone,
@@ -74,12 +81,10 @@ def _row(move: MoveRow, state: str, tone: Tone) -> Row:
 
 
 async def _approve(access: ClusterAccess, row: Row, _: str) -> Plan:
-    plan = (await access.get(BALANCER, answer=BalancerState)).plan
-    if plan is None:
-        raise ClusterRefusedError("No plan is awaiting approval.", CONFLICT)
+    plan = waiting_plan(await access.get(BALANCER, answer=BalancerState))
     return Plan(
         f"Apply the proposed plan with {counted(len(plan.moves), 'move')}?",
-        [f"{move.place}: {move.reason}" for move in plan.moves],
+        approval_plan(plan),
         f"balancer apply {plan.id} --yes",
         lambda access: _done(access, "/v1/balancer/approve", PlanApproval(plan.id)),
         "Applied the plan.",
@@ -88,18 +93,10 @@ async def _approve(access: ClusterAccess, row: Row, _: str) -> Plan:
 
 async def _undo(access: ClusterAccess, row: Row, _: str) -> Plan:
     """Raises `ClusterRefusedError` if there is nothing to revert."""
-    history = await access.get(f"/v1/balancer/history?limit={_HISTORY}", answer=list[MoveRow])
-    undone = {move.undoes for move in history}
-    made = [move for move in history if move.undoes is None and move.id not in undone]
-    if not made:
-        raise ClusterRefusedError("The balancer has no moves to revert.", CONFLICT)
-    last = made[-1]
+    history = await access.get(f"/v1/balancer/history?limit={UNDO_HISTORY}", answer=list[MoveRow])
     return Plan(
         "Revert the moves of the last plan?",
-        [
-            f"Latest move: {last.place} from broker {last.source} to {last.target}.",
-            "The balancer will not repeat these moves for 90 minutes.",
-        ],
+        undo_plan(history),
         "balancer undo --yes",
         lambda access: _done(access, "/v1/balancer/undo"),
         "Reverted the last plan.",
@@ -111,7 +108,7 @@ async def _pause(access: ClusterAccess, row: Row, _: str) -> Plan:
     verb = "resume" if paused else "pause"
     return Plan(
         "Resume the balancer?" if paused else "Pause the balancer?",
-        ["Reassignments in progress will complete."],
+        balancer_pause_plan(pauses=not paused),
         f"balancer {verb}",
         lambda access: access.post(f"/v1/balancer/{verb}", answer=BalancerState),
         "Resumed the balancer." if paused else "Paused the balancer.",

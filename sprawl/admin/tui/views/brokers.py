@@ -8,12 +8,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.admin.operations.cluster.brokers import check_drain, drain, resume, unregister
-from sprawl.admin.operations.cluster.drain_obstacles import is_drained
+from sprawl.admin.operations.cluster.brokers import drain, resume, unregister
 from sprawl.admin.operations.cluster.quorum import describe_quorum
-from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.admin.operations.listings import broker_state
 from sprawl.admin.operations.machines import known_machines
+from sprawl.admin.operations.plans.cluster import (
+    drain_cancellation_plan,
+    drain_plan,
+    unregistration_plan,
+)
 from sprawl.admin.times import local
 from sprawl.admin.tui.cells import Cell, GaugeBar, Styled, Tone, byte_rate_cell, marked
 from sprawl.admin.tui.listing import Row, header
@@ -261,13 +264,9 @@ class QuorumView(View):
 async def _drain(access: ClusterAccess, row: Row, _: str) -> Plan:
     """Raises `ClusterRefusedError` if the other brokers cannot take its replicas."""
     broker: BrokerRow = row.source
-    await check_drain(access.session, [broker.id])
     return Plan(
         f"Drain broker {broker.id}?",
-        [
-            f"Reassigns {counted(broker.replicas, 'replica')} ({counted(broker.leaders, 'leader')}) to other brokers.",
-            "The broker keeps serving clients while its replicas are copied. R cancels the drain.",
-        ],
+        await drain_plan(access.session, [broker.id]),
         f"broker drain {broker.id} --no-wait",
         lambda access: drain(access.session, [broker.id], None),
         f"Started to drain broker {broker.id}.",
@@ -276,11 +275,9 @@ async def _drain(access: ClusterAccess, row: Row, _: str) -> Plan:
 
 async def _resume(access: ClusterAccess, row: Row, _: str) -> Plan:
     broker = int(row.key)
-    if not await is_drained(access.session, broker):
-        raise ClusterRefusedError(f"Broker {broker} is not drained.", CONFLICT)
     return Plan(
         f"Resume broker {broker}?",
-        ["Ends the drain. The broker gets its share of partitions back in steps."],
+        await drain_cancellation_plan(access.session, [broker]),
         f"broker resume {broker}",
         lambda access: resume(access.session, [broker]),
         f"Resumed broker {broker}.",
@@ -293,7 +290,7 @@ async def _unregister(access: ClusterAccess, row: Row, _: str) -> Plan:
     affected = await unregister(access.session, [broker], execute=False)
     return Plan(
         f"Remove broker {broker} from the cluster?",
-        [f"Partitions that need a new replica: {len(affected)}", "Do this only if the broker will never start again."],
+        unregistration_plan(affected),
         f"broker unregister {broker} --yes",
         lambda access: unregister(access.session, [broker], execute=True),
         f"Removed broker {broker}.",

@@ -21,20 +21,18 @@ from sprawl.admin.operations.groups.groups import (
     SHARE,
     GroupProgress,
     delete_groups,
-    describe_group,
     group_progress,
     list_share_groups,
     membership,
-    reject_if_busy,
 )
 from sprawl.admin.operations.groups.pausing import (
-    LIVE_EFFECT,
     LIVE_SECONDS,
     GroupControl,
     HttpPauseOrders,
     must_stand_still,
 )
 from sprawl.admin.operations.groups.seeking import Aim, seek_to, targets
+from sprawl.admin.operations.plans.groups import fix_plan, group_deletion_plan, pause_plan, reset_plan, resume_plan
 from sprawl.admin.session import Session
 from sprawl.admin.times import (
     MINUTES,
@@ -53,7 +51,6 @@ from sprawl.admin.tui.cells import (
     Tone,
     marked,
     seconds_cell,
-    text_of,
 )
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, Plot, TextView, View, ViewContent
@@ -309,14 +306,9 @@ class GroupOffsetsView(View):
         plan = await access.post(path, with_fields(options, plan=True), answer=CurePlan)
         if plan.obstacle:
             raise ValueError(plan.obstacle)
-        moves = [
-            f"{part.topic}-{part.partition}: {text_of(part.committed)} → {text_of(part.target)}"
-            for part in plan.partitions[:_SHOWN]
-            if part.target != part.committed
-        ]
         return Plan(
             f"Apply the fix to group {self._group}?",
-            [plan.action, *plan.effects, *moves],
+            fix_plan(plan),
             f"{cure.command(self._group).removeprefix('sprawl-admin ')}{' --live' * live} --yes",
             lambda access: access.post(path, options, answer=CurePlan, timeout=LIVE_SECONDS),
             "Applied. The OFFSET column shows the group's progress." if plan.partitions else f"Applied: {plan.action}",
@@ -448,10 +440,6 @@ async def _seek(access: ClusterAccess, row: Row, answer: str) -> Plan:
 
 
 QUESTION: Final = "New position: earliest, latest, an offset, +N or -N records, or a time such as 2026-01-31T12:00:00"
-_SHOWN: Final = 200
-"""Maximum number of partitions that a plan lists."""
-_NAMED: Final = 5
-"""Maximum number of topics that a plan lists."""
 
 
 async def seek_plan(access: ClusterAccess, group: str, answer: str, *, share: bool, only: str | None = None) -> Plan:
@@ -465,18 +453,12 @@ async def seek_plan(access: ClusterAccess, group: str, answer: str, *, share: bo
 
     aim = Aim(place.timestamp, place.offset, place.by)
     rows = await move(access, aim, execute=False)
-    lines = [
-        f"{row.id}: {text_of(row.present)} → {text_of(row.target)}, lag {text_of(row.lag)}" for row in rows[:_SHOWN]
-    ]
-    if len(rows) > _SHOWN:
-        lines.append(f"and {len(rows) - _SHOWN} more")
     some = "" if only is None else f" --topic {only}"
     if live:
-        lines.append(LIVE_EFFECT)
         some += " --live"
     return Plan(
         f"Reset the offsets of group {group}?",
-        lines,
+        reset_plan(rows, live=live),
         f"{_noun(share)} seek {shlex.quote(group)} {place.option}{some} --yes",
         lambda access: move(access, aim if live else Aim(each=targets(rows)), execute=True),
         f"Reset the offsets of group {group}.",
@@ -488,23 +470,19 @@ def _pause_changes(group_of: Callable[[Row], str]) -> Sequence[Change]:
         group = group_of(row)
         length, _, reason = answer.strip().partition(" ")
         options = PauseOptions(typed_seconds(length), reason.strip())
-        status = await GroupControl.over_http(access.session, group).pause(PauseOptions(plan=True))
+        plan = await pause_plan(HttpPauseOrders(access.session, group))
 
         async def carry_out(access: ClusterAccess) -> None:
             must_stand_still(await GroupControl.over_http(access.session, group).pause(options), "paused in part")
 
         words = ["group", "pause", group, "--for", length, *(["--reason", options.reason] if options.reason else [])]
-        lines = [f"Members that will commit and release their partitions: {status.members}"]
-        return Plan(f"Pause group {group}?", lines, shlex.join(words), carry_out, f"Paused group {group}.")
+        return Plan(f"Pause group {group}?", plan, shlex.join(words), carry_out, f"Paused group {group}.")
 
     async def resume(access: ClusterAccess, row: Row, _: str) -> Plan:
         group = group_of(row)
-        status = await HttpPauseOrders(access.session, group).status()
-        if status.pause is None:
-            raise ValueError(f"Group {group} is not paused.")
         return Plan(
             f"Resume group {group}?",
-            [str(status.pause)],
+            await resume_plan(HttpPauseOrders(access.session, group)),
             shlex.join(["group", "resume", group]),
             lambda access: GroupControl.over_http(access.session, group).resume(),
             f"Resumed group {group}.",
@@ -517,17 +495,9 @@ def _pause_changes(group_of: Callable[[Row], str]) -> Sequence[Change]:
 async def _delete(access: ClusterAccess, row: Row, _: str) -> Plan:
     """Raises `ClusterRefusedError` if the group has members."""
     group, share = row.key, row.source.type == SHARE
-    await reject_if_busy(access.session, group)
-    partitions = (await describe_group(access.session, group)).partitions
-    topics = sorted({partition.topic for partition in partitions})
-    more = f" and {len(topics) - _NAMED} more" if len(topics) > _NAMED else ""
     return Plan(
         f"Delete group {group}?",
-        [
-            f"Deletes its offsets for {counted(len(partitions), 'partition')} of {', '.join(topics[:_NAMED])}{more}."
-            if topics
-            else "It has no committed offsets."
-        ],
+        await group_deletion_plan(access.session, group),
         f"{_noun(share)} delete {shlex.quote(group)} --yes",
         lambda access: delete_groups(access.session, [group]),
         f"Deleted group {group}.",

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from sprawl.admin.operations.plans.topics import (
+    redrive_plan,
+)
 from sprawl.admin.operations.records.dead_letters import (
     Letter,
     LetterSource,
-    Return,
     plan_redrive,
     read_letters,
     redrive,
@@ -68,10 +70,7 @@ class LettersView(View):
         topics = ", ".join(sorted({entry.into for entry in able}))
         return Plan(
             f"Redrive {len(able)} of {len(returns)} dead letters to {topics}?",
-            [
-                "Every group that consumes these topics receives the records again. The dead letters are not deleted.",
-                *map(_line, returns),
-            ],
+            redrive_plan([entry.row(with_reason=False) for entry in returns]),
             _command(self._topic, chosen),
             lambda access: redrive(access.session, able),
             f"Produced {counted(len(able), 'record')} to {topics}.",
@@ -85,10 +84,6 @@ def _row(letter: Letter) -> Row:
         (local(letter.record.timestamp), _place(letter), letter.came_from, letter.who or None, letter.tries, why),
         source=letter,
     )
-
-
-def _line(entry: Return) -> str:
-    return f"{_place(entry.letter)}: {entry.problem or f'from {entry.letter.came_from} into {entry.into}'}"
 
 
 def _command(topic: str, letters: Sequence[Letter]) -> str:

@@ -18,6 +18,9 @@ from sprawl.admin.operations.access.users import list_quotas, list_users
 from sprawl.admin.operations.cluster.features import list_features, set_levels
 from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.admin.operations.groups.transactions import list_transactions
+from sprawl.admin.operations.plans.cluster import (
+    feature_plan,
+)
 from sprawl.admin.session import Session
 from sprawl.admin.tui.cells import (
     Cell,
@@ -26,6 +29,7 @@ from sprawl.admin.tui.cells import (
 from sprawl.admin.tui.listing import Row, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, TextView, View, ViewContent
 from sprawl.base.contract.diagnosis import Level
+from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.contract.quotas import QUOTA_LIMITS
 from sprawl.base.security.access import Resource, word
 from sprawl.base.security.acl import ANY_HOST, Permission
@@ -74,10 +78,7 @@ async def _raise_levels(access: ClusterAccess, row: Row, _: str) -> Plan:
         raise ClusterRefusedError("All features are at their highest level.", CONFLICT)
     return Plan(
         "Upgrade the feature levels?",
-        [
-            *(f"{change.name}: {change.level} → {change.target}" for change in changes),
-            "Older brokers can no longer join.",
-        ],
+        feature_plan(changes),
         "feature alter --yes",
         lambda access: set_levels(access.session, {}, execute=True),
         "Upgraded the feature levels.",
@@ -204,7 +205,7 @@ class SecurityView(View):
         rule = replace(self._rule, operation=answer.question.operation)
         return Plan(
             f"Allow {rule.principal} to {row.key}?",
-            [f"On {word(rule.what.type)} {rule.what.name}, from {rule.host or 'any address'}"],
+            ActionPlan([f"On {word(rule.what.type)} {rule.what.name}, from {rule.host or 'any address'}"]),
             create,
             lambda access: create_acls(access.session, [rule]),
             f"Allowed {rule.principal} to {row.key}.",

@@ -22,6 +22,7 @@ from sprawl.admin.tui.record_text import Shape, line_of, lines_of
 from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, View, ViewContent
 from sprawl.admin.tui.views.export import export_key
 from sprawl.admin.tui.views.produce import writable_partitions
+from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.schemas.framing import RecordPart
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.primitives import Buffer
@@ -97,11 +98,14 @@ class MessageView(View):
         line = RecordLine.of(record)
         return Plan(
             f"Produce this record to {topic}?",
-            [
-                f"{self.title}: key {self._field(record.key)}, {len(record.headers)} headers",
-                "It gets a new timestamp, and its key selects the partition.",
-            ],
-            f"{self.command} --raw | sprawl-admin topic produce {topic} --format json",
+            ActionPlan(
+                [
+                    f"{self.title}: key {self._field(record.key)}, {len(record.headers)} headers",
+                    "It gets a new timestamp, and its key selects the partition.",
+                ]
+            ),
+            f"{self.command} --raw | jq -c 'del(.timestamp, .partition)' "
+            f"| sprawl-admin topic produce {topic} --format json",
             lambda access: Writer(access.session, topic, Codec.NONE).write([line]),
             f"Produced the record to {topic}.",
         )

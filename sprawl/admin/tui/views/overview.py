@@ -67,7 +67,7 @@ class OverviewView(View):
                 legend.append(Styled(f"{'≥ ' * bool(traffic.missing)}{records:,.0f} records/s in", Tone.FAINT))
             return ViewContent(plots=plots, summary=traffic_summary(traffic), legend=tuple(legend))
         total = rates.total(without={partition.topic for partition in placed if partition.internal})
-        summary = Styled(f"in {total[-1]:,.0f} records/s" if total else "")
+        summary = Styled(f"in {'' if rates.is_complete else '≥ '}{total[-1]:,.0f} records/s" if total else "")
         return ViewContent(plots=rate_plots(total, rates.step), summary=summary)
 
 

@@ -7,9 +7,15 @@ from collections.abc import Container, Sequence
 from typing import Final, NamedTuple, Self
 from urllib.parse import quote
 
-from sprawl.admin.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
+from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError
 from sprawl.admin.operations.layout import Placed
-from sprawl.admin.operations.topics.partitions import describe_partition, elect, move, placed_at, plan_move
+from sprawl.admin.operations.plans.cluster import (
+    election_plan,
+)
+from sprawl.admin.operations.plans.topics import (
+    reassignment_plan,
+)
+from sprawl.admin.operations.topics.partitions import describe_partition, elect, move, plan_move
 from sprawl.admin.times import lasted, local
 from sprawl.admin.tui.cells import (
     Styled,
@@ -178,20 +184,12 @@ def _part(row: Row | None) -> tuple[str, int]:
 async def _elect(access: ClusterAccess, row: Row, _: str) -> Plan:
     """Raises `ClusterRefusedError` if there is nothing to elect."""
     topic, partition = _part(row)
-    placed = await placed_at(access.session, topic, partition)
-    preferred = placed.replicas[0]
-    if placed.leader == preferred:
-        raise ClusterRefusedError(f"Broker {preferred}, the preferred leader, already leads {row.key}.", CONFLICT)
-    if preferred not in placed.in_sync:
-        raise ClusterRefusedError(
-            f"Broker {preferred}, the preferred leader of {row.key}, is not in the ISR.", CONFLICT
-        )
     return Plan(
         f"Elect the preferred leader of {row.key}?",
-        [f"Leader: broker {placed.leader} → broker {preferred}"],
+        await election_plan(access.session, topic, partition),
         f"partition elect {topic} {partition}",
         lambda access: elect(access.session, topic, partition, unclean=False),
-        f"Requested the election of broker {preferred} for {row.key}.",
+        f"Requested the election of the preferred leader of {row.key}.",
     )
 
 
@@ -206,10 +204,7 @@ async def _move(access: ClusterAccess, row: Row, answer: str) -> Plan:
         raise ValueError(f"{row.key} already has these replicas.")
     return Plan(
         f"Move {row.key}?",
-        [
-            f"Replicas: {plan.replicas} → {plan.target}",
-            f"Adds {plan.adding or 'none'} first, then removes {plan.removing or 'none'}.",
-        ],
+        reassignment_plan([plan]),
         f"partition move {topic} {partition} --to {','.join(map(str, brokers))} --yes",
         lambda access: move(access.session, topic, {partition: brokers}),
         f"Started the reassignment of {row.key}.",

@@ -14,6 +14,7 @@ from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.tui.listing import Row
 from sprawl.admin.tui.record_text import Shape, line_of
 from sprawl.admin.tui.view import ClusterAccess, Form, FormEntry, Plan
+from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.schemas.framing import RecordPart, SchemaName
 from sprawl_protocol.compression import Codec
 
@@ -87,12 +88,14 @@ async def _plan(access: ClusterAccess, topic: str, answers: Mapping[str, str]) -
         line = await access.schemas.encode(topic, line, {part: SchemaName.parse(text) for part, text in named.items()})
     return Plan(
         f"Produce this record to {topic}?",
-        [
-            f"Key: {key or 'none'}",
-            f"Value: {line_of(value.encode(), Shape.TEXT) if value else 'none (a tombstone)'}",
-            f"Headers: {len(line.headers)}, value size: {len(line.value or b''):,} bytes",
-            f"Partition: {partition or ('chosen by the key' if key else 'any')}",
-        ],
+        ActionPlan(
+            [
+                f"Key: {key or 'none'}",
+                f"Value: {line_of(value.encode(), Shape.TEXT) if value else 'none (a tombstone)'}",
+                f"Headers: {len(line.headers)}, value size: {len(line.value or b''):,} bytes",
+                f"Partition: {partition or ('chosen by the key' if key else 'any')}",
+            ]
+        ),
         shlex.join(words),
         lambda access: Writer(access.session, topic, Codec.NONE).write([line]),
         f"Produced the record to {topic}.",

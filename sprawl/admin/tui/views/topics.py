@@ -8,10 +8,16 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from sprawl.admin.operations.configs import KINDS, alter_settings, describe_settings, setting_of
+from sprawl.admin.operations.configs import KINDS, alter_settings, describe_settings
 from sprawl.admin.operations.errors import CONFLICT, ClusterRefusedError
-from sprawl.admin.operations.groups.unread import TopicReaders
 from sprawl.admin.operations.layout import Placed
+from sprawl.admin.operations.plans.topics import (
+    creation_plan,
+    deletion_plan,
+    partitions_plan,
+    reassignment_plan,
+    settings_plan,
+)
 from sprawl.admin.operations.topics.partitions import set_replicas
 from sprawl.admin.operations.topics.topics import add_partitions, create_topic, delete_topics, plan_delete
 from sprawl.admin.tui.cells import (
@@ -19,7 +25,6 @@ from sprawl.admin.tui.cells import (
     TrendLine,
     byte_rate_cell,
     size_cell,
-    text_of,
 )
 from sprawl.admin.tui.health import partition_state
 from sprawl.admin.tui.listing import Row, header
@@ -29,7 +34,6 @@ from sprawl.admin.tui.views.partitions import STATES, PartitionsView
 from sprawl.admin.tui.views.produce import assignments, new_record
 from sprawl.base.contract.topics import NewTopic
 
-_DELETION: Final = "delete.topic.enable"
 _NEW_TOPIC: Final = (
     FormEntry("name", "letters, digits, . _ and -"),
     FormEntry("partitions", "default: num.partitions"),
@@ -115,17 +119,12 @@ async def _create(access: ClusterAccess, row: Row, answers: Mapping[str, str]) -
     settings = dict(assignments(answers["settings"], "expected NAME=VALUE, such as retention.ms=86400000"))
     partitions, replicas = _count("partitions", answers["partitions"]), _count("replicas", answers["replicas"])
     topic = NewTopic(answers["name"], partitions, replicas, settings)
-    made = await create_topic(access.session, topic, only_check=True)
     words = ["topic", "create", topic.name]
     words += [word for name in ("partitions", "replicas") if answers[name] for word in (f"--{name}", answers[name])]
     words += [word for name, value in settings.items() for word in ("--set", f"{name}={value}")]
     return Plan(
         f"Create topic {topic.name}?",
-        [
-            f"Partitions: {made.partitions}, replication factor: {made.replicas}",
-            *(f"{name}: {value}" for name, value in settings.items()),
-            "The broker has validated the request.",
-        ],
+        await creation_plan(access.session, topic),
         shlex.join(words),
         lambda access: create_topic(access.session, topic),
         f"Created topic {topic.name}.",
@@ -142,14 +141,9 @@ def _count(what: str, answer: str) -> int:
 async def _add_partitions(access: ClusterAccess, row: Row, answer: str) -> Plan:
     """Has the broker validate the change. Raises `ValueError`, `ClusterRefusedError`."""
     count = _count("partitions", answer)
-    await add_partitions(access.session, row.key, count, only_check=True)
     return Plan(
         f"Add partitions to {row.key}?",
-        [
-            f"{row.cells[1]} → {count} partitions. Partitions cannot be removed later.",
-            "Many keys will map to a different partition, and their existing records do not move.",
-            *(warning.message for warning in await TopicReaders(access.session).before_more_partitions(row.key)),
-        ],
+        await partitions_plan(access.session, row.key, count),
         f"topic alter {row.key} --partitions {count}",
         lambda access: add_partitions(access.session, row.key, count, only_check=False),
         f"{row.key} now has {count} partitions.",
@@ -164,7 +158,7 @@ async def _set_replicas(access: ClusterAccess, row: Row, answer: str) -> Plan:
         raise ClusterRefusedError(f"{row.key} already has replication factor {count}.", CONFLICT)
     return Plan(
         f"Change the replication factor of {row.key}?",
-        [f"{len(moving)} partitions will be reassigned to have {count} replicas each. New replicas are copied first."],
+        reassignment_plan(moving),
         f"topic alter {row.key} --replicas {count}",
         lambda access: set_replicas(access.session, row.key, count, execute=True),
         f"Started the reassignment of {row.key}.",
@@ -175,17 +169,9 @@ async def _delete(access: ClusterAccess, row: Row, answer: str) -> Plan:
     """Raises `ValueError`, `ClusterRefusedError`."""
     if answer != row.key:
         raise ValueError(f"Nothing was deleted, because {answer} does not match {row.key}.")
-    (lost,) = await plan_delete(access.session, [row.key])
-    if await setting_of(access.session, "broker", min(await access.session.brokers()), _DELETION) == "false":
-        raise ClusterRefusedError(f"Topic deletion is disabled: {_DELETION} is false.")
-    unknown = f" (not counting {lost.without_leader} offline partitions)" if lost.without_leader else ""
     return Plan(
         f"Delete topic {row.key}?",
-        [
-            f"Deletes {lost.partitions} partitions with {lost.records:,} records{unknown} from all tiers.",
-            *(warning.message for warning in await TopicReaders(access.session).before_deletion(row.key)),
-            "Sprawl can undo this as long as `topic list --deleted` shows the topic.",
-        ],
+        await deletion_plan(access.session, await plan_delete(access.session, [row.key])),
         f"topic delete {row.key} --yes",
         lambda access: delete_topics(access.session, [row.key]),
         f"Deleted topic {row.key}.",
@@ -197,7 +183,7 @@ class ConfigsView(View):
 
     name = "configs"
     interval = 5.0
-    empty = "All settings have their default values. Press 'a' to list them."
+    empty = "All settings have their default values. Press 'a' to list them, or S to set one."
     columns = header("NAME", "VALUE", "DEFAULT", "SOURCE")
 
     def __init__(self, kind: str, name: str, *, everything: bool = False) -> None:
@@ -224,33 +210,32 @@ class ConfigsView(View):
         other = ConfigsView(self._kind, self._name, everything=not self._everything)
         return (Jump("a", "overrides" if self._everything else "all", lambda row, _: other, replaces=True),)
 
-    def changes(self) -> Sequence[Change]:
+    def changes(self) -> Sequence[Change | Form]:
         return (
-            Change("S", "set", self._set, "New value of {name}", lambda row: str(row.cells[1] or "")),
+            Form("S", "set", f"Set a config of {self._kind} {self._name}", _setting_entries, self._set, anywhere=True),
             Change("U", "reset to default", self._unset),
         )
 
-    async def _set(self, access: ClusterAccess, row: Row, answer: str) -> Plan:
-        return await self._plan(access, row, answer, "--set " + shlex.quote(f"{row.key}={answer}"))
+    async def _set(self, access: ClusterAccess, row: Row, answers: Mapping[str, str]) -> Plan:
+        key = answers["name"]
+        if not key:
+            raise ValueError("Enter the name of a setting, such as retention.ms.")
+        return await self._plan(access, key, answers["value"], "--set " + shlex.quote(f"{key}={answers['value']}"))
 
     async def _unset(self, access: ClusterAccess, row: Row, _: str) -> Plan:
-        return await self._plan(access, row, None, f"--unset {row.key}")
+        return await self._plan(access, row.key, None, f"--unset {row.key}")
 
-    async def _plan(self, access: ClusterAccess, row: Row, value: str | None, option: str) -> Plan:
-        """Has the broker validate the change."""
-        changes = {row.key: value}
-        await alter_settings(access.session, self._kind, self._name, changes, only_check=True)
-        unread = (
-            await TopicReaders(access.session).before_settings(self._name, changes) if self._kind == "topic" else []
-        )
+    async def _plan(self, access: ClusterAccess, key: str, value: str | None, option: str) -> Plan:
+        changes = {key: value}
         return Plan(
             f"Change {self._kind} {self._name}?",
-            [
-                f"{row.key}: {text_of(row.cells[1])} → {'default' if value is None else value}",
-                f"Default: {text_of(row.cells[2])}. The broker has validated the change.",
-                *(warning.message for warning in unread),
-            ],
+            await settings_plan(access.session, self._kind, self._name, changes),
             f"config alter {self._kind} {shlex.quote(self._name)} {option}",
             lambda access: alter_settings(access.session, self._kind, self._name, changes, only_check=False),
-            f"Changed {row.key}.",
+            f"Changed {key}.",
         )
+
+
+async def _setting_entries(access: ClusterAccess, row: Row) -> Sequence[FormEntry]:
+    value = str(row.cells[1] or "") if row.cells else ""
+    return FormEntry("name", "such as retention.ms", row.key), FormEntry("value", "", value, has_focus=bool(row.key))

@@ -52,7 +52,7 @@ export function DeleteDialog({ what, name, act, close, children }) {
     close=${close}
     ready=${typed === name || typed === visible(name)}
   >
-    <p>${children}</p>
+    <div>${children}</div>
     <${Field} label=${html`Type <bdi class="name">${visible(name)}</bdi> to confirm`}>
       <input value=${typed} onInput=${(event) => setTyped(event.target.value)} autocomplete="off" spellcheck="false" />
     <//>

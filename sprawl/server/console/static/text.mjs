@@ -55,12 +55,12 @@ export function time(ms, { exact = false } = {}) {
   return date.toDateString() === new Date().toDateString() ? shown : `${day} ${shown}`;
 }
 
-/** Control characters and marks that change the direction of text. Joiners stay, because emoji need them. */
-const UNSEEN = /[\p{Cc}\p{Cf}\p{Cs}\u2028\u2029]/gu;
+/** Control characters and marks that change the direction of text. Joiners and the tags of flags stay, because emoji need them. */
+const UNSEEN = /\u{1F3F4}[\u{E0061}-\u{E007A}]{5}\u{E007F}|[\p{Cc}\p{Cf}\p{Cs}\u2028\u2029]/gu;
 
 /** Replaces characters that cannot be seen, or that would reorder text, by their code points. */
 export function visible(text) {
   return text.replace(UNSEEN, (each) =>
-    "\n\t\u200c\u200d".includes(each) ? each : `‹U+${each.codePointAt(0).toString(16).toUpperCase().padStart(4, "0")}›`,
+    "\n\t\u200c\u200d".includes(each) || each.startsWith("\u{1F3F4}") ? each : `‹U+${each.codePointAt(0).toString(16).toUpperCase().padStart(4, "0")}›`,
   );
 }

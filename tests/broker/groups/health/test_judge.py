@@ -24,6 +24,7 @@ from sprawl.broker.groups.health.facts import (
     MemberJoined,
     MemberLeft,
     OffsetsFetched,
+    OffsetsReset,
     PartitionLag,
 )
 from sprawl.broker.groups.health.judge import GroupJudge
@@ -492,3 +493,13 @@ def test_retention_still_warns_in_a_pause():
     app.pause = GroupPause("User:ada", "", 0, None)
     assert "paused by User:ada" in app.run(55 * MINUTE).cause
     assert {verdict.kind for _, verdict in app.warnings} == {VerdictKind.ABOUT_TO_LOSE}
+
+
+@pytest.mark.parametrize("delay", [0, 10], ids=["in the same poll", "the event comes first"])
+def test_offsets_that_a_reset_skips_are_not_progress(delay: int) -> None:
+    app = running(40, speed=2)
+    app.run(10 * MINUTE)
+    app.events.append(OffsetsReset(app.now))
+    app.run(delay)
+    app.logs[0].position = app.logs[0].end
+    assert VerdictKind.CATCHING_UP not in {app.run(10).kind for _ in range(20)}

@@ -5,6 +5,7 @@ import { Field, FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Heading, Loaded, Name, Panel, Sentence } from "../parts.mjs";
+import { Plan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { duration, time } from "../text.mjs";
@@ -62,7 +63,7 @@ function Silence({ alerts, close, changed }) {
     changed();
   };
   return html`<${FormDialog} title="Silence ${alert.name}?" verb="Silence it" act=${silence} close=${close}>
-    <p>The alert stays in this list, but brokers do not send it to the webhook.</p>
+    <${Plan} action="silence-alert" name=${alert.name} minutes=${Number(minutes)} />
     <${Field} label="For">
       <select value=${minutes} onInput=${(event) => setMinutes(event.target.value)}>
         ${LENGTHS.map(([value, label]) => html`<option value=${value}>${label}</option>`)}

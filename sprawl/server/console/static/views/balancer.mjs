@@ -6,6 +6,7 @@ import { FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel } from "../parts.mjs";
+import { PlanAt } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { count, percent, plural, rate, time, visible } from "../text.mjs";
@@ -127,16 +128,16 @@ export function Balancer() {
       <p class="below"><button ...${allowed} onClick=${() => setDialog("undo")}>Revert the last plan</button></p>
     <//>`}
     ${dialog === "approve" && html`<${FormDialog} title="Apply the plan?" verb="Apply" act=${() => act("approve", { plan: plan.id })} close=${close}>
-      <p>${plural(plan.moves.length, "move")} will start now. Clients discover the new leaders automatically.</p>
+      <${PlanAt} path="/v1/balancer/order-plan?order=approve" />
     <//>`}
     ${dialog === "undo" && html`<${FormDialog} title="Revert the last plan?" verb="Revert" act=${() => act("undo")} close=${close}>
-      <p>Restores the assignments from before the last plan.</p>
+      <${PlanAt} path="/v1/balancer/order-plan?order=undo" />
     <//>`}
     ${dialog === "plan" && html`<${FormDialog} title="Plan moves now?" verb="Plan" act=${() => act("plan")} close=${close}>
       <p>The controller evaluates the load now. Nothing moves until you apply the plan.</p>
     <//>`}
     ${["pause", "resume"].includes(dialog) && html`<${FormDialog} title=${dialog === "pause" ? "Pause the balancer?" : "Resume the balancer?"}
       verb=${dialog === "pause" ? "Pause" : "Resume"} act=${() => act(dialog)} close=${close}>
-      <p>${dialog === "pause" ? "No partition moves automatically until you resume." : "In mode auto, the balancer moves partitions automatically again."}</p>
+      <${PlanAt} path=${`/v1/balancer/order-plan?order=${dialog}`} />
     <//>`}`;
 }

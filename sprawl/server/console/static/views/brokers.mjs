@@ -2,9 +2,10 @@
 
 import { ask, at as path } from "../api.mjs";
 import { FormDialog } from "../dialogs.mjs";
-import { html, useEffect, useState } from "../html.mjs";
+import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Fact, Facts, Heading, Loaded, Name, Panel } from "../parts.mjs";
+import { Plan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { count, plural, visible } from "../text.mjs";
@@ -74,8 +75,7 @@ function Features() {
     <//>
     ${raising &&
     html`<${FormDialog} title="Raise the feature levels?" verb="Raise" act=${raise} close=${() => setRaising(false)}>
-      <ul>${low.map((each) => html`<li>${visible(each.name)}: ${each.level} → ${each.highest}</li>`)}</ul>
-      <p>Brokers with older versions can no longer join the cluster.</p>
+      <${Plan} action="upgrade-features" />
     <//>`}`;
 }
 
@@ -92,17 +92,12 @@ export function Brokers() {
 
 function Remove({ id, close }) {
   const target = path`/v1/brokers/${id}/unregister`;
-  const [left, setLeft] = useState(null);
-  useEffect(() => {
-    ask("POST", target, { plan: true }).then(setLeft, () => setLeft([]));
-  }, [id]);
   const remove = async () => {
     await ask("POST", target, {});
     location.hash = "#/brokers";
   };
   return html`<${FormDialog} title=${`Remove broker ${id} from the cluster?`} verb="Remove" tone="danger" act=${remove} close=${close}>
-    <p>Do this only if the broker will never start again.${" "}
-      ${left?.length > 0 && `${plural(left.length, "partition needs", "partitions need")} a new replica.`}</p>
+    <${Plan} action="unregister-broker" name=${String(id)} />
   <//>`;
 }
 
@@ -124,7 +119,7 @@ export function Broker({ at: [, id] }) {
         <//>
         ${broker.state !== "fenced" && html`<${Disks} broker=${broker.id} />`}
         ${broker.state !== "fenced" && html`<${Load} broker=${broker.id} clients />`}
-        <${Settings} path=${path`/v1/brokers/${id}/configs`} what=${`broker ${id}`} may=${may("cluster", "alter-configs")} />`}
+        <${Settings} path=${path`/v1/brokers/${id}/configs`} kind="broker" name=${String(id)} may=${may("cluster", "alter-configs")} />`}
     <//>
     ${removing && html`<${Remove} id=${id} close=${() => setRemoving(false)} />`}`;
 }

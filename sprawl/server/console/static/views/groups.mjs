@@ -6,6 +6,7 @@ import { DeleteDialog, Field, FormDialog } from "../dialogs.mjs";
 import { html, useEffect, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel, Search, Silent, Tabs, Under } from "../parts.mjs";
+import { Plan, PlanAt } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { ago, count, duration, plural, time, visible } from "../text.mjs";
@@ -224,15 +225,6 @@ function Waiting({ id, members }) {
   <//>`;
 }
 
-/** Says how many records the group will read again, or never. */
-function consequence(rows) {
-  const sum = (of) => rows.reduce((total, row) => total + Math.max(of(row), 0), 0);
-  const again = sum((row) => (row.committed_offset ?? row.new_offset) - row.new_offset);
-  const skipped = sum((row) => row.new_offset - (row.committed_offset ?? row.new_offset));
-  const told = [again && `reads ${plural(again, "record")} again`, skipped && `skips ${plural(skipped, "unread record")}`];
-  return `In ${plural(rows.length, "partition")}, the group ${told.filter(Boolean).join(" and ") || "stays where it is"}.`;
-}
-
 /** Moves a group to other offsets. Shows what that means before anything changes. */
 function Seek({ group, close, changed }) {
   const [given, setGiven] = useState({ to: "earliest", time: "", offset: "0", topic: "", partitions: "" });
@@ -290,8 +282,9 @@ function Seek({ group, close, changed }) {
         <input value=${given.partitions} onInput=${set("partitions")} inputmode="numeric" autocomplete="off" />
       <//>`}
     </div>
-    <p role="status">${plan.rows ? consequence(plan.rows) : plan.error ? visible(plan.error.message) : complete ? "Counting records…" : "Enter a valid time and partition numbers."}</p>
-    ${busy && html`<p>The group has ${plural(group.members.length, "member")}. It is paused during the reset, which may take a minute.</p>`}
+    ${complete
+      ? html`<${PlanAt} path=${path`/v1/groups/${group.id}/seek-plan`} body=${wanted} />`
+      : html`<p role="status">Enter a valid time and partition numbers.</p>`}
   <//>`;
 }
 
@@ -309,7 +302,7 @@ function Pause({ group, close, changed }) {
       <//>
       <${Field} label="Reason"><input maxlength="500" value=${reason} onInput=${(event) => setReason(event.target.value)} /><//>
     </div>
-    <p>The group has ${plural(group.members.length, "member")}. Members commit and release their partitions as in any rebalance.</p>
+    <${Plan} action="pause-group" name=${group.id} />
   <//>`;
 }
 
@@ -364,17 +357,16 @@ export function Group({ at: [, id, tab = "lag"] }) {
         ${tab === "members" && html`<${Members} group=${group} />`}
         ${tab === "rebalances" && html`<${Rebalances} id=${id} />`}
         ${tab === "waiting" && html`<${Waiting} id=${id} members=${group.members} />`}
-        ${tab === "settings" && html`<${Settings} path=${path`/v1/groups/${id}/configs`} what=${`group ${id}`} may=${may("group", "alter-configs")} />`}`}
+        ${tab === "settings" && html`<${Settings} path=${path`/v1/groups/${id}/configs`} kind="group" name=${id} may=${may("group", "alter-configs")} />`}`}
     <//>
     ${seeking && html`<${Seek} group=${live.data} close=${() => setSeeking(false)} changed=${() => setMoves(moves + 1)} />`}
     ${pausing === "pause" && html`<${Pause} group=${live.data} close=${() => setPausing(null)} changed=${status.refresh} />`}
     ${pausing === "resume" &&
     html`<${FormDialog} title="Resume the group" verb="Resume" act=${resume} close=${() => setPausing(null)}>
-      <p>The members get their partitions again, and continue at the committed offsets.</p>
+      <${Plan} action="resume-group" name=${id} />
     <//>`}
     ${deleting &&
     html`<${DeleteDialog} what="group" name=${id} act=${remove} close=${() => setDeleting(false)}>
-      The committed offsets of <${Name}>${id}<//> will be deleted. Its consumers then start according to auto.offset.reset.
-      A group with members cannot be deleted.
+      <${Plan} action="delete-group" name=${id} />
     <//>`}`;
 }

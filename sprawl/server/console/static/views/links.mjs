@@ -5,6 +5,7 @@ import { DeleteDialog, Dialog, Field, FormDialog } from "../dialogs.mjs";
 import { html, useEffect, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel, Sentence } from "../parts.mjs";
+import { PlanAt } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { ago, count, duration, plural, visible } from "../text.mjs";
@@ -240,5 +241,5 @@ export function Link({ at }) {
     <//>
     ${CHANGES[dialog?.action] && html`<${Change} address=${address} ...${dialog} close=${close} done=${live.refresh} />`}
     ${dialog?.action === "verify" && html`<${Verify} address=${address} close=${close} />`}
-    ${dialog?.action === "delete" && html`<${DeleteDialog} what="the link" name=${at[1]} act=${remove} close=${close}>The topics stay here as read-only copies.<//>`}`;
+    ${dialog?.action === "delete" && html`<${DeleteDialog} what="the link" name=${at[1]} act=${remove} close=${close}><${PlanAt} path=${`${address}/deletion-plan`} /><//>`}`;
 }

@@ -216,7 +216,8 @@ function useMessages(topic, wanted) {
         const full = found >= PAGE;
         setState((before) => ({
           ...before,
-          rows: [...before.rows, ...answer.records].slice(0, MOST),
+          rows: [...before.rows, ...answer.records].slice(-MOST),
+          dropped: (before.dropped ?? 0) + Math.max(before.rows.length + answer.records.length - MOST, 0),
           scanned: before.scanned + answer.scanned,
           left: answer.left,
           busy: !ended && !full,
@@ -262,20 +263,25 @@ function useMessages(topic, wanted) {
       here.heldBack = answer.held_back?.length;
       setState((before) => ({ ...before, ...withGaps(before, answer) }));
     }
+    if (wanted.filter || wanted.contains) setState((before) => ({ ...before, behind: answer.left }));
     let rows = answer.records.reverse();
     let skipped = 0;
     if (answer.left > 0 && !wanted.filter && !wanted.contains) {
-      // Producers are faster than this page: leave some messages out, and go on with the newest.
-      const newest = await search({ ...wanted, limit: PAGE }, here.control);
-      const next = new Map(here.ends.map((each) => [each.partition, each.offset]));
-      const added = newest.records.filter((each) => each.offset >= (next.get(each.partition) ?? 0));
-      for (const each of newest.ends) skipped += each.offset - (next.get(each.partition) ?? each.offset);
-      skipped -= added.length;
-      here.ends = newest.ends;
-      rows = [...added, ...rows];
+      // Producers are faster than this page: continue with an equal sample of each partition's newest messages.
+      const ends = new Map(answer.ends.map(({ partition, offset }) => [partition, offset]));
+      const share = Math.ceil(PAGE / ends.size);
+      const positions = here.ends.map(({ partition, offset }) => {
+        const start = Math.max(offset, (ends.get(partition) ?? 0) - share);
+        skipped += start - offset;
+        return { partition, offset: start };
+      });
+      const sample = await search({ order: "oldest", positions, limit: share * ends.size }, here.control);
+      here.ends = sample.positions;
+      rows = [...sample.records.reverse(), ...rows];
     }
     if (rows.length) {
-      setState((before) => ({ ...before, rows: [...rows, ...before.rows].slice(0, MOST), skipped: before.skipped + skipped }));
+      setState((before) => ({ ...before, rows: [...rows, ...before.rows].slice(0, MOST), skipped: before.skipped + skipped,
+        isCut: before.isCut || rows.length + before.rows.length > MOST })); // the next page would not follow the last row
     }
   };
   return {
@@ -431,6 +437,10 @@ export function Messages({ topic, may }) {
     html`<p class="muted" role="status">Messages after an open transaction appear once it ends.</p>`}
     ${found.skipped > 0 &&
     html`<p class="muted" role="status">Messages arrive faster than this page reads them. ${plural(found.skipped, "message")} left out.</p>`}
+    ${found.dropped > 0 &&
+    html`<p class="muted" role="status">The first ${plural(found.dropped, "message")} made room for later pages. <button class="small" onClick=${found.again}>Start again</button></p>`}
+    ${live && found.behind > 0 &&
+    html`<p class="stale" role="status">The live search is ${plural(found.behind, "message")} behind.</p>`}
     ${gone && html`<p class="stale">Offset ${count(Number(offset))} of partition ${query.partition} has no message any more. The next ones are shown.</p>`}
     ${problem && html`<${Problem} error=${problem} again=${found.more} />`}
     ${searching && found.busy && html`<${Progress} found=${found} stop=${found.stop} />`}
@@ -443,7 +453,7 @@ export function Messages({ topic, may }) {
       <ul class="records" aria-label="Messages">
         ${found.rows.map((record) => row(record, chosen(record)))}
       </ul>
-      ${!found.finished && !found.busy && found.rows.length < MOST && html`<button class="more" onClick=${found.more}>Show more</button>`}
+      ${!found.finished && !found.busy && !found.isCut && html`<button class="more" onClick=${found.more}>Show more</button>`}
     <//>`}
     ${!searching && found.busy && html`<p class="state loading" role="status">Loading messages…</p>`}
     ${!found.busy && !problem && !wrong && found.rows.length === 0 && !found.unavailable?.length &&

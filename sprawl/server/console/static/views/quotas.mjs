@@ -6,6 +6,7 @@ import { DeleteDialog, Field, FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Heading, Loaded, Name, Panel, Tabs, Under } from "../parts.mjs";
+import { Plan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { count, duration, percent, plural, rate, visible } from "../text.mjs";
@@ -166,5 +167,5 @@ export function Users() {
           : html`<${Empty} title="No users with a password">Clients may also log in with a certificate or a token.<//>`}
     <//>
     ${changing && html`<${Password} user=${changing.user} close=${() => setChanging(null)} changed=${live.refresh} />`}
-    ${doomed && html`<${DeleteDialog} what="the user" name=${doomed} act=${remove} close=${() => setDoomed(null)}>The ACLs of this user remain.<//>`}`;
+    ${doomed && html`<${DeleteDialog} what="the user" name=${doomed} act=${remove} close=${() => setDoomed(null)}><${Plan} action="delete-user" name=${doomed} /><//>`}`;
 }

@@ -3,7 +3,7 @@
 import { ask, at as path } from "../api.mjs";
 import { Dialog, FormDialog } from "../dialogs.mjs";
 import { html, useEffect, useState } from "../html.mjs";
-import { letterOf } from "../letters.mjs";
+import { PlanAt } from "../plan.mjs";
 import { count, plural, visible } from "../text.mjs";
 
 const NAMED = 10; // letters whose problems are listed
@@ -31,9 +31,9 @@ export function useOriginal(record, letter) {
 
 export function Redrive({ topic, records, close }) {
   const [rows, setRows] = useState(null);
+  const letters = records.map(({ partition, offset }) => ({ partition, offset }));
+  letters.sort((first, second) => first.partition - second.partition || first.offset - second.offset); // keys keep their order
   const send = async () => {
-    const letters = records.map(({ partition, offset }) => ({ partition, offset }));
-    letters.sort((first, second) => first.partition - second.partition || first.offset - second.offset); // keys keep their order
     setRows(await ask("POST", path`/v1/topics/${topic.name}/redrive`, { letters }));
   };
   if (rows !== null) {
@@ -44,8 +44,7 @@ export function Redrive({ topic, records, close }) {
       <footer><button class="primary" onClick=${close}>Close</button></footer>
     <//>`;
   }
-  const topics = [...new Set(records.map((record) => letterOf(record.headers).topic))];
   return html`<${FormDialog} title=${`Redrive ${plural(records.length, "dead letter")}?`} verb="Redrive" act=${send} close=${close} stays>
-    <p>The records are written to <bdi>${visible(topics.join(", "))}</bdi> again, and all groups that consume there receive them. The dead letters are not deleted.</p>
+    <${PlanAt} path=${path`/v1/topics/${topic.name}/redrive-plan`} body=${{ letters }} />
   <//>`;
 }

@@ -1,10 +1,11 @@
 // Shows and changes settings of a topic, a broker or a group.
 
-import { ask, at } from "../api.mjs";
+import { ask } from "../api.mjs";
 import { Field, FormDialog } from "../dialogs.mjs";
-import { html, useEffect, useState } from "../html.mjs";
+import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Loaded, Panel, Search, Under } from "../parts.mjs";
+import { Plan } from "../plan.mjs";
 import { Table } from "../table.mjs";
 import { bytes, duration, plural, visible } from "../text.mjs";
 
@@ -28,37 +29,25 @@ function Value({ row }) {
   return html`<span class="code" title=${row.value}>${visible(row.value)}</span>${words && html` <span class="muted">(${words})</span>`}`;
 }
 
-/** Warns of groups that lose records by a new `setting` (KEY=VALUE) of a topic, or without one by its deletion. */
-export function Unread({ topic, setting = "" }) {
-  const [settled, settle] = useState(setting);
-  useEffect(() => {
-    const timer = setTimeout(() => settle(setting), 300);
-    return () => clearTimeout(timer);
-  }, [setting]);
-  const live = useLive(at`/v1/topics/${topic}/unread?setting=${settled}`, 0);
-  const warnings = live.error ? [{ message: `Unread records are not checked: ${live.error.message}` }] : (live.data ?? []);
-  return warnings.map((warning) => html`<span class="banner warn" role="status">${visible(warning.message)}</span>`);
-}
-
-function Edit({ setting, topic, path, what, close, changed }) {
+function Edit({ setting, path, kind, name, close, changed }) {
   const [value, setValue] = useState(setting.value ?? "");
   const send = async (given) => {
     await ask("PATCH", path, { [setting.name]: given });
     changed();
   };
   return html`<${FormDialog} title=${`Change ${setting.name}`} verb="Save" act=${() => send(value)} close=${close}>
-    <p class="muted">Applies to ${what} immediately.</p>
-    <${Field} label="Value" note=${inWords(setting.name, value)}>
-      <input value=${value} onInput=${(event) => setValue(event.target.value)} autocomplete="off" spellcheck="false" />
+    <p class="muted">Applies to ${kind} ${visible(name)} immediately.</p>
+    <${Field} label="Value" note=${value !== null && inWords(setting.name, value)}>
+      <input value=${value ?? ""} placeholder=${value === null ? "default" : ""} onInput=${(event) => setValue(event.target.value)} autocomplete="off" spellcheck="false" />
     <//>
-    ${topic && html`<${Unread} topic=${topic} setting=${`${setting.name}=${value}`} />`}
+    <${Plan} action=${`configure-${kind}`} name=${name} settings=${{ [setting.name]: value }} />
     ${OWN.includes(setting.source) &&
-    html`<button type="button" onClick=${() => send(null).then(close, () => setValue(value))}>Reset to default</button>`}
+    html`<button type="button" onClick=${() => setValue(null)}>Reset to default</button>`}
   <//>`;
 }
 
 /** `may`: attributes of buttons that change settings, from `useRights`. */
-export function Settings({ path, what, may, topic }) {
+export function Settings({ path, kind, name, may }) {
   const live = useLive(path, 0);
   const [search, setSearch] = useState("");
   const [edited, setEdited] = useState(null);
@@ -100,5 +89,5 @@ export function Settings({ path, what, may, topic }) {
       }}
     <//>
     ${edited &&
-    html`<${Edit} setting=${edited} topic=${topic} path=${path} what=${what} close=${() => setEdited(null)} changed=${live.refresh} />`}`;
+    html`<${Edit} setting=${edited} path=${path} kind=${kind} name=${name} close=${() => setEdited(null)} changed=${live.refresh} />`}`;
 }

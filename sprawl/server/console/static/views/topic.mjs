@@ -5,12 +5,13 @@ import { DeleteDialog, Field, FormDialog } from "../dialogs.mjs";
 import { html, useEffect, useMemo, useReducer, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Heading, Loaded, Name, Panel, Tabs, Under } from "../parts.mjs";
+import { Plan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { ago, bytes, count, duration, plural, time, visible } from "../text.mjs";
 import { Messages } from "./messages.mjs";
 import { TrafficChart } from "./overview.mjs";
-import { Settings, Unread } from "./settings.mjs";
+import { Settings } from "./settings.mjs";
 import { Sql } from "./sql.mjs";
 import { TierBar } from "./storage.mjs";
 import { Health, Marks } from "./topics.mjs";
@@ -188,13 +189,10 @@ function Grow({ topic, close, changed }) {
     changed();
   };
   return html`<${FormDialog} title="Add partitions" verb="Add" act=${grow} close=${close} ready=${wanted > topic.partitions}>
-    <p>
-      The topic has ${plural(topic.partitions, "partition")}. Partitions cannot be removed later, and existing keys may
-      map to different partitions.
-    </p>
     <${Field} label="New number of partitions">
       <input type="number" min=${topic.partitions + 1} value=${wanted} onInput=${(event) => setWanted(event.target.value)} />
     <//>
+    ${wanted > topic.partitions && html`<${Plan} action="add-partitions" name=${topic.name} partitions=${Number(wanted)} />`}
   <//>`;
 }
 
@@ -207,10 +205,10 @@ function Replicas({ topic, close, changed }) {
   };
   const ready = wanted >= 1 && Number(wanted) !== topic.replicas;
   return html`<${FormDialog} title="Change the replication factor" verb="Change" act=${change} close=${close} ready=${ready}>
-    <p>Each replica is on a different broker. New replicas are copied in the background, without interrupting clients.</p>
     <${Field} label="Replication factor">
       <input type="number" min="1" value=${wanted} onInput=${(event) => setWanted(event.target.value)} />
     <//>
+    ${ready && html`<${Plan} action="set-replicas" name=${topic.name} replicas=${Number(wanted)} />`}
   <//>`;
 }
 
@@ -273,14 +271,12 @@ export function Topic({ at: [, name, tab = "messages"] }) {
         ${tab === "partitions" && html`<${Partitions} topic=${topic} />`}
         ${tab === "sql" && html`<${Sql} topic=${topic} />`}
         ${tab === "clients" && html`<${Clients} topic=${topic} /><${Refusals} topic=${topic} />`}
-        ${tab === "settings" && html`<${Settings} topic=${name} path=${path`/v1/topics/${name}/configs`} what=${`topic ${name}`} may=${may("topic", "alter-configs")} />`}`}
+        ${tab === "settings" && html`<${Settings} path=${path`/v1/topics/${name}/configs`} kind="topic" name=${name} may=${may("topic", "alter-configs")} />`}`}
     <//>
     ${dialog === "grow" && html`<${Grow} topic=${topic} close=${close} changed=${live.refresh} />`}
     ${dialog === "replicas" && html`<${Replicas} topic=${topic} close=${close} changed=${live.refresh} />`}
     ${dialog === "delete" &&
     html`<${DeleteDialog} what="topic" name=${name} act=${remove} close=${close}>
-      All ${plural(topic.partitions, "partition")} of <${Name}>${name}<//> and all their records will be deleted. As long as
-      the topic is listed under Deleted topics, it can be restored.
-      <${Unread} topic=${name} />
+      <${Plan} action="delete-topic" name=${name} />
     <//>`}`;
 }

@@ -4,6 +4,7 @@ import { ask, at, RETRY_MS, silentOf } from "../api.mjs";
 import { Field, FormDialog } from "../dialogs.mjs";
 import { html, useEffect, useRef, useState } from "../html.mjs";
 import { Badge, Empty, Heading, Name, Panel, Problem, Search, Silent, Under } from "../parts.mjs";
+import { Plan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table, useOrder } from "../table.mjs";
 import { ago, bytes, count, plural, rate, time } from "../text.mjs";
@@ -158,6 +159,8 @@ function Create({ close }) {
       <//>
     </div>
     <${Cleanup} cleanup=${cleanup} setCleanup=${setCleanup} />
+    ${name.trim() !== "" &&
+    html`<${Plan} action="create-topic" name=${name.trim()} partitions=${Number(partitions || -1)} replicas=${Number(replicas || -1)} settings=${cleanupSettings(cleanup)} />`}
   <//>`;
 }
 
