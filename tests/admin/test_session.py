@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from sprawl.admin import session as sessions
 from sprawl.admin.operations import retries
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.retries import refusal_of
@@ -64,3 +66,22 @@ def test_request_with_lost_response_is_retried_only_if_read_only() -> None:
 
 def test_the_timeout_ends_it() -> None:
     assert tries(LOADING, timeout=-1.0) == 1
+
+
+async def test_tunnels_to_an_offline_broker_back_off_and_recover(monkeypatch) -> None:
+    connect = AsyncMock()
+    open_tunnel = AsyncMock(side_effect=ConnectionLostError("closed"))
+    monkeypatch.setattr(sessions, "_connect", connect)
+    monkeypatch.setattr(sessions, "open_tunnel", open_tunnel)
+    runtime = Mock()
+    session = sessions.Session(Mock(), sessions.Target((), 10.0), runtime)
+
+    for attempt in range(300):
+        runtime.clock.monotonic.return_value = attempt / 5
+        with pytest.raises((ConnectionLostError, NotConnectedError)):
+            await session._tunnel(2, ("127.0.0.1", 1), is_own=False)
+    assert connect.call_count <= 15
+
+    open_tunnel.side_effect = None
+    runtime.clock.monotonic.return_value = 70
+    assert await session._tunnel(2, ("127.0.0.1", 1), is_own=False) is connect.return_value

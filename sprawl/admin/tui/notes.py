@@ -80,6 +80,11 @@ def _folded(spans: Iterable[Styled], width: int) -> list[list[Styled]]:
     used = 0
     for span in spans:
         rest = span.text
+        while rest.isascii() and used + len(rest) > width:  # measuring cells would take 100 ms for a long value
+            lines[-1].append(Styled(rest[: width - used], span.tone))
+            lines.append([])
+            rest = rest[width - used :]
+            used = 0
         while used + cell_len(rest[: width + 1]) > width:
             head = chop_cells(rest[: width + 1], width - used)[0] if width - used > 1 else ""
             lines[-1].append(Styled(head, span.tone))

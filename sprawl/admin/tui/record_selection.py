@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from threading import Event
+from typing import Final, TypeVar
 
 from sprawl.admin.operations.errors import NOT_FOUND, ClusterRefusedError
 from sprawl.admin.operations.offsets import Partition, leaders_of
@@ -14,15 +16,19 @@ from sprawl.admin.operations.records.record_reading import search_cursor
 from sprawl.admin.operations.records.record_search import RecordSearch, SearchedPartition
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.base.contract.records import SearchOrder
+from sprawl.base.runtime.cooperative import run_interruptibly
 from sprawl.base.schemas.record_filter import ROOTS, RecordFilter
 from sprawl.broker.reading.budget import ANY_SIZE
 from sprawl.broker.reading.reader import RecordReader
 from sprawl.broker.reading.record_matching import RecordMatcher
 
+T = TypeVar("T")
+
 PAGE_SIZE: Final = 500
 STEP_SECONDS: Final = 0.25
 """A search reports its progress, and can be stopped, about this often."""
 _MAX_CONCURRENCY: Final = 4
+_FRAME_SECONDS: Final = 0.04
 _FILTER: Final = re.compile(
     rf"""[\s(!]*(?:(?:not|NOT)[\s(]+)?(?:{"|".join(ROOTS)})\s*(?:[.[=!<>]|contains\b)"""
     r"""|(?:[^"]|"[^"]*")*?\s(?:[=!<>]=|[<>]|&&|\|\|)\s"""
@@ -84,10 +90,35 @@ class RecordSelection:
         order: SearchOrder,
     ) -> RecordSearch:
         schemas = None if access.schemas is None else access.schemas.compiled
-        reader = RecordReader(self.topic, schemas, mask=None, quota=None, in_thread=asyncio.to_thread, largest=ANY_SIZE)
+        reader = RecordReader(self.topic, schemas, mask=None, quota=None, in_thread=_in_background, largest=ANY_SIZE)
         wanted = RecordFilter.parse(self.condition) if self.condition else None
         matcher = RecordMatcher(reader.codecs, wanted=wanted, words=self.words)
         cursor = search_cursor(access.session, leaders, None)
         return RecordSearch(
             cursor, reader, matcher, partitions, order, page_size=PAGE_SIZE, max_concurrency=_MAX_CONCURRENCY
         )
+
+
+async def _in_background(work: Callable[[], T]) -> T:
+    """Runs a step of a search in a thread, which ends early if the caller is canceled.
+
+    Parsing a large value holds the GIL, so the thread then pauses long enough for the screen to draw a frame.
+    """
+    is_canceled = Event()
+
+    def run() -> T:
+        rested_at = time.thread_time()
+
+        def rest() -> bool:
+            nonlocal rested_at
+            if time.thread_time() - rested_at > _FRAME_SECONDS:
+                is_canceled.wait(_FRAME_SECONDS)
+            rested_at = time.thread_time()
+            return is_canceled.is_set()
+
+        return run_interruptibly(work, rest)
+
+    try:
+        return await asyncio.to_thread(run)
+    finally:
+        is_canceled.set()

@@ -31,6 +31,8 @@ from sprawl.base.schemas.record_filter import FilterError
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
 from tests.admin.tui.pilot import cluster_access, screens
+from tools.harness.server import call
+from tools.harness.waiting import eventually
 
 COUNT = 4500
 FIRST_MS = 1_767_225_600_000  # 2026-01-01T00:00:00Z
@@ -201,3 +203,39 @@ def test_topic_consume_merges_partitions_and_keeps_escape_sequences(cluster: Clu
     monkeypatch.setattr(record_reading, "FETCHED_BYTES", 100)  # a response then has one batch of one partition
     assert admin(cluster, "topic", "consume", "orders").split() == [line.value for line in numbered(range(COUNT))]
     assert b"\x1b[31mred" in admin(cluster, "topic", "consume", "odd")
+
+
+@pytest.mark.long
+async def test_an_offline_partition_makes_a_search_incomplete_until_it_returns(tmp_path: Path) -> None:
+    async with Cluster(3, log_retention_ms=-1) as cluster, cluster_access(cluster.node(1).address) as access:
+        cluster.create_topic("orders", 3, 1)
+        await Writer(access.session, "orders", Codec.NONE).write(numbered(range(9)))
+        victim = max((cluster.leader("orders", index) for index in range(3)), key=lambda node: node.id)
+        victim.kill()
+
+        live = LiveView(MessagesView("orders", query="value.n >= 0"))
+        assert len(await settle(live, access)) < 9
+        assert live.summary.tone is Tone.WARNING
+        export = LiveView(ExportView(RecordSelection("orders"), str(tmp_path / "all")))
+        await settle(export, access)
+        assert export.summary.tone is Tone.BAD
+        assert not (tmp_path / "all").exists()
+
+        async def is_complete() -> bool:
+            return sorted(await settle(live, access)) == list(range(9)) and live.summary.tone is Tone.GOOD
+
+        victim.start()
+        await eventually(is_complete, 60)
+
+
+def test_words_match_the_decoded_fields_of_a_record_with_a_schema(cluster: Cluster) -> None:
+    schema = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}
+    call(
+        int(cluster.schema_registry_url.rpartition(":")[2]),
+        "POST",
+        "/subjects/typed-value/versions",
+        {"schema": json.dumps(schema)},
+    )
+    cluster.create_topic("typed")
+    admin(cluster, "topic", "produce", "typed", "--value-schema", "topic", given=b'{"id":4711}\n{"id":5}\n')
+    assert admin(cluster, "topic", "consume", "typed", "--contains", "4711") == b'{"id":4711}\n'

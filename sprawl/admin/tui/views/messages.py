@@ -43,7 +43,7 @@ class MessagesView(View):
     detail_beside = True
     is_remembered = False
     search_hint = 'Search the topic: words, "a phrase", !word, or value.total > 100 && key == "a"'
-    columns = header("(TIME)", "#>", "OFFSET>", "KEY", "VALUE")
+    columns = header("TIME", "#>", "OFFSET>", "KEY", "VALUE")
 
     def __init__(
         self,
@@ -134,7 +134,7 @@ class MessagesView(View):
     async def _row(self, access: ClusterAccess, partition: int, record: Record | LeftOut) -> Row:
         part = self._selection.topic, partition
         name = record_name(part, record.offset)
-        place = Styled(record_time(record.timestamp)[5:23], Tone.FAINT), str(partition), record.offset
+        place = _time_cell(record.timestamp, access.session.now_ms()), str(partition), record.offset
         if isinstance(record, LeftOut):
             return Row(name, (*place, None, f"▲ {record.problem}"), Tone.WARNING, source=(part, record.offset))
 
@@ -187,6 +187,13 @@ class MessagesView(View):
 
     def changes(self) -> Sequence[Change | Form]:
         return (new_record(self._selection.topic, self._selection.partition),)
+
+
+def _time_cell(timestamp: int, now_ms: int) -> Styled:
+    """Omits today's date and the current year, so that a narrow window has room for the value."""
+    text = record_time(timestamp)
+    now = record_time(now_ms)
+    return Styled(text[:19].removeprefix(now[:11]).removeprefix(now[:5]), Tone.FAINT, timestamp)
 
 
 def _start(place: SeekPosition | None) -> StartPosition | None:
