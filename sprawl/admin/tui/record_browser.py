@@ -146,6 +146,8 @@ class RecordBrowser:
         is_backward = order is SearchOrder.NEWEST
         if not self._unloaded(order) or (is_backward and self._start is not None and not cursor.has_moved):
             return 0
+        if is_backward and self.is_live and self.skipped_share:
+            return 0
 
         if not cursor.is_sorted:
             last = len(self.window) - 1

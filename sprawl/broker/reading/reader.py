@@ -104,8 +104,9 @@ class RecordReader:
 
     def visible(self, records: Iterable[Record | LeftOut]) -> Iterator[Record | LeftOut]:
         """Does the same for many records, and lets the event loop go on in between."""
-        for record in resting(records):
-            yield record if isinstance(record, LeftOut) else self.masked(record)
+        if self.mask is None:
+            return resting(records)
+        return (record if isinstance(record, LeftOut) else self.masked(record) for record in resting(records))
 
     async def page(self, batches: StoredBatches, max_bytes: int, max_records: int) -> list[Record | LeftOut]:
         """Returns the first visible records that fit into an answer. Raises `ProtocolError`."""

@@ -61,8 +61,8 @@ class RecordMatcher:
         if not self._searches or self._matches_text(record):
             if self._wanted is None:
                 return record
-            value = bytes(record.value or b"")
             needle = self._wanted.needle
+            value = bytes(record.value or b"") if needle else b""
             if not needle or value[:1] != b"{" or needle in value or b"\\" in value:
                 fields = FieldsOfRecord(record, partition, codecs=self._codecs)
                 if self._wanted.matches(fields) and not fields.problems:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -13,6 +14,10 @@ from sprawl.admin.operations.groups.seeking import seek
 from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.tui.dialogs import FormDialog, PlanDialog, Question
+from sprawl.admin.tui.listing import Row, header
+from sprawl.admin.tui.view import View, ViewContent
+from sprawl.admin.tui.views.alerts import diagnosis_notes
+from sprawl.base.contract.diagnosis import Level
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
 from tests.admin.tui.pilot import Hands, screens
@@ -184,3 +189,32 @@ def test_without_a_terminal_there_are_no_screens(refused_address: str) -> None:
     assert "needs a terminal" in done.stderr
     assert CliRunner().invoke(cli.app, ["--readonly", "-b", refused_address]).exit_code == USAGE
     assert "Usage" in CliRunner().invoke(cli.app, ["--help"]).stdout
+
+
+@pytest.mark.long
+async def test_a_small_window_sets_a_first_config_and_shows_a_long_fix(cluster: Cluster) -> None:
+    texts = {
+        "title_line": "Lag",
+        "headline": "Lag",
+        "evidence": "why " * 400,
+        "step": "how " * 180,
+        "command": "cure-it",
+    }
+
+    class DiagnosedView(View):
+        name = command = "diagnosed"
+        columns = header("PARTITION")
+
+        def local_content(self) -> ViewContent:
+            notes = diagnosis_notes(SimpleNamespace(level=Level.WARNING, **texts))
+            return ViewContent(tuple(Row(str(index), (index,)) for index in range(30)), tuple(notes))
+
+    async with screens(cluster.bootstrap_servers, first="configs clicks") as hands:
+        await hands.until(lambda: hands.screen.is_loaded, "the settings are there")
+        assert not hands.keys
+        await hands.press("S")
+        await hands.until(lambda: isinstance(hands.app.screen, FormDialog), "it asks for a name and a value")
+        await hands.press("escape")
+
+        hands.app.frame.show(DiagnosedView())
+        await hands.shows("cure-it")
