@@ -23,10 +23,6 @@ class TopicSums(Struct, array_like=True):
     """Time of the newest record, if there are records."""
     bytes_in: float = 0.0
     records_in: float = 0.0
-    has_rates: bool = True
-    """False if the two rates are unknown. They are 0 then, because brokers before 0.8.0 require numbers."""
-    partitions: int | None = None
-    """The number of partitions in these sums. None from brokers before 0.8.0."""
 
     def add(self, other: TopicSums) -> None:
         self.bytes += other.bytes
@@ -34,8 +30,6 @@ class TopicSums(Struct, array_like=True):
         self.newest = max(self.newest, other.newest)
         self.bytes_in += other.bytes_in
         self.records_in += other.records_in
-        self.has_rates = self.has_rates and other.has_rates
-        self.partitions = _sum(self.partitions, other.partitions)
 
 
 class TierSums(Struct, array_like=True):
@@ -64,6 +58,10 @@ class NodeActivity(Struct):
     """Topics of the groups that the node coordinates."""
     tiers: dict[str, TierSums] | None = None
     """Bytes of the same partitions, by topic. None from nodes before 0.5.0."""
+    partitions: dict[str, int] | None = None
+    """The number of these partitions, by topic. None from nodes before 0.8.0."""
+    unknown_rates: tuple[str, ...] = ()
+    """Topics whose rates are not measured yet. Their sums have 0, because nodes before 0.8.0 require numbers."""
 
 
 class RecentWriter(Struct):

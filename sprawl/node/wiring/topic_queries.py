@@ -54,12 +54,13 @@ class TopicQueries:
         by_topic: dict[str, TopicSums | None] = {}
         tiers: dict[str, TierSums] = {}
         counts: dict[str, LeaderCounts] = {}
+        led: dict[str, int] = {}
         async for partition in cooperatively(partitions):
             if not partition.leading:
                 continue
             if (name := partition.topic) not in by_topic:
                 is_visible = name in scope if scope is not None else self._may_see(requester, topic(name))
-                by_topic[name] = TopicSums(name, partitions=0) if is_visible else None
+                by_topic[name] = TopicSums(name) if is_visible else None
             if sums := by_topic[name]:
                 partition.log.flusher.write_logged()  # so that the segment knows the time of the newest record
                 records = max(partition.high_watermark - partition.log.log_start_offset, 0)
@@ -67,21 +68,24 @@ class TopicQueries:
                 sums.records += records
                 tiers.setdefault(name, TierSums(0, 0, 0, 0)).add(self._tier_sums(partition, records))
                 sums.newest = max(sums.newest, partition.log.segments[-1].newest_ms if records else -1)
-                sums.partitions = (sums.partitions or 0) + 1
+                led[name] = led.get(name, 0) + 1
                 _add_counts(counts, partition)
 
         now = self._node.runtime.clock.monotonic()
+        unknown_rates = []
         async for sums in cooperatively(filter(None, by_topic.values())):
             rates = self._history.leader_rates.rates(now, sums.name, counts[sums.name])
-            sums.has_rates = rates is not None
-            sums.bytes_in, sums.records_in = rates or (0.0, 0.0)
+            if rates is None:
+                unknown_rates.append(sums.name)
+            else:
+                sums.bytes_in, sums.records_in = rates
 
         groups = {
             name: sorted({topic_name for topic_name, _ in lags})
             for name, lags in self._history.lag_seconds.items()
             if self._may_see(requester, group(name))
         }
-        return NodeActivity(list(filter(None, by_topic.values())), groups, tiers)
+        return NodeActivity(list(filter(None, by_topic.values())), groups, tiers, led, tuple(unknown_rates))
 
     async def writers(self, requester: Requester, query: OneTopic) -> list[RecentWriter]:
         """Returns clients that have written to a topic by way of this node. Raises `ApiError`."""

@@ -39,6 +39,9 @@ class TopicActivity:
     tiers: Mapping[str, TierSums] = field(default_factory=dict)
     without_tiers: frozenset[int] = frozenset()
     """Nodes that did not answer, or are too old to tell their tiers."""
+    partitions: Mapping[str, int | None] = field(default_factory=dict)
+    """The number of partitions in each sum. None if a leader is too old to report it."""
+    unknown_rates: frozenset[str] = frozenset()
 
     def tiers_of(self, health: TopicHealth) -> TierSums | None:
         return (self.tiers.get(health.topic.name) or _no_tiers()) if _is_told(health, self.without_tiers) else None
@@ -46,7 +49,7 @@ class TopicActivity:
     def of(self, health: TopicHealth) -> TopicSums | None:
         """Returns None if a partition is missing or counted twice, as it can be while its leader changes."""
         sums = self.sums.get(health.topic.name)
-        is_complete = sums is not None and sums.partitions in (None, len(health.topic.partitions))
+        is_complete = self.partitions.get(health.topic.name) in (None, len(health.topic.partitions))
         return sums if is_complete and _is_told(health, self.silent) else None
 
 
@@ -122,7 +125,7 @@ class TopicActivityRoutes(HttpRoutes):
         add_traits(self._cluster, caller, row)
         if sums := known.of(health):
             row.bytes, row.records = sums.bytes, sums.records
-            if sums.has_rates:
+            if sums.name not in known.unknown_rates:
                 row.bytes_in = round(sums.bytes_in, 1)
                 row.records_in = round(sums.records_in, 1)
             row.newest = max(sums.newest, 0) if sums.records else None
@@ -147,11 +150,16 @@ class TopicActivityRoutes(HttpRoutes):
         """Adds up the answers of all nodes about the named topics, or about all."""
         answers = await self._cluster.calls.ask(TOPIC_ACTIVITY, ActivityQuery(names), caller)
         sums: dict[str, TopicSums] = {}
+        partitions: dict[str, int | None] = {}
         tiers: defaultdict[str, TierSums] = defaultdict(_no_tiers)
         groups: defaultdict[str, list[str]] = defaultdict(list)
         for answer in answers.by_node.values():
             async for part in cooperatively(answer.topics):
-                sums.setdefault(part.name, TopicSums(part.name, partitions=0)).add(part)
+                sums.setdefault(part.name, TopicSums(part.name)).add(part)
+                before = partitions.get(part.name, 0)
+                partitions[part.name] = (
+                    None if before is None or answer.partitions is None else before + answer.partitions[part.name]
+                )
                 if answer.tiers is not None:
                     tiers[part.name].add(answer.tiers[part.name])
             for group, topics in answer.groups.items():
@@ -163,4 +171,6 @@ class TopicActivityRoutes(HttpRoutes):
             frozenset(answers.silent),
             tiers,
             frozenset([*answers.silent, *(node for node, answer in answers.by_node.items() if answer.tiers is None)]),
+            partitions,
+            frozenset(name for answer in answers.by_node.values() for name in answer.unknown_rates),
         )
