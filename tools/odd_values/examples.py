@@ -484,7 +484,7 @@ EXAMPLES: Final = [
     *_example("growTopics", {"plan": True}),
     *_example("deleteTopic", _empty_topic),
     *_example("planAction", {"action": "configure-topic", "name": "orders", "settings": {"retention.ms": "1000"}}),
-    *_example("planAction", {"action": "delete-group", "name": "billing"}),
+    *_example("planAction", {"action": "delete-group", "name": "billing", "settings": {"unused": "1"}}),
     *_example("listUnread", {"setting": "retention.ms=1000"}),
     *_example("addPartitions", _empty_topic, {"count": 2}),
     *_example("setReplicas", _once(_topic), {"count": 2}),

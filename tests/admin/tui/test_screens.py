@@ -209,7 +209,7 @@ async def test_a_small_window_sets_a_first_config_and_shows_a_long_fix(cluster: 
             notes = diagnosis_notes(SimpleNamespace(level=Level.WARNING, **texts))
             return ViewContent(tuple(Row(str(index), (index,)) for index in range(30)), tuple(notes))
 
-    async with screens(cluster.bootstrap_servers, first="configs clicks") as hands:
+    async with screens(cluster.bootstrap_servers, first="configs group unconfigured") as hands:
         await hands.until(lambda: hands.screen.is_loaded, "the settings are there")
         assert not hands.keys
         await hands.press("S")

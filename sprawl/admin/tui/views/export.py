@@ -131,7 +131,7 @@ class ExportView(View):
 
         if self._is_done:
             summary = marked(Level.OK, f"exported {records}")
-            command = f"sprawl-admin topic produce TOPIC --format json < {shlex.quote(str(self._path))}"
+            command = f"cat {shlex.quote(str(self._path))} | sprawl-admin topic produce TOPIC --format json"
             notes.append(Note("Import", command, Tone.PRIMARY))
         elif self._failure:
             summary = marked(Level.CRITICAL, f"failed after {records}")
