@@ -117,7 +117,9 @@ async def test_details_follow_the_cursor_and_show_dht_ranking_and_tiers(cluster:
 @pytest.mark.long
 async def test_markup_control_and_wide_characters_stay_text(cluster: Cluster) -> None:
     cluster.create_topic("odd")
-    value = json.dumps({"[red]名前": "[/]" + "界" * 200, **{f"field-{number}": number for number in range(60)}})
+    value = json.dumps(
+        {"[red]名前": "[/]" + "界" * 200, **{f"field-{number}": number for number in range(60)}}, ensure_ascii=False
+    )
     async with screens(cluster.bootstrap_servers, (120, 36), first="messages odd") as hands:
         header = (UNTRUSTED, b"[/]")
         await produce(hands, "odd", RecordLine("[b]漢字[/i]".encode(), value.encode(), (header,)))
