@@ -155,7 +155,7 @@ def test_a_plan_is_carried_out_once_it_is_confirmed(page: Browser) -> None:
     with served(cluster) as url:
         page.open(f"{url}/console/#/balancer")
         page.click("button", "Apply the plan")
-        page.shows("Apply the plan?", "2 moves will start now")
+        page.shows("Apply the plan?", "order=approve")
         assert cluster.changes == []
         page.click("dialog .primary")
         page.find("body:not(:has(dialog))")

@@ -121,7 +121,7 @@ def test_a_topic_from_its_making_to_its_end(page: Browser, node: str, ask: Ask) 
 
     page.click("button", "Live: on")
     page.click("button", "Delete")
-    page.shows("Delete topic web-orders?", "All 1 partition of web-orders")
+    page.shows("Delete topic web-orders?", "1 partition with 2 records", "topic undelete web-orders")
     assert page.run("return document.querySelector('dialog .primary').disabled")
     page.fill("dialog input", "web-orders")
     page.click("dialog .primary")

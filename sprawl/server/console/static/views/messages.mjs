@@ -269,7 +269,7 @@ function useMessages(topic, wanted) {
     if (answer.left > 0 && !wanted.filter && !wanted.contains) {
       // Producers are faster than this page: continue with an equal sample of each partition's newest messages.
       const ends = new Map(answer.ends.map(({ partition, offset }) => [partition, offset]));
-      const share = Math.ceil(PAGE / ends.size);
+      const share = Math.ceil(Math.min(PAGE, rows.length || 1) / ends.size); // few large messages fill a response
       const positions = here.ends.map(({ partition, offset }) => {
         const start = Math.max(offset, (ends.get(partition) ?? 0) - share);
         skipped += start - offset;
