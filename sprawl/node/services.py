@@ -51,7 +51,9 @@ UNAUTHENTICATED: Final = frozenset(key for key, declared in APIS.items() if decl
 class OptionalFeature(NodeFeature):
     """A feature that the core does not import. Its constructor uses the core's services, and may set `hooks`."""
 
-    def __init__(self, node: Services) -> None: ...
+    def __init__(self, node: Services) -> None:
+        self.services = node
+        """As in `Watch`, so that an alert rule reaches the broker in the same way in the core and in a feature."""
 
     def register_metrics(self, registry: Registry) -> None:
         """Called once before clients are served, if the broker is monitored."""
@@ -76,7 +78,7 @@ class Services(NodeParts):
     def __post_init__(self) -> None:
         super().__post_init__()
         hooks = self.hooks = FeatureHooks()
-        metadata = self.metadata = MetadataFeature(self, later=self)
+        metadata = self.metadata = MetadataFeature(self)
         tiers = self.tiers = TiersFeature(self, metadata, hooks.unwritten, later=self)
         records = self.records = RecordsFeature(self, metadata, tiers, hooks.unwritten)
         witnesses = self.witnesses = StampsFeature(self, metadata)
@@ -158,6 +160,8 @@ class Services(NodeParts):
             if any_node:
                 for feature in self.features:
                     found.update(feature.any_node_routes(forwarder))
+            else:
+                found.update(self.records.direct_routes(forwarder))
             return found
 
         all_are_any = all(endpoint.name in any_node_listeners for endpoint in self.config.endpoints)

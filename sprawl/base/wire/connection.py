@@ -16,10 +16,12 @@ from sprawl.base.config.listeners import address
 from sprawl.base.contract.loads import WaitCause, WaitingRequest
 from sprawl.base.reporting.client_harm import Validity
 from sprawl.base.reporting.logs import LogLimiter
+from sprawl.base.runtime.resets import reset_connection
 from sprawl.base.security.access import Principal
 from sprawl.base.security.logins import ConnectionLogin, LoginPhase
 from sprawl.base.wire.admission import ConnectionLimits
 from sprawl.base.wire.dispatch import Dispatcher, Hangup, Pending, dispatch_token
+from sprawl.base.wire.idle_close import close_between_requests
 from sprawl.base.wire.memory import AnswerMemory, ArrivingRequest, Progress, RequestMemory, UnreadAnswers
 from sprawl.base.wire.pipeline import Pipeline
 from sprawl.base.wire.produce_turns import ProduceTurns
@@ -38,6 +40,7 @@ _PROOF: Final = frozenset({ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE})
 _PROOF_SECONDS: Final = 5.0
 _REVOKED_SECONDS: Final = 1.0
 """Time for the answers under way, one of which may be for the request that has revoked the session."""
+_LAST_RESPONSE_SECONDS: Final = 0.1
 _RECEIPT: Final = bytes([0, 0, 0, 4, 0, 0, 0, 0])
 """An answer to no request. It tells the other end of a relay that its bytes arrive."""
 _RECEIPT_SECONDS: Final = 0.75
@@ -58,6 +61,7 @@ class Connection(asyncio.BufferedProtocol):
         "_ended",
         "_gate",
         "_held",
+        "_idle_close",
         "_last_activity",
         "_limits",
         "_limits_after_login",
@@ -148,6 +152,7 @@ class Connection(asyncio.BufferedProtocol):
         """The client sends no more."""
         self._held = False
         self._starting_tls: asyncio.Task[None] | None = None
+        self._idle_close: asyncio.Task[None] | None = None
         self._muted: asyncio.TimerHandle | None = None
         self._muted_until = 0.0
         self._last_activity = now()
@@ -234,6 +239,7 @@ class Connection(asyncio.BufferedProtocol):
         self._arriving.granted = self.pace_reading
         self.context.start_tls = self._start_tls
         self.context.takes_files = self._take_files
+        self.context.close_when_idle = self.close_when_idle
         peer = transport.get_extra_info("peername")
         if peer and self.client_host == "unknown":  # a PROXY header goes first
             self.set_client(str(peer[0]), int(peer[1]))
@@ -288,6 +294,10 @@ class Connection(asyncio.BufferedProtocol):
         self.context.relayed = None
         self._arriving.granted = None
         self.context.start_tls = self.context.takes_files = None
+        self.context.close_when_idle = None
+        if self._idle_close is not None:
+            self._idle_close.cancel()
+            self._idle_close = None
         if self.context.login is not None:
             self.context.login.forget_connection()
         self._arriving.release()
@@ -360,6 +370,37 @@ class Connection(asyncio.BufferedProtocol):
         self._pipeline.drop_received()
         if self._pipeline.under_way:
             self.pace_reading()
+        else:
+            self._close_drained()
+
+    def _close_drained(self) -> None:
+        """Closes after the last response. Unread requests make that a reset, which can discard the response."""
+        if self._draining and self.may_lose_batches and self.idle_seconds() < _LAST_RESPONSE_SECONDS:
+            self.pace_reading()
+            asyncio.get_running_loop().call_later(_LAST_RESPONSE_SECONDS, self.close)
+        else:
+            self.close()
+
+    @property
+    def may_lose_batches(self) -> bool:
+        """True for a non-idempotent producer, and for a relay that may carry the batches of one."""
+        return self.context.is_idempotent is False or (self.context.relayed is not None and self._pipeline.has_produced)
+
+    def idle_seconds(self) -> float:
+        """Returns the time since the last request or response, or 0 while one is in progress."""
+        is_busy = self._pipeline.under_way or self._pipeline.received or self._reader.arrived or self.reading_paused
+        return 0.0 if is_busy else self._now() - self._last_activity
+
+    def close_when_idle(self) -> asyncio.Task[None]:
+        """Starts an attempt to close between two requests, unless one is in progress."""
+        if self._idle_close is None or self._idle_close.done():
+            self._idle_close = asyncio.create_task(close_between_requests(self), name=f"close {self}")
+        return self._idle_close
+
+    def close_idle(self) -> None:
+        """Closes an idle connection. An acks=0 client gets a reset, because a write would succeed after a FIN."""
+        if self._transport is not None and self.context.sends_unacknowledged:
+            reset_connection(self._transport)
         else:
             self.close()
 
@@ -502,7 +543,7 @@ class Connection(asyncio.BufferedProtocol):
                 self._unread.add(buffers)
         self._last_activity = self._sent_at = self._now()
         if (self._draining or self._ended) and not self._pipeline.under_way and not self._pipeline.received:
-            self.close()
+            self._close_drained()
 
     def pace_reading(self) -> None:
         """Pauses or resumes reading, depending on whether there is room for more requests."""
