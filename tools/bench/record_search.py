@@ -53,10 +53,9 @@ class SearchRun:
     output: str
     wall: float
     cpu: float
-    megabytes: float
 
     def __str__(self) -> str:
-        return f"{self.wall:6.1f} s wall {self.cpu:6.1f} s CPU {self.megabytes:5.0f} MB"
+        return f"{self.wall:6.1f} s wall {self.cpu:6.1f} s CPU"
 
 
 def main() -> None:
@@ -86,13 +85,13 @@ def _measure(bootstrap: str, topic: str, records: int, padding: int) -> bool:
     print(f"{topic}: {records:,} records with {padding:,} bytes of padding", flush=True)
 
     tui = _run(sys.executable, "-m", "tools.bench.record_search", "--child", bootstrap, topic)
-    matches, timings, screen_cpu = json.loads(tui.output)
+    matches, timings, screen_cpu, megabytes = json.loads(tui.output)
     assert matches == len(matching), f"the TUI found {matches} of {len(matching)} records"
     walls, cpus = map(sorted, zip(*timings, strict=True))
     median = walls[len(walls) // 2]
-    print(f"  TUI            {tui} ({screen_cpu:.1f} s of the CPU time for startup and drawing)")
+    print(f"  TUI            {tui} ({screen_cpu:.1f} s of the CPU time for startup and drawing), {megabytes:.0f} MB")
     print(f"  {len(walls)} keys: p50 {median:.0f} ms, max {walls[-1]:.0f} ms wall, max {cpus[-1]:.0f} ms CPU")
-    is_met: bool = (topic == "large" or walls[-1] <= _MAX_KEY_MS) and tui.megabytes <= _MAX_MEGABYTES
+    is_met: bool = (topic == "large" or walls[-1] <= _MAX_KEY_MS) and megabytes <= _MAX_MEGABYTES
     if topic != "base":
         return is_met
 
@@ -130,7 +129,7 @@ def _run(*command: str) -> SearchRun:
         output = process.stdout.read()
         _, status, usage = os.wait4(process.pid, 0)
     assert status == 0, f"{command} failed"
-    return SearchRun(output, time.perf_counter() - started, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024)
+    return SearchRun(output, time.perf_counter() - started, usage.ru_utime + usage.ru_stime)
 
 
 async def _search_in_tui(bootstrap: str, topic: str) -> None:
@@ -144,7 +143,12 @@ async def _search_in_tui(bootstrap: str, topic: str) -> None:
         while results.content is None or results.content.is_partial:
             assert not results.problem, results.problem
             timings.append(await _press(app, next(keys)))
-    print(json.dumps([len(results.listing), timings, time.thread_time()]))
+    print(json.dumps([len(results.listing), timings, time.thread_time(), _peak_megabytes()]))
+
+
+def _peak_megabytes() -> float:
+    """Reads the peak from Linux, because `ru_maxrss` starts at the size of the parent process."""
+    return int(Path("/proc/self/status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
 
 
 async def _press(app: AdminApp, key: str) -> tuple[float, float]:
