@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final, NamedTuple, Protocol, TypeVar
 from uuid import UUID
 
+from sprawl_protocol.batches import end_of_whole
 from sprawl_protocol.errors import ApiError, ErrorCode, UnansweredError
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
@@ -309,6 +310,7 @@ async def fetch_of(
         )
         answer = await cluster.ask(request, FetchResponse, node, version=_BY_ID if ids else _BY_NAME)
         check(answer.error_code, f"broker {node}")
+        _drop_cut_batches([partition for topic in answer.responses for partition in topic.partitions])
         return {
             (topic.topic or names.get(topic.topic_id, ""), partition.partition_index): partition
             for topic in answer.responses
@@ -318,6 +320,18 @@ async def fetch_of(
     answers = await _ask_leaders(leaders, ask, unless)
     code = ErrorCode.LEADER_NOT_AVAILABLE
     return {place: answers.get(place) or PartitionData(partition_index=place[1], error_code=code) for place in leaders}
+
+
+def _drop_cut_batches(partitions: list[PartitionData]) -> None:
+    """Removes the incomplete batches that Apache Kafka leaves where it cuts a response at its size limits.
+
+    A valid response with records has at least one whole batch. Any other is kept, and its reader reports the damage.
+    """
+    ends = [end_of_whole(memoryview(partition.records or b""), 0) for partition in partitions]
+    if any(ends):
+        for partition, end in zip(partitions, ends, strict=True):
+            if partition.records and end < len(partition.records):
+                partition.records = memoryview(partition.records)[:end]
 
 
 async def _ask_leaders(

@@ -18,7 +18,7 @@ from sprawl.admin import cli
 from sprawl.admin.operations.records import record_reading
 from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_writing import Writer
-from sprawl.admin.session import Target, run
+from sprawl.admin.session import Session, Target, run
 from sprawl.admin.tui import record_browser
 from sprawl.admin.tui.cells import Tone
 from sprawl.admin.tui.pane import LiveView
@@ -30,6 +30,7 @@ from sprawl.admin.tui.views.messages import MessagesView, place_of
 from sprawl.base.schemas.record_filter import FilterError
 from sprawl.testing import Cluster
 from sprawl_protocol.compression import Codec
+from sprawl_protocol.messages import FetchResponse
 from tests.admin.tui.pilot import cluster_access, screens
 from tools.harness.server import call
 from tools.harness.waiting import eventually
@@ -239,3 +240,20 @@ def test_words_match_the_decoded_fields_of_a_record_with_a_schema(cluster: Clust
     cluster.create_topic("typed")
     admin(cluster, "topic", "produce", "typed", "--value-schema", "topic", given=b'{"id":4711}\n{"id":5}\n')
     assert admin(cluster, "topic", "consume", "typed", "--contains", "4711") == b'{"id":4711}\n'
+
+
+async def test_a_batch_that_is_cut_off_as_by_apache_kafka_is_ignored(cluster: Cluster, monkeypatch) -> None:
+    ask = Session.ask
+
+    async def with_cut_batch(*arguments, **options):
+        response = await ask(*arguments, **options)
+        for topic in response.responses if isinstance(response, FetchResponse) else ():
+            for partition in topic.partitions:
+                records = bytes(partition.records or b"")
+                partition.records = records + records[:65]
+        return response
+
+    monkeypatch.setattr(Session, "ask", with_cut_batch)
+    async with cluster_access(cluster.bootstrap_servers) as access:
+        assert await settle(LiveView(MessagesView("odd")), access) == [0, 1, 2, 3, 4]
+    assert len((await asyncio.to_thread(admin, cluster, "topic", "consume", "orders")).split()) == COUNT

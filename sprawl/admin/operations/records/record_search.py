@@ -356,6 +356,10 @@ class RecordSearch:
             searched.stalled = True
         except NoAnswerError:
             searched.silent = True
+        except ProtocolError as problem:
+            raise UnreadableBatchError(
+                f"a batch of partition {searched.partition} cannot be read: {problem}"
+            ) from problem
         return 0
 
     async def _read_on(self, searched: SearchedPartition, room: int) -> int:
