@@ -19,7 +19,7 @@ from sprawl.admin.operations.records import record_reading
 from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.admin.session import Session, Target, run
-from sprawl.admin.tui import record_browser
+from sprawl.admin.tui import record_browser, record_selection
 from sprawl.admin.tui.cells import Tone
 from sprawl.admin.tui.pane import LiveView
 from sprawl.admin.tui.record_selection import RecordSelection
@@ -82,7 +82,9 @@ def admin(cluster: Cluster, *words: str, given: bytes | None = None) -> bytes:
 @pytest.mark.parametrize(
     ("place", "first"), [("earliest", 0), ("700", 2100), ("-10", 4470), ("2026-01-01T00:00:01Z", 1000)]
 )
-async def test_every_start_merges_the_partitions_by_time(cluster: Cluster, place: str, first: int) -> None:
+async def test_every_start_merges_the_partitions_by_time(cluster: Cluster, place: str, first: int, monkeypatch) -> None:
+    monkeypatch.setattr(record_selection, "_MAX_CONCURRENCY", 2)  # the first step then reads only some partitions
+    monkeypatch.setattr(record_browser, "STEP_SECONDS", 0)
     async with cluster_access(cluster.bootstrap_servers) as access:
         live = LiveView(MessagesView("orders", place=place_of(place)))
         assert (await settle(live, access))[:30] == list(range(first, first + 30))
