@@ -23,11 +23,11 @@ _GENERAL_KEYS: Final = (
     (":", "go to a screen by name; Tab completes"),
     ("tab", "next pane"),
     ("enter", "open the selected row"),
-    ("esc", "clear the filter, or go back"),
-    ("/", "filter: all words must occur, !word must not"),
+    ("esc", "stop a search, clear the filter, or go back"),
+    ("/", "filter or search: all words must occur, !word must not"),
     ("< >", "sort by the previous or next column"),
     ("j k g G", "down, up, first row, last row"),
-    ("r", "refresh now"),
+    ("r", "refresh now, or continue a stopped search"),
     ("ctrl+t", "choose a theme"),
     ("q", "quit (also :q and ctrl+c)"),
 )
@@ -81,6 +81,11 @@ class FormDialog(Dialog[dict[str, str] | None]):
         fields = [Horizontal(_text([name.capitalize()]), line) for name, line in self._inputs.items()]
         problem = [_text(["", f"✖ {self.problem}"], "problem")] if self.problem else []
         yield self.box(self._title, "enter continue · tab next field · esc cancel", *fields, *problem)
+
+    def on_mount(self) -> None:
+        for entry in self.entries:
+            if entry.has_focus:
+                self.set_focus(self._inputs[entry.name])
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         event.stop()
