@@ -67,6 +67,7 @@ class _PartitionLine:
         self.producer = producer
         self.key = key
         self.node = NOBODY
+        self.rejected_by = NOBODY
         self.is_bulk = False
         self.under_way = 0
         """Number of batches that `node` has not answered."""
@@ -313,8 +314,9 @@ class AnyNodeProduce:
         """Handles a rejection before the append. Time in a handover's hold does not count as time without a leader."""
         now = asyncio.get_running_loop().time()
         line.is_probing = True
-        if line.troubled_since == inf or self._moves.elected.contains(line.key, now):
+        if line.troubled_since == inf or line.node != line.rejected_by or self._moves.elected.contains(line.key, now):
             line.troubled_since = now
+        line.rejected_by = line.node
 
     def _may_wait(self, batch: _RoutedBatch) -> bool:
         """Decides about a batch that has found no leader. An isolated node learns of no new leaders."""

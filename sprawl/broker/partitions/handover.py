@@ -22,7 +22,7 @@ from sprawl.base.contract.nodes import DRAIN_SECONDS, HOLD_SECONDS
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.pauses import set_within
 from sprawl.base.runtime.tasks import cancel_all
-from sprawl.broker.partitions.leader_moves import LeaderMoves, RecentPartitions, partition_key
+from sprawl.broker.partitions.leader_moves import LeaderMoves, partition_key
 from sprawl.broker.partitions.replica import Replica
 from sprawl.broker.partitions.waiting import Commit, Waiter
 
@@ -38,7 +38,6 @@ class LeaderHandover:
         self._queued_appends = queued_appends
         self._isr_due = isr_due
         self._reassigned: dict[Replica, asyncio.Task[None]] = {}
-        self._not_yet_leading = RecentPartitions(HOLD_SECONDS)
 
     async def drain(self, replicas: Iterable[Replica]) -> list[Replica]:
         """Drains the leaders among `replicas`. Returns those that timed out, which accept batches again."""
@@ -63,14 +62,14 @@ class LeaderHandover:
         """Prepares the transfer of a partition that this broker is still taking over after an earlier move."""
         now = asyncio.get_running_loop().time()
         self._moves.handing_over.add(topic, topic_id, index, now)
-        self._not_yet_leading.add(topic, topic_id, index, now)
+        self._moves.deferred_holds.add(topic, topic_id, index, now)
 
     def role_changed(self, replica: Replica) -> None:
         """Starts the hold that `hold_once_leading` has requested, before the new leader appends anything."""
         log = replica.log
         key = partition_key(log.topic, log.topic_id, log.partition)
-        if replica.insync is not None and self._not_yet_leading.contains(key, asyncio.get_running_loop().time()):
-            self._not_yet_leading.discard(log.topic, log.topic_id, log.partition)
+        if replica.insync is not None and self._moves.deferred_holds.contains(key, asyncio.get_running_loop().time()):
+            self._moves.deferred_holds.discard(log.topic, log.topic_id, log.partition)
             replica.hand_over(HOLD_SECONDS)
 
     def drain_for_reassignment(self, replica: Replica) -> None:

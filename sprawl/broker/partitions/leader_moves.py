@@ -8,6 +8,8 @@ from __future__ import annotations
 from typing import Final
 from uuid import UUID
 
+from sprawl.base.contract.nodes import HOLD_SECONDS
+
 _HANDOVER_SECONDS: Final = 10.0
 """Time after the start of a handover during which a leader change counts as its result."""
 _PROPAGATION_SECONDS: Final = 1.0
@@ -53,6 +55,8 @@ class LeaderMoves:
         self._node_id = node_id
         self.handing_over = RecentPartitions(_HANDOVER_SECONDS)
         """Partitions whose leadership this broker may be about to transfer."""
+        self.deferred_holds = RecentPartitions(HOLD_SECONDS)
+        """Those of them that this broker was still taking over when their handover began."""
         self.handed_over = RecentPartitions(seconds=0.0)
         """Partitions that this broker has transferred. They expire after `sprawl.produce.forwarding.ms`."""
         self.elected = RecentPartitions(_PROPAGATION_SECONDS)
@@ -69,6 +73,7 @@ class LeaderMoves:
             self.handed_over.discard(name, topic_id, index)
         elif self.handing_over.contains(partition_key(name, topic_id, index), now):
             self.handing_over.discard(name, topic_id, index)
+            self.deferred_holds.discard(name, topic_id, index)
             self.handed_over.add(name, topic_id, index, now)
 
     def may_have_stale_clients(self, key: object, now: float) -> bool:
