@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from enum import StrEnum
 from typing import Annotated, Final
+from uuid import UUID
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
 
@@ -19,12 +20,24 @@ class Region(StrEnum):
         return "sprawl.tier.url" if self is Region.FIRST else "sprawl.tier.replica.url"
 
 
+class ReplicaHold(Struct, frozen=True):
+    """The replicas of a partition that must stay until the bucket has their records."""
+
+    key: tuple[UUID, int]
+    brokers: tuple[int, ...]
+    keep_from: int | None = None
+    """The first offset that a reset has promised to keep. None if no reset has caused the hold."""
+    end_offset: int = 0
+    """The end of the abandoned tier, and so the highest possible local start of any replica."""
+
+
 class BindBucket(Struct, frozen=True):
     region: Region
     bucket_id: str
     replaces: str = ""
     """The ID that the cluster must be bound to for the request to take effect; empty for the first binding."""
     is_reset: bool = False
+    holds: tuple[ReplicaHold, ...] | UnsetType = UNSET
 
 
 BIND_BUCKET: Final = NodeCall[BindBucket, None]("bind-bucket", answered_by=CONTROLLER)
@@ -46,18 +59,19 @@ class BucketOrder(Struct, frozen=True, omit_defaults=True):
 
 
 class ResetPartition(Struct, frozen=True):
-    """The effect of a reset on one partition. Ranges include both ends. All figures are null without a leader."""
+    """A reset's effect on a partition. Ranges include both ends. All figures are null if no replica responds."""
 
     topic: str
     partition: int
-    lost_offsets: Annotated[
-        int | None, "Number of offsets that are lost, because they exist only in the former bucket."
-    ] = None
+    lost_offsets: Annotated[int | None, "Number of offsets that are lost, because no online replica has them."] = None
     lost_from: int | None = None
     lost_to: int | None = None
-    upload_from: Annotated[int | None, "First offset that is uploaded again from the leader's disk."] = None
+    upload_from: Annotated[int | None, "First offset that is uploaded again from a replica's disk."] = None
     upload_to: int | None = None
     upload_bytes: int | None = None
+    offline_replicas: Annotated[
+        list[int] | None, "Brokers that may have some of the lost records, but whose replicas are offline or lagging."
+    ] = None
 
 
 class BucketChange(Struct, frozen=True):
@@ -70,7 +84,12 @@ class BucketChange(Struct, frozen=True):
     warnings: list[str] = []
 
 
-BUCKET_STATUS: Final = NodeCall[NoQuery, list[BucketStatus]]("bucket-status")
+class BucketStatusQuery(Struct, frozen=True, omit_defaults=True):
+    probe: bool = False
+    """If true, the broker sends a request to each store, and a store that does not respond is not usable."""
+
+
+BUCKET_STATUS: Final = NodeCall[BucketStatusQuery, list[BucketStatus]]("bucket-status", seconds=5.0)
 """Returns one row for each region, and none without a cloud tier."""
 RESET_EFFECTS: Final = NodeCall[NoQuery, list[ResetPartition]]("bucket-reset-effects", seconds=10.0)
-"""Returns the partitions that the broker leads, and that have segments in the bucket."""
+"""Returns the partitions that the broker leads, and that have segments in the bucket. Only 0.7.0 sends it."""

@@ -9,7 +9,7 @@ from uuid import UUID
 
 from msgspec import Struct, field
 
-from sprawl.base.contract.calls import NodeCall
+from sprawl.base.contract.calls import CONTROLLER, NodeCall, NoQuery
 from sprawl.base.contract.diagnosis import Diagnosis, Level
 from sprawl.base.contract.stores import StoreDescription
 
@@ -25,6 +25,12 @@ class TieredOffsets(Struct, frozen=True):
     on_disk_from: int | None
     end: int | None
     only_in_cloud: int | None
+
+
+GAP_STEP: Final = (
+    "start all replicas of the partition, so that its leader can upload the missing records. If no replica has them, "
+    "accept the loss by setting unclean.leader.election.enable=true on the topic until the gap is closed"
+)
 
 
 class Trouble(StrEnum):
@@ -141,3 +147,28 @@ class CompactedQuery(Struct):
 
 COMPACTED_UNTIL: Final = NodeCall[CompactedQuery, list[int]]("compacted-until")
 """Answers, for each partition, the offset before which the node's disk has no replaced record."""
+
+
+class LocalRangesQuery(Struct):
+    partitions: list[tuple[UUID, int]]
+
+
+class LocalRange(Struct, frozen=True):
+    """The part of a log that is on one replica's disk."""
+
+    log_start: int
+    start: int
+    committed: int
+    """The replica's high watermark, below which it serves records."""
+    end: int
+    size: int
+    is_leader: bool
+    is_tiered: bool
+    uploads: bool
+    """True if the topic's settings let its leader upload new records."""
+
+
+LOCAL_RANGES: Final = NodeCall[LocalRangesQuery, list[LocalRange | None]]("local-ranges")
+"""Returns one entry for each partition, which is null if the broker has no intact replica."""
+ENABLE_GAP_REPAIR: Final = NodeCall[NoQuery, None]("enable-gap-repair", answered_by=CONTROLLER)
+"""Finalizes the feature `sprawl.tier.gaps`, after which older versions refuse to start."""

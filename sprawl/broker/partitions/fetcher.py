@@ -360,6 +360,12 @@ class ReplicaFetcher:
                 f"records after offset {partition.log.log_end_offset} are in the cloud tier; looking up the tier's "
                 "end offset",
             )
+        start = max(partition.log.local_start_offset, data.log_start_offset)
+        if cold is not None and not cold.can_replace(start, partition.high_watermark):
+            raise ApiError(
+                ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE,
+                f"waiting until the cluster's bucket has the records from offset {start} onward",
+            )
         log.info(
             "%s: starting at offset %d, because earlier records are in the cloud tier", partition, beginning.offset
         )

@@ -7,7 +7,7 @@ It fetches as a consumer, because a damaged replica rejects consumer fetches.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from sprawl.base.runtime import Buffer
@@ -35,15 +35,18 @@ class ReplicaReader:
         self._peers = peers
         self._image = image
 
-    async def read(self, partition: Partition, offset: int, max_bytes: int, *, committed: bool = False) -> LogRead:
+    async def read(
+        self, partition: Partition, offset: int, max_bytes: int, *, committed: bool = False, brokers: Sequence[int] = ()
+    ) -> LogRead:
         """Returns batches starting with the one that contains `offset`, or otherwise the next one.
 
-        With `committed`, aborted batches are replaced by empty ones. Raises `ApiError` if no replica has the records.
+        With `committed`, aborted batches are replaced by empty ones. `brokers` selects the replicas to try. Raises
+        `ApiError` if no replica has the records.
         """
         image = self._image()
         known = image.partition(partition.topic_id, partition.index)
         others = [] if known is None else [replica for replica in known.replicas if replica != self._node_id]
-        for node_id in others:
+        for node_id in brokers or others:
             broker = image.brokers.get(node_id)
             if broker is None or not broker.active:
                 continue

@@ -13,7 +13,7 @@ from sprawl.storage.files.large_batches import Located
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.log.log import Log
 from sprawl.storage.log.reading import LogPart, LogRead
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode
 
 
 class UnifiedLog:
@@ -106,7 +106,15 @@ class UnifiedLog:
         start = self._log.log_start_offset
         cold = self._cold_at(start)
         found = None if cold is None else await cold.first_at_or_after(timestamp, start)
-        return found or await self._reader.offset_for_timestamp(timestamp)
+        found = found or await self._reader.offset_for_timestamp(timestamp)
+
+        previous = (self._log.log_end_offset if found is None else found.offset) - 1
+        if cold is not None and self.is_cold(previous) and not cold.covers(previous):
+            raise ApiError(
+                ErrorCode.KAFKA_STORAGE_ERROR,
+                f"{self._log}: the timestamp may lie in a gap of the cloud tier that ends at offset {previous}: retry",
+            )
+        return found
 
     async def max_timestamp_offset(self) -> Located | None:
         """Returns the first record with the largest timestamp."""
@@ -159,6 +167,12 @@ class RemoteLog(Protocol):
     @property
     def epochs(self) -> tuple[tuple[int, int], ...]:
         """The (leader epoch, start offset) pairs of the tiered records, in ascending order."""
+
+    def covers(self, offset: int) -> bool:
+        """Returns True if a tiered segment contains the offset."""
+
+    def can_replace(self, start: int, end: int) -> bool:
+        """Returns True if a replica may drop its local log with these offsets, and continue at the tier's end."""
 
     def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead | None:
         """Like `read`, but returns None if the records are not in memory."""

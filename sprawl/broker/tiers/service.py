@@ -41,7 +41,7 @@ from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.bucket.fence import BucketFence
 from sprawl.broker.tiers.bucket.former_objects import FormerObjects
 from sprawl.broker.tiers.bucket_admin import BucketAdmin
-from sprawl.broker.tiers.catalog.catalog import SegmentState
+from sprawl.broker.tiers.catalog.catalog import Catalog, SegmentState
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.condensing import Condensing
 from sprawl.broker.tiers.catalog.counters import TierCounters
@@ -57,11 +57,13 @@ from sprawl.broker.tiers.read.fetching import TierFetching
 from sprawl.broker.tiers.read.hot_segments import HotSegmentCache, HotSegments
 from sprawl.broker.tiers.read.reading import Readers, ReadTimeouts, TieredRecords
 from sprawl.broker.tiers.region.second_region import SecondRegion
-from sprawl.broker.tiers.upload.archiver import ArchiverDependencies, Archivers, divergence
+from sprawl.broker.tiers.upload.archiver import ArchiverDependencies, Archivers, uploaded_until
 from sprawl.broker.tiers.upload.backups import Backups, BucketContents, Catalogued, GroupRecords
 from sprawl.broker.tiers.upload.compacted_replicas import CompactedReplicas
 from sprawl.broker.tiers.upload.compacting import TierCompaction
+from sprawl.broker.tiers.upload.gap_repair import GapRepair
 from sprawl.broker.tiers.upload.paging import pages_are_on, turn_pages_on
+from sprawl.broker.tiers.upload.replica_ranges import ReplicaRanges
 from sprawl.broker.tiers.upload.segment_repair import DamagedSegments, TierSegmentRepair, WriteEvent
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.calls.node_calls import NodeCalls
@@ -161,6 +163,8 @@ class TierService:
         self._holds_lease = holds_lease
         self._unwritten = unwritten
         self.compacted_replicas = CompactedReplicas(calls, lambda: quorum.image, partitions)
+        self.replica_ranges = ReplicaRanges(calls, lambda: quorum.image, partitions)
+        self._gap_repair: GapRepair | None = None
         self.damages = DamagedSegments()
         self._elsewhere = ReplicaReader(identity.node_id, dependencies.peers, lambda: quorum.image)
         self.diskless: DisklessPartitions | None = None
@@ -202,7 +206,7 @@ class TierService:
             self.buckets[config.sprawl_tier_replica_url] = bucket
             self.second_region.open(self._store, bucket, self._backups)
         fences = [self.fence] if self.second_region is None else [self.fence, self.second_region.fence]
-        self.admin = BucketAdmin(fences, self._quorum, self._calls, runtime, self.catalogs, self._partitions)
+        self.admin = BucketAdmin(fences, self._quorum, self._calls, runtime, self.catalogs, self.replica_ranges)
         self._quorum.subscribe(lambda before, after: self._topic.image_changed())
         self._started = runtime.clock.monotonic()
 
@@ -258,7 +262,9 @@ class TierService:
 
     def cold(self, topic_id: UUID, partition: int) -> TieredRecords:
         assert self._fetching is not None, "started"
-        return TieredRecords((topic_id, partition), self.catalogs, self._fetching, self._readers, self._timeouts)
+        return TieredRecords(
+            (topic_id, partition), self.catalogs, self._fetching, self._readers, self._timeouts, self._is_in_bucket
+        )
 
     def _timeouts(self) -> ReadTimeouts:
         config = self._present()
@@ -287,6 +293,8 @@ class TierService:
         now, auditor = self._runtime.clock.monotonic(), self.auditor
         problem = self.fence.problem
         risks = [store_risk(problem)] if problem else [] if auditor is None else [*auditor.risks]
+        if self._gap_repair is not None:
+            risks += self._gap_repair.risks
         if unrepairable := self.damages.unrepairable():
             cause = f"the repair from replicas has failed: {some_names([damage.what for damage in unrepairable])}"
             risks.append(BackupRisk(cause, Trouble.CHECKSUM.next_step(self._store.description)))
@@ -348,11 +356,11 @@ class TierService:
     def tiered_until(self, log: Log) -> int:
         """Returns the offset up to which the bucket has the records of this log; -1 if it has none or is not usable."""
         catalog = self.catalogs[(log.topic_id, log.partition)]
-        end = catalog.end_offset
-        if end < 0 or not self.usable or catalog.is_abandoned(self.fence.segment_tag):
-            return -1
-        split = divergence(catalog.epochs(), end, log.epochs.entries, log.local_start_offset, log.log_end_offset)
-        return end if split is None else split
+        return uploaded_until(catalog, log) if self._is_in_bucket(catalog) else -1
+
+    def _is_in_bucket(self, catalog: Catalog) -> bool:
+        """Returns True if a replica may rely on the catalog's segments instead of its disk."""
+        return self.usable and not catalog.is_abandoned(self.fence.segment_tag)
 
     async def run(self) -> None:
         """Ends with the node."""
@@ -398,7 +406,7 @@ class TierService:
                 if self.second_region is not None:
                     tasks.create_task(self.second_region.run())
         finally:
-            self._first_backups = self._uploading = self._trash_keeper = self.auditor = None
+            self._first_backups = self._uploading = self._trash_keeper = self._gap_repair = self.auditor = None
 
     async def back_up_schemas(self) -> None:
         """Lets new schemas reach the bucket before the first records of diskless topics that name them."""
@@ -469,10 +477,21 @@ class TierService:
             self._elsewhere,
             lambda kind, subject, reason, **more: self.record_event(kind, subject, reason, **more),
         )
+        self._gap_repair = GapRepair(
+            bucket,
+            uploads,
+            repair,
+            self.replica_ranges,
+            self._elsewhere,
+            self._calls,
+            lambda: self._quorum.image,
+            self.record_event,
+        )
         dependencies = ArchiverDependencies(
             bucket,
             uploads,
             repair,
+            self._gap_repair,
             TierCompaction(
                 lambda: CleanerSettings.of(self._present()),
                 bucket.store,

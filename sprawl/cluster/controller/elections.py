@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -21,6 +22,7 @@ from sprawl.cluster.metadata.growth_minimum import copies_needed
 from sprawl.cluster.metadata.image import MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.cluster.metadata.pinned_topics import pin_records
 from sprawl.cluster.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
+from sprawl.cluster.metadata.replica_holds import held_replicas
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
@@ -216,6 +218,7 @@ def leadership_rules(settings: ClusterSettings, image: MetadataImage) -> RulesOf
                 config.unclean_leader_election_enable,
                 hosts if config.diskless_enable else None,
                 slow,
+                partial(held_replicas, image, topic.id),
             )
         return rules
 

@@ -21,7 +21,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
@@ -57,6 +57,8 @@ class LeadershipRules:
     """The brokers that can lead a diskless topic, alive or not. None for a topic with replicas on disks."""
     slow: frozenset[int] = frozenset()
     """Brokers that have stepped aside for a slow disk (`slow_disks.py`). They lead last, and no move waits for them."""
+    held: Callable[[int], Sequence[int]] | None = field(default=None, compare=False)
+    """Returns the replicas of a partition that a move must not remove yet (`metadata/replica_holds.py`)."""
 
     def min_isr(self, replicas: Sequence[int]) -> int:
         """Returns min.insync.replicas, but at most the number of replicas."""
@@ -107,6 +109,8 @@ def changed(
     usable = _active_without(without, active)
     in_sync = tuple(filter(usable, partition.isr if isr is None else caught_up))
     move = move.settled(_among(in_sync, move.replicas), _active_without(rules.slow, active), rules.min_insync_replicas)
+    if rules.held is not None and move.replicas != partition.replicas:
+        move = move.keeping(_among(partition.replicas, rules.held(partition.index)))
     in_sync = _among(in_sync, move.replicas)
     min_isr = rules.min_isr(move.original)  # as on the leader: a replica that is being added raises no demand
     eligible = _eligible(partition, min_isr, in_sync, move.replicas, without)

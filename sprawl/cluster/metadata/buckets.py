@@ -15,6 +15,8 @@ from sprawl.cluster.metadata.capabilities import Capability, require
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import FeatureLevelRecord, MetadataRecord
+from sprawl.cluster.metadata.replica_holds import hold_record
+from sprawl_protocol.errors import ApiError, ErrorCode
 
 _TAG_DIGITS: Final = 8
 
@@ -40,7 +42,7 @@ def bucket_binding(image: MetadataImage, region: Region) -> BucketBinding | None
 
 
 def binding_records(image: MetadataImage, request: BindBucket) -> list[MetadataRecord]:
-    """Returns no records if another request was first. Raises `ApiError` while an older broker is registered."""
+    """Returns the records of a binding and its holds, or none if another request was first. Raises `ApiError`."""
     require(image, Capability.BUCKET_IDS)
     current = bucket_binding(image, request.region)
     if ("" if current is None else current.id) != request.replaces:
@@ -49,4 +51,10 @@ def binding_records(image: MetadataImage, request: BindBucket) -> list[MetadataR
     if request.is_reset and request.region is Region.FIRST:
         # Older versions would upload segments without the tag, so they must not start any more.
         records.append(FeatureLevelRecord(name=Capability.BUCKET_IDS.feature, feature_level=1))
+
+    for hold in request.holds or ():
+        partition = image.partition(*hold.key)
+        if partition is not None and not set(hold.brokers) <= set(partition.replicas):
+            raise ApiError(ErrorCode.REASSIGNMENT_IN_PROGRESS, "a reassignment has invalidated the plan")
+        records.append(hold_record(hold.key, hold))
     return records

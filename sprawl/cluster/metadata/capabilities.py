@@ -48,6 +48,7 @@ class Capability(Enum):
     ENCODED_PROPOSALS = "0.7.0", "sprawl.encoded.proposals", 1, "may leave orphaned records in the metadata log"
     BUCKET_IDS = "0.7.0", "sprawl.bucket.ids", 1, "would accept any store as the cluster's bucket"
     LEADER_BALANCING = "0.7.0", "sprawl.leader.balancing", 1, "would ignore sprawl.balancer.mode=leaders"
+    TIER_GAPS = "0.8.0", "sprawl.tier.gaps", 1, "neither prevents nor repairs gaps in the cloud tier"
     WINDOW_SWITCH = "0.8.0", "sprawl.window.switch", 1, "does not support sprawl.produce.window.enable"
     PACKED_START_OFFSETS = "0.8.0", "sprawl.packed.start.offsets", 1, "reads only one start offset per record"
 

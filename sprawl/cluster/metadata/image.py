@@ -286,6 +286,11 @@ class Move:
         removing = tuple(each for each in before if each not in target)
         return Move((*target, *removing), tuple(each for each in target if each not in before), removing)
 
+    def keeping(self, brokers: Sequence[int]) -> Move:
+        """Postpones the removal of these replicas, so that the move stays in progress."""
+        kept = tuple(broker for broker in brokers if broker not in self.replicas)
+        return Move((*self.replicas, *kept), self.adding, (*self.removing, *kept)) if kept else self
+
     def cancelled(self) -> Move:
         return Move(self.original)
 

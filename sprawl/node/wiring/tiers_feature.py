@@ -17,19 +17,30 @@ from sprawl.base.contract.buckets import (
     BucketChange,
     BucketOrder,
     BucketStatus,
+    BucketStatusQuery,
     Region,
     ResetPartition,
 )
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.loads import BACKUP, NodeBackup
-from sprawl.base.contract.tiers import AUDIT_SEGMENTS, COMPACTED_UNTIL, CompactedQuery, SuspectSegments
+from sprawl.base.contract.tiers import (
+    AUDIT_SEGMENTS,
+    COMPACTED_UNTIL,
+    ENABLE_GAP_REPAIR,
+    LOCAL_RANGES,
+    CompactedQuery,
+    LocalRange,
+    LocalRangesQuery,
+    SuspectSegments,
+)
 from sprawl.base.objects.errors import StoreError, StoreUnavailable
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.cluster.metadata.buckets import binding_records, bucket_binding
-from sprawl.cluster.metadata.capabilities import Capability, supports
+from sprawl.cluster.metadata.capabilities import Capability, require, supports
 from sprawl.cluster.metadata.image import TIER_TOPIC
 from sprawl.cluster.metadata.kept_settings import brokers_without_tier, differing_settings, kept_settings, tiered_topics
+from sprawl.cluster.metadata.records import FeatureLevelRecord
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.feature_hooks import UnwrittenRecords
 from sprawl.node.wiring.metadata_feature import LaterFeatures, MetadataFeature
@@ -60,10 +71,12 @@ class TiersFeature(NodeFeature):
         metadata.calls.serve(BIND_BUCKET, self._bind_bucket)
         metadata.calls.serve(BUCKET_STATUS, self._bucket_status)
         metadata.calls.serve(RESET_EFFECTS, self._reset_effects)
+        metadata.calls.serve(ENABLE_GAP_REPAIR, self._enable_gap_repair)
         self.service: TierService | None = None
         """None if this cluster has no tier."""
         if node.tier_store is None:
             return
+        from sprawl.broker.tiers.hold_keeper import HoldKeeper
         from sprawl.broker.tiers.service import TierService  # 2 MB, which other nodes do not need
 
         self.service = TierService(
@@ -85,6 +98,26 @@ class TiersFeature(NodeFeature):
         )
         metadata.calls.serve(COMPACTED_UNTIL, self._compacted_until)
         metadata.calls.serve(AUDIT_SEGMENTS, self._audit_segments)
+        metadata.calls.serve(LOCAL_RANGES, self._local_ranges)
+        self._hold_keeper = HoldKeeper(
+            node.quorum,
+            metadata.controller.handovers,
+            node.settings,
+            self.service.catalogs,
+            self.service.replica_ranges,
+        )
+
+    async def _local_ranges(self, requester: Requester, query: LocalRangesQuery) -> list[LocalRange | None]:
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        assert self.service is not None, "only a node with a tier serves the call"
+        return await self.service.replica_ranges.answer(query)
+
+    async def _enable_gap_repair(self, requester: Requester, _: NoQuery) -> None:
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        quorum = self._node.quorum
+        quorum.check_in_charge()
+        require(quorum.proposed, Capability.TIER_GAPS)
+        await quorum.propose([FeatureLevelRecord(name=Capability.TIER_GAPS.feature, feature_level=1)])
 
     async def _audit_segments(self, requester: Requester, suspects: SuspectSegments) -> None:
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
@@ -111,9 +144,9 @@ class TiersFeature(NodeFeature):
     def _admin(self) -> BucketAdmin | None:
         return None if self.service is None else self.service.admin
 
-    async def _bucket_status(self, requester: Requester, _: NoQuery) -> list[BucketStatus]:
+    async def _bucket_status(self, requester: Requester, query: BucketStatusQuery) -> list[BucketStatus]:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
-        return [] if self._admin is None else self._admin.status()
+        return [] if self._admin is None else await self._admin.status(query)
 
     async def _reset_effects(self, requester: Requester, _: NoQuery) -> list[ResetPartition]:
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
@@ -180,7 +213,7 @@ class TiersFeature(NodeFeature):
         online = [broker for broker in brokers.values() if not broker.fenced and broker.id != me]
         if me not in brokers or not all(supports(broker, Capability.BUCKET_IDS) for broker in online):
             return False
-        answers = await self._calls.ask(BUCKET_STATUS, NoQuery(), nodes=[broker.id for broker in online])
+        answers = await self._calls.ask(BUCKET_STATUS, BucketStatusQuery(), nodes=[broker.id for broker in online])
         return not any(row.usable and row.region is Region.FIRST for row in answers.rows())
 
     async def confirm_history(self) -> None:
@@ -225,4 +258,6 @@ class TiersFeature(NodeFeature):
             await self.service.stop()
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
-        return {} if self.service is None else {"cloud tier": self.service.run()}
+        return (
+            {} if self.service is None else {"cloud tier": self.service.run(), "replica holds": self._hold_keeper.run()}
+        )

@@ -3,8 +3,14 @@
 from __future__ import annotations
 
 from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
-from sprawl.base.contract.buckets import BUCKET_STATUS, BucketChange, BucketOrder, BucketStatus, Region
-from sprawl.base.contract.calls import NoQuery
+from sprawl.base.contract.buckets import (
+    BUCKET_STATUS,
+    BucketChange,
+    BucketOrder,
+    BucketStatus,
+    BucketStatusQuery,
+    Region,
+)
 
 
 class BucketRoutes(HttpRoutes):
@@ -12,7 +18,7 @@ class BucketRoutes(HttpRoutes):
     async def list_bucket_status(self, call: ApiCall) -> list[BucketStatus]:
         """Whether each broker has the cluster's bucket, in each region. Empty without a cloud tier."""
         services = self._cluster.services
-        answers = await self._cluster.calls.ask(BUCKET_STATUS, NoQuery(), call.caller)
+        answers = await self._cluster.calls.ask(BUCKET_STATUS, BucketStatusQuery(probe=True), call.caller)
         call.silent.update(answers.silent)
         rows = answers.rows()
         if rows or services.tiers.service is not None:

@@ -146,7 +146,8 @@ class SurvivingBucket:
         if unknown := sorted(set(contents.new_topics) - image.topics.keys()):
             yield f"the bucket has records of topics that are missing from this host's metadata: {some_names(unknown)}"
         damages = [*contents.unreadable.values(), *(damage.what for damage in contents.plan.damages)]
-        if damages := damages + [f"{gap.name}, offsets {gap.loss}" for gap in contents.gaps if gap.diskless]:
+        damages += [f"{gap.name}, offsets {gap.loss}" for gap in contents.gaps if gap.diskless or gap.loss.is_hole]
+        if damages:
             yield f"the bucket is damaged: {some_names(damages)}"
 
     async def repair(

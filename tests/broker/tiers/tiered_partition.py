@@ -84,7 +84,9 @@ class TieredPartition:
         self.written: list[bytes] = []
         self._runtime = runtime
         timeouts = ReadTimeouts(5.0, 5.0)
-        partition.whole_log.cold = TieredRecords((TOPIC, 0), self.catalogs, self.fetching, Readers(), lambda: timeouts)
+        partition.whole_log.cold = TieredRecords(
+            (TOPIC, 0), self.catalogs, self.fetching, Readers(), lambda: timeouts, lambda _: True
+        )
 
     @property
     def catalog(self) -> Catalog:

@@ -69,8 +69,8 @@ _IDENTITY: Final = (
     _identity_bug(
         "disk-drops-segments-without-bucket",
         "start_over",
-        "broker.tiers.service:TierService.tiered_until",
-        "or not self.usable",
+        "broker.tiers.service:TierService._is_in_bucket",
+        "self.usable and",
         "",
     ),
     _identity_bug(

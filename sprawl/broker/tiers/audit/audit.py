@@ -236,7 +236,7 @@ def _presented(findings: Collection[TierFinding], report: BucketReport) -> tuple
             with_fields(subject, name=names.get(subject.name, subject.name)) for subject in finding.subjects
         )
         partition = next((f"{subject.name}-{subject.part}" for subject in subjects), None)
-        step = finding.kind.next_step(report.store)
+        step = finding.step or finding.kind.next_step(report.store)
         if finding.kind in checks.REPAIRABLE and SegmentName.parse(finding.object):
             step = (
                 "running leaders upload these segments again if a replica still has the records (recent segments "

@@ -9,8 +9,9 @@ from typing import Final
 from crc32c import crc32c
 
 from sprawl.base.contract.diagnosis import Level, Subject
+from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.loads import OVERDUE_FACTOR
-from sprawl.base.contract.tiers import TierFinding, Trouble
+from sprawl.base.contract.tiers import GAP_STEP, TierFinding, Trouble
 from sprawl.base.objects.contract import Content, ListedObject
 from sprawl.base.objects.errors import Archived, Corrupt, NotFound
 from sprawl.base.objects.store import ObjectStore
@@ -21,6 +22,7 @@ from sprawl.broker.tiers.backup.backup_reading import Backup, body_of
 from sprawl.broker.tiers.catalog.manifest import BadSegment
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, TierSegment, object_name, objects_of
 from sprawl.broker.tiers.restore.restorable import Restorable, read_manifest
+from sprawl.broker.tiers.restore.restore import holes_in
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import TopicIdPartition
 
@@ -69,7 +71,7 @@ def check_plan(contents: Restorable, known: Iterable[TierFinding], *, ignore_dis
     holes = (
         finding_in(Trouble.HOLE, gap.name, gap.key, gap.loss.start, gap.loss.end, gap.loss.why)
         for gap in contents.gaps
-        if not (gap.diskless and ignore_diskless)
+        if not (gap.diskless and ignore_diskless) and not gap.loss.is_hole  # `check_holes` and leaders report those
     )
     unreadable = (TierFinding(kind=Trouble.MISSING, object=key, cause=why) for key, why in contents.unreadable.items())
     return [*(hole for hole in holes if hole.subjects not in explained), *unreadable]
@@ -77,13 +79,12 @@ def check_plan(contents: Restorable, known: Iterable[TierFinding], *, ignore_dis
 
 def check_holes(backup: Backup) -> Iterator[TierFinding]:
     for key, partition in backup.tier.items():
-        expected = backup.extents[key].start if key in backup.extents else -1
-        for position, backed in enumerate(partition.segments):
-            base = backed.segment.base_offset
-            if position and base > expected:
-                name = objects_of(key, backed.segment)[0]
-                yield finding_in(Trouble.HOLE, name, key, expected, base, "no segment contains the preceding offsets")
-            expected = max(expected, backed.end_offset)
+        log_start = backup.extents[key].start if key in backup.extents else 0
+        for hole in holes_in(partition.segments, log_start):
+            following = next(backed.segment for backed in partition.segments if backed.end_offset > hole.stop)
+            cause = "no segment contains the preceding offsets"
+            finding = finding_in(Trouble.HOLE, objects_of(key, following)[0], key, hole.start, hole.stop, cause)
+            yield with_fields(finding, step=GAP_STEP)
 
 
 def check_coverage(contents: Restorable, now_ms: int) -> tuple[list[TierFinding], list[str]]:

@@ -48,7 +48,7 @@ from sprawl.cluster.metadata.image import TIER_TOPIC, MetadataImage
 from sprawl.cluster.metadata.recoveries import QUORUM_OFFSETS_SKIPPED, last_recovery_id, recoveries_of
 from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl.storage.files.directory_stamps import DirectoryStamps
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger("sprawl.tiers.fence")
 
@@ -193,9 +193,10 @@ class BucketFence:
                     await self._calls.ask_controller(BIND_BUCKET, request)
                     await self._quorum.until(lambda image: bucket_binding(image, self.region) != before)
         except (ApiError, ClientError, TimeoutError) as problem:
+            is_outdated = isinstance(problem, ApiError) and problem.code is ErrorCode.REASSIGNMENT_IN_PROGRESS
             raise StoreUnavailable(
                 f"the controller has not recorded the ID of {self.store.url}: {str(problem) or 'timed out'}",
-                "Check the metadata quorum",
+                "Repeat the command" if is_outdated else "Check the metadata quorum",
             ) from problem
 
     def expected(self) -> ExpectedBucket:

@@ -6,14 +6,15 @@ and voids the same records, so a replaced leader cannot publish segments.
     state            record           written by                                      new state
     (unknown)        COPY_STARTED     the leader that claimed the partition last      COPY_STARTED
     COPY_STARTED     COPY_FINISHED    the leader that started it, if the segment      COPY_FINISHED
-                                      starts at or after the chain's end, or
+                                      continues the chain, lies within a gap, or
                                       replaces others, which become DELETE_STARTED
     COPY_STARTED     DELETE_STARTED   any leader that has not been replaced           DELETE_STARTED
     COPY_FINISHED    DELETE_STARTED   any leader that has not been replaced           DELETE_STARTED
     DELETE_STARTED   DELETE_FINISHED  any leader that has not been replaced           (unknown)
 
-The *chain* is the readable segments, which are finished, in offset order, and do not overlap. Any gap in it is below
-the log start offset, because those records were deleted before they were uploaded.
+The *chain* is the readable segments, which are finished, in offset order, and do not overlap. A segment that would
+leave a gap above the log start offset is void. Records of restores and of versions up to 0.7.0 have no log start
+offset, so they can leave gaps, which `upload/gap_repair.py` closes.
 
 An entry may be a page, which stands for many old segments (`upload/paging.py`). Deleting it deletes all of them, and
 any other change within a page is void until the page is opened.
@@ -85,6 +86,16 @@ def digest_of(entries: Iterable[Entry]) -> str:
     return sha256(" ".join(f"{entry.segment.id}:{entry.end_offset}" for entry in entries).encode()).hexdigest()
 
 
+def uncovered(covered: Iterable[range], start: int, end: int) -> list[range]:
+    """Returns the offsets from `start` up to `end` that are in none of the ascending ranges."""
+    gaps = []
+    for offsets in (*covered, range(end, end)):
+        if gap := range(start, min(offsets.start, end)):
+            gaps.append(gap)
+        start = max(start, offsets.stop)
+    return gaps
+
+
 class Catalog:
     def __init__(self) -> None:
         self.leader_epoch = -1
@@ -99,6 +110,8 @@ class Catalog:
         self._open: dict[str, Entry] = {}
         """Entries that are not finished. They are few, also in a large tier."""
         self._pages: list[TierSegment] = []
+        self._runs: list[range] | None = None
+        """Caches `runs`."""
 
     @classmethod
     def of(
@@ -165,6 +178,22 @@ class Catalog:
     @property
     def size_bytes(self) -> int:
         return sum(entry.segment.size for entry in self._chain)
+
+    @property
+    def runs(self) -> Sequence[range]:
+        """The contiguous offset ranges of the chain. There are several only if it has gaps."""
+        if self._runs is None:
+            self._runs = []
+            for entry in self._chain:
+                start = entry.segment.base_offset
+                if self._runs and self._runs[-1].stop == start:
+                    start = self._runs.pop().start
+                self._runs.append(range(start, entry.end_offset))
+        return self._runs
+
+    def missing(self, start: int, end: int) -> list[range]:
+        """Returns the offsets from `start` up to `end` that no readable segment covers."""
+        return uncovered(self.runs, start, end)
 
     def is_abandoned(self, segment_tag: str) -> bool:
         """Returns True if the chain lists segments of a bucket that `tier reset` has abandoned."""
@@ -285,6 +314,7 @@ class Catalog:
         gone = {entry.segment.id for entry in self._chain[begin:end] if entry.segment.paged}
         new = [entry.segment for entry in entries if entry.segment.paged]
         self._chain[begin:end] = entries
+        self._runs = None
         if gone or new:
             self._pages = sorted(
                 [page for page in self._pages if page.id not in gone] + new, key=attrgetter("base_offset")
@@ -326,13 +356,7 @@ class Catalog:
             return f"its upload was started in leader epoch {known.leader_epoch}"
         if (segment.base_offset, segment.end_offset) != (known.segment.base_offset, known.segment.end_offset):
             return "its offsets have changed since the upload started"
-        if record.replaces:
-            refusal = self._replace(record, known)
-        elif segment.base_offset < self.end_offset:
-            refusal = f"the tier already has offsets up to {self.end_offset}"
-        else:
-            refusal = None
-            self._splice(self.length, self.length, [known])
+        refusal = self._replace(record, known) if record.replaces else self._add(known, log_start=record.offset)
         if refusal is None:
             if record.dated >= 0:
                 self.dated_until = min(self.dated_until, record.dated)
@@ -340,6 +364,22 @@ class Catalog:
             self.tail = replace(self.tail, tiered=max(self.tail.tiered, known.end_offset))
             del self._open[segment.id]
         return refusal
+
+    def _add(self, entry: Entry, *, log_start: int) -> str | None:
+        """Appends a segment, or inserts it into a gap. Without a `log_start`, the rules of 0.7.0 apply."""
+        base = entry.segment.base_offset
+        expected = max(self.end_offset, log_start)
+        if log_start >= 0 and base > expected:
+            return f"it would leave a gap at offsets {expected} to {base - 1}"
+
+        if (following := self.at_or_after(base)) is not None:
+            if log_start < 0 or following.segment.base_offset < entry.end_offset:
+                return f"the tier already has offsets up to {self.end_offset}"
+            self.compacted_until = min(self.compacted_until, base)
+
+        place = self._place_of(base)
+        self._splice(place, place, [entry])
+        return None
 
     def _replace(self, record: TierRecord, by: Entry) -> str | None:
         """Replaces one segment, or several in a row, of which the record names the first."""

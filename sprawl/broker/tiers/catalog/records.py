@@ -62,6 +62,7 @@ class TierRecord:
     """Present when a copy is started or finished."""
     segment_id: str = ""
     offset: int = -1
+    """For a finished copy: the log start offset, above which it must leave no gap. Absent up to version 0.7.0."""
     replaces: str = ""
     """For a finished copy: the first of the segments that it replaces. For `section`: the former section."""
     dated: int = -1

@@ -21,7 +21,7 @@ from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import FilePart
 from sprawl.base.runtime.tasks import side_by_side
 from sprawl.broker.partitions.unified_log import Beginning
-from sprawl.broker.tiers.catalog.catalog import Entry
+from sprawl.broker.tiers.catalog.catalog import Catalog, Entry
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.pages import holding
@@ -78,7 +78,9 @@ class TieredRecords:
         fetching: TierFetching,
         readers: Readers,
         timeouts: Callable[[], ReadTimeouts],
+        is_in_bucket: Callable[[Catalog], bool],
     ) -> None:
+        self._is_in_bucket = is_in_bucket
         self._key = key
         self._catalogs = catalogs
         self._fetching = fetching
@@ -92,6 +94,13 @@ class TieredRecords:
     @property
     def epochs(self) -> tuple[tuple[int, int], ...]:
         return tuple(self._catalogs[self._key].epochs())
+
+    def covers(self, offset: int) -> bool:
+        return not self._catalogs[self._key].missing(offset, offset + 1)
+
+    def can_replace(self, start: int, end: int) -> bool:
+        catalog = self._catalogs[self._key]
+        return self._is_in_bucket(catalog) and not catalog.missing(max(start, catalog.start_offset), end)
 
     def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead | None:
         entry = self._segment_now(self._entry_at(offset, until), offset)
@@ -140,9 +149,9 @@ class TieredRecords:
         return found
 
     def _entry_at(self, offset: int, until: int) -> Entry:
-        """Raises `ApiError`."""
+        """Returns the entry that contains the offset. Raises `ApiError` within a gap, so that no reader skips it."""
         entry = self._catalogs[self._key].at_or_after(offset)
-        if entry is None or entry.segment.base_offset >= until:
+        if entry is None or entry.segment.base_offset > offset or entry.segment.base_offset >= until:
             raise self._missing(offset)
         return entry
 
@@ -309,7 +318,8 @@ class TieredRecords:
         topic, partition = self._key
         return ApiError(
             ErrorCode.KAFKA_STORAGE_ERROR,
-            f"{topic}-{partition}: offset {offset} is not in this broker's cloud tier catalog yet: retry",
+            f"{topic}-{partition}: offset {offset} is not in this broker's cloud tier catalog yet: retry. If this "
+            "persists, check for a gap with `sprawl-admin cluster doctor`",
         )
 
 

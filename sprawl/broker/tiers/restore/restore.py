@@ -25,6 +25,7 @@ from sprawl.broker.diskless.tails import LeftRecords
 from sprawl.broker.tiers.backup.backup import BackedPartition, BackedSegment, BackedTopic, LogExtent
 from sprawl.broker.tiers.backup.backup_pages import listed_defects
 from sprawl.broker.tiers.backup.backup_reading import Backup
+from sprawl.broker.tiers.catalog.catalog import uncovered
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import TierSegment, objects_of
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS, SCHEMAS_TOPIC, TopicIdPartition
@@ -44,6 +45,8 @@ class Loss:
     why: str
     expected: bool = True
     """False if the bucket should have the records."""
+    is_hole: bool = False
+    """True for offsets between two segments that were never uploaded."""
 
     def __str__(self) -> str:
         offsets = f"from {self.start} on" if self.end == UNKNOWN else f"{self.start} to {self.end - 1}"
@@ -120,7 +123,7 @@ def plan_restore(
 
 
 def leave_out(plan: RestorePlan, damages: Iterable[Damage]) -> RestorePlan:
-    """Returns the plan without the damaged segments. Consumers skip a gap between two others."""
+    """Returns the plan without the damaged segments. The first leader closes the resulting gaps."""
     reasons = {damage.segment_id: damage.what for damage in damages}
     topics = tuple(
         replace(topic, partitions=tuple(_without(partition, reasons) for partition in topic.partitions))
@@ -278,7 +281,17 @@ def _kept_segments(traces: _Traces, objects: Mapping[str, ListedObject]) -> tupl
         Loss(max(backed.segment.base_offset, traces.log_start), backed.end_offset, why, expected=False)
         for backed in needed[:first]
     ]
+    losses += [
+        Loss(hole.start, hole.stop, "is a gap between two segments", expected=False, is_hole=True)
+        for hole in holes_in(traces.chain, traces.log_start)
+    ]
     return needed[first:], losses
+
+
+def holes_in(chain: Sequence[BackedSegment], log_start: int) -> list[range]:
+    """Returns the offsets above the log start that lie between two segments."""
+    covered = [range(backed.segment.base_offset, backed.end_offset) for backed in chain]
+    return uncovered(covered, max(log_start, covered[0].start), covered[-1].stop) if covered else []
 
 
 def _tier_end(traces: _Traces, kept: Sequence[BackedSegment]) -> int:

@@ -5,14 +5,14 @@ A failed round is retried with backoff, and only local retention waits for it. E
 1. Claim the partition once per leader epoch, which fences former leaders (`catalog/catalog.py`), and again after a
    failure, to learn the outcome of this leader's own writes. If an unclean election made the log diverge from the tier,
    truncate the tiered part if the topic allows such elections, and otherwise wait for an operator.
-2. If the log starts in the tier, advance its start offset to the tier's.
+2. Apply retention to the log start offset.
 3. Start deleting unfinished uploads, and segments that are past retention or below the log start offset. After the
    grace period, a separate task moves their objects to the trash (`delete_objects`), so that uploads never wait for
    that.
-4. Upload closed segments that are due (`is_ripe`) and below the last stable offset, so that their transactions are
-   decided. They are uploaded in parallel and published in order (`ordered_uploads.py`), or one at a time after a
-   failure. Also upload the start of the active segment before the backup gets too old (`backup/backup_age.py`). That
-   segment stays open, to avoid small local files.
+4. Fill the tier's gaps (`gap_repair.py`). Then upload closed segments that are due (`is_ripe`) and below the last
+   stable offset, so that their transactions are decided. They are uploaded in parallel and published in order
+   (`ordered_uploads.py`), or one at a time after a failure. Also upload the start of the active segment before the
+   backup gets too old (`backup/backup_age.py`). That segment stays open, to avoid small local files.
 5. Move old segments to catalog pages, or open pages (`paging.py`).
 6. Upload damaged segments again (`segment_repair.py`), compact (`compacting.py`), and merge small ones (`joining.py`).
 """
@@ -45,6 +45,7 @@ from sprawl.broker.tiers.catalog.records import RecordKind
 from sprawl.broker.tiers.catalog.segments import TierSegment, object_name
 from sprawl.broker.tiers.cleanup.trash_keeper import must_be_erased
 from sprawl.broker.tiers.upload.compacting import TierCompaction
+from sprawl.broker.tiers.upload.gap_repair import GapRepair
 from sprawl.broker.tiers.upload.joining import SegmentJoining
 from sprawl.broker.tiers.upload.ordered_uploads import OrderedUploads, Turn
 from sprawl.broker.tiers.upload.paging import CatalogPaging
@@ -67,6 +68,7 @@ _DELETION_PAUSE: Final = 60.0
 """Seconds after a failed deletion of objects. Uploads go on meanwhile, because the disk waits for them only."""
 _PAGES_AT_ONCE: Final = 4
 _PAGES_A_ROUND: Final = 8
+_GAP_SEGMENTS_PER_ROUND: Final = 32
 _DELETING_AT_ONCE: Final = 4
 """Partitions at a time, so that uploads have most of the store's request slots."""
 _DELETED_PER_ITERATION: Final = 100
@@ -115,6 +117,7 @@ class ArchiverDependencies:
     bucket: TierBucket
     uploads: Uploads
     repair: TierSegmentRepair
+    gaps: GapRepair
     compaction: TierCompaction
     slots: asyncio.Semaphore
     """Limits the number of uploads at a time."""
@@ -177,6 +180,7 @@ class Archiver:
             or self._clock.monotonic() >= self._next_retention
             or (catalog.first is not None and self._is_deletable(catalog.first))
             or self._dependencies.repair.due(self._key)
+            or self._dependencies.gaps.due(partition)
             or self._paging.due
             or self._may_compact()
             or self._may_join()
@@ -214,6 +218,7 @@ class Archiver:
         self._move_start()
         await partition.log.start.until_stored()  # or a restart would look for records that the tier has deleted
         await self._trim(epoch)
+        await self._fill_gaps(epoch)
         if self._active_end is None and self._is_aging():
             await self._record_active_end()
         if self._has_part(self._catalog.end_offset):
@@ -257,9 +262,7 @@ class Archiver:
             await self._write(epoch, RecordKind.CUT, offset=0)
         if not catalog.chain:
             return
-        split = divergence(
-            catalog.epochs(), catalog.end_offset, here.epochs.entries, here.local_start_offset, here.log_end_offset
-        )
+        split = _divergence_from(catalog, here)
         if split is not None:
             if here.damaged is not None or not self.partition.config.unclean_leader_election_enable:
                 self._dependencies.ages.disputed.add(self._key)
@@ -270,6 +273,19 @@ class Archiver:
             await self._write(epoch, RecordKind.CUT, offset=split)
         here.epochs.precede(catalog.epochs())
 
+    async def _fill_gaps(self, epoch: int) -> None:
+        dependencies = self._dependencies
+        for _ in range(_GAP_SEGMENTS_PER_ROUND):
+            if not dependencies.gaps.due(self.partition) or not self._leads(epoch):
+                return
+            async with dependencies.slots, asyncio.timeout(dependencies.upload_seconds):
+                await dependencies.gaps.step(self.partition, epoch)
+
+    @property
+    def _has_gaps(self) -> bool:
+        """True if segments must not be rewritten, because compaction would miss the keys in a gap."""
+        return bool(self._dependencies.gaps.gaps_of(self.partition))
+
     async def _page(self, epoch: int) -> None:
         for _ in range(_PAGES_A_ROUND):
             if not self._paging.due:
@@ -279,7 +295,9 @@ class Archiver:
             self._next_retention = 0.0  # retention takes a page only as a whole
 
     def _may_compact(self) -> bool:
-        return not self._catalog.pages and self._dependencies.compaction.due(self.partition, self._catalog)
+        if not self.partition.config.compacts or self._catalog.pages or self._has_gaps:
+            return False
+        return self._dependencies.compaction.due(self.partition, self._catalog)
 
     async def _compact(self, epoch: int) -> None:
         async with self._dependencies.slots, asyncio.timeout(self._dependencies.upload_seconds):
@@ -291,7 +309,7 @@ class Archiver:
         """A run of compaction goes from one end of a segment to the next, so these ends must stay meanwhile."""
         dependencies = self._dependencies
         is_free = not dependencies.joining.locked() and not dependencies.compaction.is_running(self._key)
-        return is_free and not self._paging.due and self._joining.due(self._catalog)
+        return is_free and not self._paging.due and self._joining.due(self._catalog) and not self._has_gaps
 
     async def _join(self, epoch: int) -> None:
         dependencies = self._dependencies
@@ -312,7 +330,7 @@ class Archiver:
         """Returns the offset at which the log should begin now."""
         here, config = self.partition.log, self.partition.config
         start = here.log_start_offset
-        if start < here.local_start_offset:
+        if start < here.local_start_offset and not config.remote_storage_enable:  # otherwise `GapRepair` decides
             start = max(
                 start, min(catalog.start_offset if catalog.chain else here.local_start_offset, here.local_start_offset)
             )
@@ -418,10 +436,17 @@ class Archiver:
 
     # -- uploading ------------------------------------------------------------------------------------------
 
+    def _continues(self, uploaded: int) -> bool:
+        """Returns True if the local log has the records that follow this offset."""
+        here = self.partition.log
+        return here.local_start_offset <= max(uploaded, here.log_start_offset)
+
     def _next_closed(self, uploaded: int) -> Segment | None:
         """Returns the next segment to upload, after all records below that offset."""
         config, here = self.partition.config, self.partition.log
         if not config.remote_storage_enable or config.remote_log_copy_disable or here.damaged is not None:
+            return None
+        if not self._continues(uploaded):
             return None
         closed = here.reader.next_closed(max(uploaded, here.log_start_offset), self.partition.last_stable_offset)
         ripe = closed is not None and is_ripe(closed, here.segments.all, config, self._clock.agreed_ms())
@@ -438,6 +463,8 @@ class Archiver:
         """Returns True if the bucket lacks records that are old, or of unknown age."""
         ages = self._dependencies.ages
         if ages.target_seconds is None or not self._uploads_active_segment:
+            return False
+        if not self._continues(self._catalog.end_offset):
             return False
         age = ages.age(self.partition)
         return age is None or age > _PART_OF_AGE * ages.target_seconds
@@ -457,7 +484,7 @@ class Archiver:
         if self._next_closed(uploaded) is not None:
             return True
         end, start = self._active_end, max(uploaded, self.partition.log.log_start_offset)
-        if end is None or not self._uploads_active_segment:
+        if end is None or not self._uploads_active_segment or not self._continues(uploaded):
             return False
         return self._is_stable(end) and end.position > 0 and start < end.offset
 
@@ -620,6 +647,24 @@ def divergence(tier: Entries, tier_end: int, here: Entries, here_start: int, her
     return here_end if here_end < tier_end else None
 
 
+def _divergence_from(catalog: Catalog, local: Log) -> int | None:
+    """Applies `divergence` to each contiguous part of the tier, because the leader epochs within gaps are unknown."""
+    epochs = catalog.epochs()
+    for run in catalog.runs:
+        start = max(run.start, local.local_start_offset)
+        if (split := divergence(epochs, run.stop, local.epochs.entries, start, local.log_end_offset)) is not None:
+            return split
+    return None
+
+
+def uploaded_until(catalog: Catalog, local: Log) -> int:
+    """Returns the offset below which the tier has every record of the local log."""
+    gaps = catalog.missing(local.local_start_offset, catalog.end_offset)
+    end = gaps[0].start if gaps else catalog.end_offset
+    split = _divergence_from(catalog, local)
+    return end if split is None else min(end, split)
+
+
 class Archivers:
     """Runs the archivers of a node: one for each tiered partition that it leads."""
 
@@ -652,6 +697,7 @@ class Archivers:
             del self._archivers[key]
         self._dependencies.repair.damages.keep(led)
         self._dependencies.compaction.keep(led)
+        self._dependencies.gaps.keep(led)
         for key, partition in led.items():
             archiver = self._archivers.get(key)
             if archiver is None or archiver.partition is not partition:

@@ -107,7 +107,7 @@ class TierSegmentRepair:
         why: Exception | None = None
         for source in sources:
             try:
-                aborted = await self._aborted(partition, entry, source(partition, entry))
+                aborted = await self.aborted_in(partition, entry.end_offset, source(partition, entry))
                 published = await self._uploads.publish(
                     partition,
                     replace(anew, id=self._uploads.new_id()),
@@ -142,15 +142,15 @@ class TierSegmentRepair:
         whole = entry.end_offset == entry.segment.end_offset
         return (manifest.producers if whole and manifest.producers is not None else recorded), True
 
-    async def _aborted(
-        self, partition: Partition, entry: Entry, pieces: AsyncGenerator[Buffer, None]
+    async def aborted_in(
+        self, partition: Partition, end_offset: int, pieces: AsyncGenerator[Buffer, None]
     ) -> AbortedBatches:
-        """Reads the segment, and on until each of its transactions is decided. Raises as `_from_replicas`."""
-        outcomes = TransactionOutcomes(entry.end_offset)
+        """Finds a segment's aborted transactions, by reading on until each has a marker. Raises `ApiError`."""
+        outcomes = TransactionOutcomes(end_offset)
         async with aclosing(pieces):
             async for batches in whole_batches(pieces, self._fetching.in_thread):
                 await self._fetching.in_thread(partial(outcomes.take, batches))
-        offset = entry.end_offset
+        offset = end_offset
         while not outcomes.decided:
             read = await self._read(partition, offset, self._uploads.chunk_bytes)
             for buffer in read.buffers:

@@ -138,7 +138,13 @@ class Uploads:
         if partition.leader_epoch != leader_epoch or not partition.leading:
             return False
         if await self._void(
-            RecordKind.COPY_FINISHED, key, leader_epoch, segment=finished, replaces=replaces, dated=dated
+            RecordKind.COPY_FINISHED,
+            key,
+            leader_epoch,
+            segment=finished,
+            replaces=replaces,
+            dated=dated,
+            offset=partition.log.log_start_offset,
         ):
             await self._bucket.discard_segment(object_name(*key, finished), TrashReason.REPLACED)
             return False

@@ -63,7 +63,9 @@ class Tier:
         return replace(self.manifest.segment, manifest_crc32c=crc32c(self.manifest.pack()))
 
     def records(self, timeout: float = 5.0) -> RemoteLog:
-        return TieredRecords(KEY, self.catalogs, self.fetching, Readers(), lambda: ReadTimeouts(timeout, 5.0))
+        return TieredRecords(
+            KEY, self.catalogs, self.fetching, Readers(), lambda: ReadTimeouts(timeout, 5.0), lambda _: True
+        )
 
 
 Story = Callable[[Tier], Coroutine[None, None, None]]
