@@ -10,6 +10,7 @@ from __future__ import annotations
 from asyncio.tasks import sleep
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -39,6 +40,7 @@ _FOR_A_MOMENT: Final = frozenset(
         ErrorCode.LEADER_NOT_AVAILABLE,
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
         ErrorCode.NOT_ENOUGH_REPLICAS,
+        ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
         ErrorCode.REQUEST_TIMED_OUT,
         ErrorCode.OFFSET_NOT_AVAILABLE,
         ErrorCode.OFFSET_OUT_OF_RANGE,
@@ -139,7 +141,9 @@ async def _checked(
         raise ClusterRefusedError(
             f"{topic} has {len(leaders)} partitions, so partition {missing[0]} does not exist", CONFLICT
         )
-    return [(source, await _begun(session, topic, source, request)) for source in sources]
+    return [
+        (source, await session.with_retries(partial(_begun, session, topic, source, request))) for source in sources
+    ]
 
 
 async def _begun(session: Session, topic: str, source: Source, request: ImportRequest) -> int:
@@ -201,7 +205,7 @@ class _Import:
     async def _move_start(self, start: int) -> None:
         topic, index = self._client.name, self._source.index
         try:
-            await trim(self._session, topic, index, start, execute=True)
+            await self._session.with_retries(partial(trim, self._session, topic, index, start, execute=True))
         except ClusterRefusedError as refusal:
             if refusal.code is not ErrorCode.POLICY_VIOLATION:
                 raise
@@ -213,10 +217,9 @@ class _Import:
 
     async def _send(self, chunk: bytes) -> None:
         part, client = (self._client.name, self._source.index), self._client
-        sent = [header for _, header in headers(chunk)]
-        first, due = sent[0].base_offset, sent[-1].next_offset
         seconds = self._session.timeout_ms / 1000
         for tries_left in range(max(int(seconds / _AGAIN_AFTER), 1), -1, -1):
+            first = read_header(chunk).base_offset
             found = await client.produce(part[1], chunk, seconds=seconds, transactional_id=IMPORT)
             if not found.error_code:
                 if found.base_offset == first:
@@ -233,11 +236,22 @@ class _Import:
             try:
                 await client.find()
                 asked = found.error_code != ErrorCode.LEADER_NOT_AVAILABLE
-                if asked and (await offsets_at(self._session, [part], LATEST))[part] == due:
+                if asked and not (chunk := await self._unwritten(chunk)):
                     return  # it was appended, and the answer said that this was not known
             except ClusterRefusedError:
                 await sleep(_AGAIN_AFTER)  # a topic just made is not known everywhere yet
         must_succeed(f"{part[0]}-{part[1]}", found)
+
+    async def _unwritten(self, chunk: bytes) -> bytes:
+        """Returns the batches that the log lacks after a failed request. A new leader may have only the first ones."""
+        part = (self._client.name, self._source.index)
+        end = (await offsets_at(self._session, [part], LATEST))[part]
+        for position, header in headers(chunk):
+            if header.next_offset == end:
+                rest = chunk[position + header.size :]
+                stored = await _batch_at(self._session, part, header.last_offset) if rest else header
+                return rest if stored is not None and stored.crc == header.crc else chunk
+        return chunk
 
 
 def chunks(found: Iterator[bytearray], at: int, passed: ShimOutput) -> Iterator[bytes]:

@@ -16,6 +16,7 @@ from tools.simulate.flow.broker_state import tracked_relays
 from tools.simulate.flow.progress import ProgressCheck
 from tools.simulate.losses import NamedLosses
 from tools.simulate.operators.buckets import BucketStory
+from tools.simulate.operators.churn import ChurnStory
 from tools.simulate.operators.maintenance import MaintenanceStory
 from tools.simulate.operators.mistakes import MistakeStory
 from tools.simulate.operators.pauses import PauseStory
@@ -64,6 +65,7 @@ STORIES: Final[dict[str, type[Story]]] = {
         PauseStory,
         MistakeStory,
         BucketStory,
+        ChurnStory,
         RoutingStory,
         LinkStory,
         MoveStory,

@@ -26,7 +26,7 @@ class ReplicaHold(Struct, frozen=True):
     key: tuple[UUID, int]
     brokers: tuple[int, ...]
     keep_from: int | None = None
-    """The first offset that a reset has promised to keep. None if no reset has caused the hold."""
+    """The first offset that a reset has promised to keep. None keeps whatever any replica has."""
     end_offset: int = 0
     """The end of the abandoned tier, and so the highest possible local start of any replica."""
 

@@ -28,8 +28,8 @@ class TieredOffsets(Struct, frozen=True):
 
 
 GAP_STEP: Final = (
-    "start all replicas of the partition, so that its leader can upload the missing records. If no replica has them, "
-    "accept the loss by setting unclean.leader.election.enable=true on the topic until the gap is closed"
+    "start the partition's offline replicas, so that its leader can upload the records. To accept the loss instead, "
+    "move the partition off lost brokers, and set unclean.leader.election.enable=true on the topic until the gap closes"
 )
 
 

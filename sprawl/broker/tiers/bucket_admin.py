@@ -214,7 +214,7 @@ def plan_partition(
     logs = list(copies.by_broker.values())
     if not logs:
         row = ResetPartition(topic, key[1], offline_replicas=copies.unknown)
-        return row, ReplicaHold(key, copies.replicas, keep_from=0, end_offset=tier_end)
+        return row, ReplicaHold(key, copies.replicas, end_offset=tier_end)
 
     newest = max(logs, key=lambda local: (local.is_leader, local.end))
     start = newest.log_start

@@ -180,7 +180,7 @@ class BucketStory(OperatorWorld):
         while True:
             await asyncio.sleep(0.2)
             for member in self.members:
-                problem = None if (tier := _tier_of(member)) is None else tier.fence.problem
+                problem = None if (tier := tier_of(member)) is None else tier.fence.problem
                 is_new = isinstance(problem, ForeignBucket) and problem is not seen.get(member.name)
                 seen[member.name] = problem
                 misled_seconds = self.simulation.now - self.tier.misled_at.get(member.name, -_IN_FLIGHT_SECONDS)
@@ -232,7 +232,7 @@ async def start_over(world: OperatorWorld) -> None:
             world.tier.mount(member.name, world.tier.bucket)
         await world.until(
             "all brokers report that they have no backup",
-            lambda: all((tier := _tier_of(member)) and tier.backup.no_bucket for member in world.members),
+            lambda: all((tier := tier_of(member)) and tier.backup.no_bucket for member in world.members),
             _DETECTION_SECONDS * 3,
         )
         await until_in_sync(world)
@@ -243,7 +243,7 @@ async def start_over(world: OperatorWorld) -> None:
         now_on_disks = _local_starts(world.members)  # a power failure may also bring deleted segments back
         if any(now > before for now, before in zip(now_on_disks, on_disks, strict=True)):
             raise HistoryError(f"segments have left the disks without a bucket: {on_disks} became {now_on_disks}")
-        change = await _order(world, "reset_bucket")
+        change = await order(world, "reset_bucket")
     await asyncio.sleep(world.rng.uniform(0, 5))  # faults strike the new upload
     async with world.calm:
         await world.until_all_have_bucket()
@@ -251,9 +251,9 @@ async def start_over(world: OperatorWorld) -> None:
         await until_backed_up(world)
         await asyncio.sleep(5)
         (row,) = (row for row in change.partitions if row.topic == ARCHIVE)
-        # After a failover, the new leader's disk counts.
-        first_kept = max(on_disks) if len({*on_disks, *now_on_disks}) > 1 else row.lost_offsets
-        await _check_archive(world, {offset: value for offset, value in values.items() if offset >= (first_kept or 0)})
+        await _check_archive(
+            world, {offset: value for offset, value in values.items() if offset >= (row.lost_offsets or 0)}
+        )
         if abandoned.objects != untouched:
             raise HistoryError("the abandoned bucket has changed")
     world.done["reset with a loss" if row.lost_offsets else "reset"] += 1
@@ -280,7 +280,7 @@ async def restore_as_drill(world: OperatorWorld) -> None:
         await machine.run(drill(force=True))
     await asyncio.sleep(world.rng.uniform(0, 15))
     async with world.calm:
-        await _order(world, "reclaim_bucket")
+        await order(world, "reclaim_bucket")
         await asyncio.sleep(_IN_FLIGHT_SECONDS)
         await world.until_all_have_bucket()
         world.is_taken = False
@@ -293,7 +293,7 @@ async def _restore_from_bucket(world: OperatorWorld) -> None:
     await restore_all(world)
 
 
-async def _order(world: OperatorWorld, action: str) -> BucketChange:
+async def order(world: OperatorWorld, action: str) -> BucketChange:
     return await eventually(f"that a broker carries out {action}", lambda: _ask(world, action))
 
 
@@ -329,7 +329,7 @@ def _check_catalogs(world: OperatorWorld) -> None:
     """The auditor would upload a missing segment again, so the check must come soon."""
     stored, image = {key for key in world.tier.bucket.objects if key.endswith(LOG)}, world.image
     own_topics = {topic.id for name, topic in (image.topics if image else {}).items() if name in _OWN_TOPICS}
-    for tier in filter(None, map(_tier_of, world.members)):
+    for tier in filter(None, map(tier_of, world.members)):
         listed = {
             object_name(*key, entry.segment) + LOG
             for key in tier.catalogs.keys()  # noqa: SIM118 - not a mapping
@@ -340,13 +340,13 @@ def _check_catalogs(world: OperatorWorld) -> None:
             raise HistoryError(f"the catalog lists segments that the bucket lacks: {min(listed - stored)}")
 
 
-def _tier_of(member: SimulatedMember) -> TierService | None:
+def tier_of(member: SimulatedMember) -> TierService | None:
     services = member.node.services if member.up and member.node is not None else None
     return None if services is None else services.tiers.service
 
 
 def _uses_store(member: SimulatedMember) -> bool:
-    return (tier := _tier_of(member)) is not None and tier.usable
+    return (tier := tier_of(member)) is not None and tier.usable
 
 
 def _id_of(store: Bucket) -> str:

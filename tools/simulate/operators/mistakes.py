@@ -328,9 +328,11 @@ async def fill_archive(world: OperatorWorld, settings: Mapping[str, str], age_ms
 
 
 async def _enable_tier(world: OperatorWorld) -> None:
-    change = IncrementalAlterConfigsRequestAlterableConfig(
-        name="remote.storage.enable", config_operation=0, value="true"
-    )
+    await set_on_archive(world, "remote.storage.enable", "true")
+
+
+async def set_on_archive(world: OperatorWorld, name: str, value: str) -> None:
+    change = IncrementalAlterConfigsRequestAlterableConfig(name=name, config_operation=0, value=value)
     resource = IncrementalAlterConfigsRequestAlterConfigsResource(
         resource_type=ConfigKind.TOPIC, resource_name=ARCHIVE, configs=[change]
     )

@@ -19,21 +19,21 @@ class TableJudge:
         self._before: set[tuple[str, bytes]] = set()
 
     async def note_rows(self) -> None:
-        self._before |= await self._rows()
+        self._before.update(await self.rows())
 
     async def check(self) -> None:
         """Raises `HistoryError`."""
-        if destroyed := self._before - await self._rows():
+        if destroyed := self._before - set(await self.rows()):
             raise HistoryError(f"tables had {len(destroyed)} rows that are destroyed: {min(destroyed)!r}")
 
-    async def _rows(self) -> set[tuple[str, bytes]]:
+    async def rows(self) -> list[tuple[str, bytes]]:
         """Returns the name of the table and the value of each row."""
         if not self._bucket.objects:
-            return set()
+            return []
         store = ObjectStore(InMemory(self._bucket, self._runtime), self._runtime)
         lake = Lake(store, "memory", self._runtime, confirm=without_history)
-        return {
+        return [
             (name, row["kafka"]["value"])
             async for name in table_names(store)
             for row in await rows_of(lake.table(f"topics/{name}"), store)
-        }
+        ]

@@ -37,6 +37,7 @@ from tools.simulate.moving import CONSUMERS, SimulatedMove
 from tools.simulate.paces import ClientPace
 from tools.simulate.planting import Mutant, planted
 from tools.simulate.reading import read_log
+from tools.simulate.replica_churn import ReplicaChurn
 from tools.simulate.story import Story
 from tools.simulate.workload import SETTLING, ClientStage, RunningWorkloads
 from tools.simulate.workloads import compacted, delays
@@ -165,6 +166,7 @@ class MoveStory(_TwoClusters):
     def build(self) -> ClientStage:
         stage = super().build()
         ambush = self.choices.option("ambush", "")
+        self._has_churn = self.choices.chance("churn", 0 if ambush else 0.4)
         consumers = self.choices.option("consumers", self._rng.choice(("", *CONSUMERS)))
         pauses = self.choices.option("pauses", (0.005,) if ambush else (0.05, 0.2))
         self._move = SimulatedMove(
@@ -178,7 +180,15 @@ class MoveStory(_TwoClusters):
         self.copy.start()
 
     async def play(self, workloads: RunningWorkloads) -> None:
-        await self._move.run(self._strike_both)
+        if not self._has_churn:
+            await self._move.run(self._strike_both)
+            return
+
+        at_source, at_copy = (ReplicaChurn(cluster, self._rng, self.done) for cluster in self.clusters())
+        async with at_source.running(lambda topic: topic == TOPIC), at_copy.running(lambda topic: topic == TOPIC):
+            await self._move.run(self._strike_both)
+        for churn, index in product((at_source, at_copy), range(self._partitions)):
+            await churn.place(TOPIC, range(1, _NODES + 1), index)
 
     async def finish(self) -> None:
         await self._move.judge()

@@ -212,7 +212,11 @@ class GapRepair:
 
         start = copies.contiguous_start(start)
         hold = hold_of(self._image(), key)
-        return start if hold is None or hold.keep_from is None else min(start, hold.keep_from)
+        if hold is None:
+            return start
+        if hold.keep_from is None:
+            return gap.start if copies.unknown else start
+        return min(start, hold.keep_from)
 
     def _is_loss_accepted(self, partition: Partition, gap: range, copies: PartitionCopies) -> bool:
         """Returns True for a gap that a restore or a recovery has left, or if the topic allows unclean elections."""
