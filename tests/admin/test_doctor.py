@@ -226,6 +226,14 @@ def test_wording_names_the_subject_and_the_next_step(facts: Facts, subject: str,
         assert finding.remedy.endswith(finding.command or "")
 
 
+@pytest.mark.parametrize("diskless_alerts", [(), ("SprawlStoreNotTakingRecords",)])
+def test_outage_of_the_object_store_is_one_incident(diskless_alerts: tuple[str, ...]) -> None:
+    alerts = tuple(map(alert_of, ("SprawlBackupOld", "SprawlTierLagging", *diskless_alerts)))
+    backup = ClusterBackup(enabled=True, age_seconds=4000.0, overdue=True)
+    (incident,) = incidents_of(found(replace(WELL, alerts=alerts, backup=backup)))
+    assert incident.level is (Level.CRITICAL if diskless_alerts else Level.WARNING)
+
+
 def test_the_command_of_an_alert_is_a_field_of_its_finding() -> None:
     alerts = holding("SprawlLinkLagging", {"service.lags()": {"old": 90.0}})
     (finding,) = found(replace(WELL, alerts=alerts))

@@ -187,6 +187,7 @@ def test_mutant_that_fails_by_a_missing_name_is_stale_and_not_caught(words):
         "controller-stays-after-a-failed-write",
         "any-bucket-id-passes",
         "reset-keeps-the-former-catalog",
+        "upload-leaves-a-gap",
     ],
 )
 def test_a_planted_bug_is_caught(name):

@@ -35,6 +35,7 @@ class _CopyLag:
     expr="sum by (instance) (kafka_server_brokertopicmetrics_remotecopylagbytes) > 0 and sum by (instance) "
     "(delta(kafka_server_brokertopicmetrics_remotecopylagbytes[15m])) >= 0",
     summary="$value bytes on $instance are waiting for upload to the cloud tier. Check the broker's log.",
+    check=DoctorCheck.BACKUP,
 )
 class TierLagging(_CopyLag):
     """The backlog of closed segments to upload to the cloud tier is not shrinking. Nothing is lost, but the segments

@@ -30,6 +30,7 @@ async def make_gap(world: TieredWorld, first: int, last: int) -> range:
     return range(entries[0].segment.base_offset, entries[-1].end_offset)
 
 
+@pytest.mark.long
 def test_gap_with_a_whole_leader_epoch_is_filled_and_locks_out_older_versions():
     async def story(world: TieredWorld) -> None:
         member = world.cluster.members[1]

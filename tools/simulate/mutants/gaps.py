@@ -52,7 +52,7 @@ MUTANTS: Final = (
         "cluster.metadata.replica_holds:held_replicas",
         "hold.brokers",
         "()",
-        twists={"holder_crashes": False},
+        twists={"holder_crashes": False, "holder_is_removed": True},
     ),
     _bug("hold-is-never-released", "reset_tier", "broker.tiers.hold_keeper:next_hold", "return None", "return hold"),
     _bug("local-retention-ignores-gaps", "repair_gap", f"{_ARCHIVER}:uploaded_until", "if gaps else", "if False else"),

@@ -183,6 +183,8 @@ async def reset_tier(world: ChurnStory) -> None:
             raise HistoryError(f"a replica has the records from offset {on_disks}, but the plan is {row}")
         if world.happens("holder_crashes", 0.3):
             await _crash_holder(world)
+        elif world.happens("holder_is_removed", 0.4):
+            await world.churn.place(ARCHIVE, [world.latecomer])
 
     promised = {offset: value for offset, value in values.items() if offset >= row.upload_from}
     await _read_during_churn(world, promised)

@@ -18,6 +18,7 @@ from sprawl.base.contract.diagnosis import (
     ProblemId,
     Subject,
 )
+from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.loads import ClusterBackup, rehearsal_text
 from sprawl.base.contract.stores import StoreDescription
 from sprawl.base.runtime.durations import duration_text
@@ -52,6 +53,7 @@ BUCKET_TAKEN: Final = ProblemKind(
     "bucket.md#reclaim-the-bucket",
     "No backup: a restore has taken over the bucket",
 )
+_STORE_OUTAGE_ALERT: Final = "SprawlStoreNotTakingRecords"
 
 
 def check_backup(facts: Facts) -> Iterator[Finding]:
@@ -69,13 +71,21 @@ def check_backup(facts: Facts) -> Iterator[Finding]:
         cause = "; ".join(risk.cause for risk in risks if risk.step == step)
         yield BACKUP_AT_RISK.about([], cause, step, "sprawl-admin tier verify" if step == LIST_OBJECTS else None)
     if backup.age_seconds is None or backup.overdue or not risks:
-        yield _age(backup)
+        yield _explained_by_outage(_age(backup), facts)
     if backup.store is not None:
         yield from _store_settings(backup.store)
     if topics := backup.topics_without_backup:
         cause = "not in the backup, because tiered storage is disabled, or uploads are disabled or delayed"
         command = f"sprawl-admin config alter topic {topics[0]} --set remote.storage.enable=true"
         yield NOT_BACKED_UP.about(topics_of(topics), cause, "run this for each of these topics", command)
+
+
+def _explained_by_outage(age: Finding, facts: Facts) -> Finding:
+    """Lists an old backup under the alert for a store that accepts no writes, because both are one incident."""
+    outage = next((alert for alert in facts.alerts if alert.kind == _STORE_OUTAGE_ALERT), None)
+    if outage is None or age.level is Level.OK or age.caused_by:
+        return age
+    return with_fields(age, caused_by=(outage.id,))
 
 
 def _age(backup: ClusterBackup) -> Finding:

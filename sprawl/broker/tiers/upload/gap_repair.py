@@ -220,6 +220,9 @@ class GapRepair:
 
     def _is_loss_accepted(self, partition: Partition, gap: range, copies: PartitionCopies) -> bool:
         """Returns True for a gap that a restore or a recovery has left, or if the topic allows unclean elections."""
+        if gap.stop > partition.log.local_start_offset:
+            return False  # the leader's own log has some of the records
+
         key = _key_of(partition)
         before = self._bucket.catalogs[key].at_or_after(gap.start - 1)
         if before is not None and not before.segment.id.startswith(self._bucket.former.recovery_id()):

@@ -18,6 +18,7 @@ from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import TierSegment
 from sprawl.broker.tiers.catalog.topic import TierTopic
 from sprawl.broker.tiers.upload.archiver import Archiver
+from sprawl.broker.tiers.upload.gap_repair import GapRepair
 from sprawl.broker.tiers.upload.segment_repair import TierSegmentRepair
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl_protocol.records import Record, build_batch
@@ -57,6 +58,7 @@ def archiver_of(
         bucket,
         Uploads(bucket, lambda _: (1, {}), 700),
         cast(TierSegmentRepair, SimpleNamespace(due=lambda key: False)),
+        cast(GapRepair, SimpleNamespace(due=lambda partition: False, gaps_of=lambda partition: [])),
         tier.compaction,
         asyncio.Semaphore(1),
         retention_seconds=1.0,
