@@ -80,10 +80,10 @@ MUTANTS: Final = (
         "()",
     ),
     _bug(
-        "import-stays-with-the-former-leader",
+        "import-drops-a-rejected-request",
         "import_log",
         "admin.topic_import:_Import._send",
-        "await client.find()",
-        "client.leaders or await client.find()",
+        "not (chunk := await self._unwritten(chunk))",
+        "True",
     ),
 )
