@@ -56,7 +56,7 @@ log = logging.getLogger("sprawl.tiers.compacting")
 _STEP: Final = 32 * 1024
 """Work between two turns of other tasks, as `cost_of` counts it."""
 _ABANDONED: Final = 600.0
-"""Seconds without a step after which a run has ended, because another node leads."""
+"""Seconds without a step after which a run has ended, as when its partition's uploads keep failing."""
 
 
 @dataclass(slots=True)
@@ -151,6 +151,8 @@ class TierCompaction:
 
     def keep(self, led: Container[TopicIdPartition]) -> None:
         """Forgets partitions that were deleted, or that other nodes lead now."""
+        if self._run is not None and self._run.key not in led:
+            self._run = None  # or it would block all other partitions
         self._recheck = {key: time for key, time in self._recheck.items() if key in led}
         self._failures = {key: count for key, count in self._failures.items() if key in led}
         self._waiting = {key: waiting for key, waiting in self._waiting.items() if key in led}
@@ -158,6 +160,8 @@ class TierCompaction:
     async def step(self, partition: Partition, catalog: Catalog, leader_epoch: int) -> Compacted | None:
         """Returns None until the run has ended. Raises as `Uploads.publish`."""
         run = self._run
+        if run is not None and run.key != (partition.topic_id, partition.index):
+            return None  # this partition's run was dropped while it waited for a slot
         if run is None or (run.leader_epoch, run.dated_from) != (leader_epoch, catalog.dated_until):
             self._run = None
             return None

@@ -146,3 +146,30 @@ def test_the_tier_keeps_records_that_a_damaged_log_lacks(damaged: bool) -> None:
             await node.run(story())
 
         world.run(main())
+
+
+def test_compaction_of_a_partition_whose_leader_has_moved_blocks_no_other() -> None:
+    with Simulation(1) as world:
+        node = world.node("broker")
+
+        async def story() -> None:
+            async with tiered(node.runtime, Bucket(), cleanup_policy="compact") as tier:
+                while len(tier.log.segments) < 3:
+                    tier.append(build_batch([Record(0, 1000, b"key", bytes(400))]))
+                await asyncio.sleep(1)
+                await tier.upload()
+                other = SimpleNamespace(
+                    topic_id=KEY[0],
+                    index=1,
+                    leader_epoch=0,
+                    config=tier.partition.config,
+                    log=tier.log,
+                    replica=tier.partition.replica,
+                )
+                assert tier.compaction.due(tier.partition, tier.catalog)
+                assert not tier.compaction.due(other, tier.catalog)
+
+                tier.compaction.keep({(KEY[0], 1)})
+                assert tier.compaction.due(other, tier.catalog)
+
+        world.run(node.run(story()))
