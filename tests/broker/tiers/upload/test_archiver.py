@@ -172,4 +172,7 @@ def test_compaction_of_a_partition_whose_leader_has_moved_blocks_no_other() -> N
                 tier.compaction.keep({(KEY[0], 1)})
                 assert tier.compaction.due(other, tier.catalog)
 
-        world.run(node.run(story()))
+        async def main() -> None:
+            await node.run(story())
+
+        world.run(main())
