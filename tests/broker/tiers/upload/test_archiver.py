@@ -18,6 +18,7 @@ from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.segments import TierSegment
 from sprawl.broker.tiers.catalog.topic import TierTopic
 from sprawl.broker.tiers.upload.archiver import Archiver
+from sprawl.broker.tiers.upload.gap_repair import GapRepair
 from sprawl.broker.tiers.upload.segment_repair import TierSegmentRepair
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl_protocol.records import Record, build_batch
@@ -57,6 +58,7 @@ def archiver_of(
         bucket,
         Uploads(bucket, lambda _: (1, {}), 700),
         cast(TierSegmentRepair, SimpleNamespace(due=lambda key: False)),
+        cast(GapRepair, SimpleNamespace(due=lambda partition: False, gaps_of=lambda partition: [])),
         tier.compaction,
         asyncio.Semaphore(1),
         retention_seconds=1.0,
@@ -139,6 +141,36 @@ def test_the_tier_keeps_records_that_a_damaged_log_lacks(damaged: bool) -> None:
                 await archiver_of(tier, tier.topic, node.runtime, counters).round()
                 assert (tier.catalog.end_offset == end) is damaged
                 assert counters.copy_errors == damaged
+
+        async def main() -> None:
+            await node.run(story())
+
+        world.run(main())
+
+
+def test_compaction_of_a_partition_whose_leader_has_moved_blocks_no_other() -> None:
+    with Simulation(1) as world:
+        node = world.node("broker")
+
+        async def story() -> None:
+            async with tiered(node.runtime, Bucket(), cleanup_policy="compact") as tier:
+                while len(tier.log.segments) < 3:
+                    tier.append(build_batch([Record(0, 1000, b"key", bytes(400))]))
+                await asyncio.sleep(1)
+                await tier.upload()
+                other = SimpleNamespace(
+                    topic_id=KEY[0],
+                    index=1,
+                    leader_epoch=0,
+                    config=tier.partition.config,
+                    log=tier.log,
+                    replica=tier.partition.replica,
+                )
+                assert tier.compaction.due(tier.partition, tier.catalog)
+                assert not tier.compaction.due(other, tier.catalog)
+
+                tier.compaction.keep({(KEY[0], 1)})
+                assert tier.compaction.due(other, tier.catalog)
 
         async def main() -> None:
             await node.run(story())
