@@ -140,6 +140,7 @@ def test_delayed_records_are_shown_and_delivered_at_once(page: Browser, node: st
     page.go("#/topics/mails.later/due")
     page.shows("Delivers to", "delayed", "1 record is waiting")
     page.click("button", "Deliver now")
+    page.find("dialog .plan", "1 record")
     page.click("dialog button", "Deliver")
     page.shows("No waiting records")
     page.go("#/topics/mails")
@@ -178,6 +179,42 @@ def test_a_dead_letter_shows_its_original_and_goes_back(page: Browser, node: str
         "unpaid"
     ] * 2
     assert page.problems() == []
+
+
+def test_dialogs_show_the_plans_for_acls_quotas_and_deleted_topics(page: Browser, node: str, ask: Ask) -> None:
+    acl = {"resource_type": "topic", "resource": "planned", "pattern": "literal", "host": "*"}
+    ask("POST", "/v1/acls", {**acl, "principal": "User:planner", "operation": "read", "permission": "allow"})
+    ask("POST", "/v1/topics", {"name": "planned"})
+    ask("POST", "/v1/topics/planned/records", {"records": [{"value": "restored value"}]})
+    ask("DELETE", "/v1/topics/planned")
+    log_in(page, node, "admin", PASSWORD)
+    page.shows("User:admin on broker 1")
+
+    def click_in_row(text: str) -> None:
+        page.find("td button:enabled")
+        page.run("arguments[0].querySelector('button').click()", page.find("tr", text))
+
+    page.go("#/acls")
+    click_in_row("User:planner")
+    page.find("dialog .plan li", "User:planner")
+    page.click("dialog .primary")
+    page.lacks("User:planner")
+
+    page.go("#/acls/quotas")
+    page.click("button:enabled", "Set a quota")
+    page.fill("dialog input", "planner")
+    page.fill("dialog [type=number]", "5000")
+    page.find("dialog .plan", "5,000")
+    page.click("dialog .primary")
+    page.find("td", "user=planner")
+    ask("POST", "/v1/quotas", {"entity": {"user": "planner"}, "limits": {"producer_byte_rate": None}})
+
+    page.go("#/deleted-topics")
+    page.shows("Time left")
+    click_in_row("planned")
+    page.find("dialog .plan", "1 partition")
+    page.click("dialog .primary:enabled")
+    page.shows("restored value")
 
 
 def test_users_are_added_and_deleted(page: Browser, node: str, ask: Ask) -> None:
@@ -338,10 +375,17 @@ def test_the_buttons_of_a_link_lead_through_a_move(page: Browser, node: str, ask
     bound = "group.min.session.timeout.ms"  # `link verify` compares it
     with Cluster(settings={bound: brokers.SETTINGS[bound]}) as source:
         source.create_topic("moving")
-        settings = {"bootstrap.servers": source.bootstrap_servers, "topics.include": "moving"}
-        ask("POST", "/v1/links", {"name": "old", "settings": settings, "plan": False})
         log_in(page, node, "admin", PASSWORD)
         page.shows("User:admin on broker 1")
+        page.go("#/links")
+        page.click("button", "Mirror a cluster")
+        for index, text in enumerate((source.bootstrap_servers, "moving", "old"), 1):
+            page.fill(f"dialog label:nth-of-type({index}) input", text)
+        page.find("dialog button.primary:disabled")
+        page.click("dialog button:enabled", "Show the plan")
+        page.find("dialog .plan li", "moving")
+        page.click("dialog button.primary:enabled")
+        page.shows("Followed clusters")
         page.go("#/links/old")
         for words, verb in (("To move producers", "Forward writes"), ("Promote the topics", "Promote")):
             page.shows(words)

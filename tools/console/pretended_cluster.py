@@ -81,7 +81,8 @@ def _found(answers: Mapping[str, Answer], path: str) -> tuple[Answer, dict[str, 
 
 def _plan(**request: Any) -> Any:
     """Returns a plan that repeats its request, so that a test can see what the console has asked for."""
-    return {"effects": [f"{name}={value}" for name, value in request.items()], "warnings": [], "details": []}
+    effects = [f"{name}={value}" for name, value in request.items()]
+    return {"effects": effects, "warnings": [], "details": [], "blocked": False}
 
 
 def _json(answer: Any) -> HttpPage:

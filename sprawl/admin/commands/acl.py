@@ -22,8 +22,10 @@ from sprawl.admin.operations.access.acls import (
     operation_named,
 )
 from sprawl.admin.operations.errors import DENIED, USAGE, ClusterRefusedError
+from sprawl.admin.operations.plans.access import acl_deletion_plan
 from sprawl.admin.options import Output, OutputOption, Watch, Yes, chosen, listed, show_rows
 from sprawl.admin.output import Cells
+from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.base.contract.access import ExplainedAccess, ListedAcl
@@ -183,7 +185,10 @@ def acl_delete(
         rules = _rules(wanted or [EVERYTHING], principal, some, deny or None, host)
         return await delete_acls(session, rules, execute=yes)
 
-    show_rows(run(where, work), output)
+    acls = run(where, work)
+    show_rows(acls, output)
+    if not yes:
+        print_plan(acl_deletion_plan(acls))
     click.echo("deleted" if yes else "nothing was deleted; add --yes to proceed", err=True)
 
 

@@ -11,7 +11,9 @@ from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.operations.access.users import alter_quota, delete_quota, list_quotas
 from sprawl.admin.operations.errors import USAGE
+from sprawl.admin.operations.plans.access import quota_plan
 from sprawl.admin.options import DryRun, OutputOption, Watch, Yes, listed, settings_in, show_rows
+from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.base.contract.quotas import ListedQuota
@@ -85,7 +87,10 @@ def quota_alter(
         )
 
     async def work(session: Session) -> list[ListedQuota]:
-        await alter_quota(session, whom, changes, only_check=dry_run)
+        if dry_run:
+            print_plan(await quota_plan(session, whom, changes))
+        else:
+            await alter_quota(session, whom, changes, only_check=False)
         return [] if output is None else await list_quotas(session, whom)
 
     rows = run(where, work)

@@ -20,6 +20,7 @@ from sprawl.admin.operations.plans.topics import (
     partitions_plan,
     reassignment_plan,
     redrive_plan,
+    undeletion_plan,
 )
 from sprawl.admin.operations.records.dead_letters import LetterSource, plan_redrive, read_letters, redrive
 from sprawl.admin.operations.records.record_reading import StartPosition
@@ -224,9 +225,14 @@ def topic_undelete(
     topic = ask(where, "POST", path, options, answer=UndeletedTopic)
     cells = {"name": topic.name, "id": topic.id, "partitions": topic.partitions, "deleted": utc(topic.deleted)}
     show_one(topic, output, columns=lambda _: cells)
+    if not yes:
+        print_plan(undeletion_plan(topic))
+        click.echo("nothing was changed; add --yes to proceed", err=True)
+        return
+
     for warning in topic.warnings:
         click.echo(f"warning: {warning}", err=True)
-    click.echo(f"restored topic {topic.name}" if yes else "nothing was changed; add --yes to proceed", err=True)
+    click.echo(f"restored topic {topic.name}", err=True)
 
 
 @app.command("alter")

@@ -150,12 +150,28 @@ class NewLink(LinkName, frozen=True):
     plan: Annotated[bool, "If true, only list the source's topics, without creating the link."]
 
 
+class LinkPlanRequest(Struct, frozen=True):
+    settings: _Settings
+
+
 class LinkChanges(Struct, frozen=True):
     settings: Annotated[dict[str, str | None], "The new values. Null for the default."]
 
 
 class LinkPause(Struct, frozen=True, omit_defaults=True):
     plan: OnlyPlan = False
+
+
+class MirrorAction(StrEnum):
+    PROMOTE = "promote"
+    RETURN = "return"
+    REFRESH = "refresh"
+    FAILOVER = "failover"
+
+
+class MirrorPlanRequest(Struct, frozen=True):
+    action: MirrorAction
+    topics: Annotated[list[str], "An empty list selects all topics of the link, but is invalid for `refresh`."]
 
 
 class TopicsToFailOver(Struct, frozen=True, omit_defaults=True):

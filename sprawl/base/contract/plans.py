@@ -15,6 +15,7 @@ class ActionPlan(Struct, frozen=True):
     effects: Annotated[Sequence[str], "What the action changes, and whether it can be undone."]
     warnings: Annotated[Sequence[str], "Risks, such as records that a group has not read."] = ()
     details: Annotated[Sequence[str], "One line per affected item, for at most 200 items."] = ()
+    blocked: Annotated[bool, "True if the warnings or details report a problem that prevents the action."] = False
 
     @property
     def summary(self) -> list[str]:

@@ -11,6 +11,7 @@ from sprawl.admin.commands.topic import Topic
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.operations.errors import PARTIAL
+from sprawl.admin.operations.plans.topics import delivery_plan
 from sprawl.admin.options import (
     NodeTarget,
     OutputOption,
@@ -18,6 +19,7 @@ from sprawl.admin.options import (
     for_people,
     show_rows,
 )
+from sprawl.admin.plan_output import print_plan
 from sprawl.admin.session import ask
 from sprawl.admin.times import age_text, utc
 from sprawl.base.contract.deliveries import DueRecords
@@ -50,6 +52,7 @@ def topic_due(
     late = f"; up to {age_text(due.late_seconds)} late" if (due.late_seconds or 0) >= 1 else ""
     click.echo(f"records that {state} {due.target}: {due.records}{late}", err=True)
     if now and not yes:
+        print_plan(delivery_plan(due))
         click.echo("nothing was delivered; add --yes to proceed", err=True)
     if problems := [f"partition {row.partition}: {row.problem}" for row in due.problems]:
         rest = (

@@ -9,9 +9,11 @@ from typing import Annotated, Final
 
 from sprawl.admin.http.declarations import ApiCall, HttpRoutes, LongRunning, route
 from sprawl.admin.http.problems import Problem
+from sprawl.admin.operations.plans.topics import delivery_plan
 from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.contract.deliveries import DUE, DueHour, DuePartition, DueProblem, DueQuery, DueRecords
 from sprawl.base.contract.fields import Spec
+from sprawl.base.contract.plans import ActionPlan
 from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.metadata.own_settings import topic_settings
 
@@ -33,6 +35,11 @@ class DelayRoutes(HttpRoutes):
     ) -> DueRecords:
         """Waiting records of a delay topic, by the hour in which they are due."""
         return await self._due(call, topic, limit, now=False)
+
+    @route("GET", "/v1/topics/{topic}/delivery-plan", problems=(404, 409), long=LongRunning(WorkKind.REPORT))
+    async def plan_delivery(self, call: ApiCall, topic: str) -> ActionPlan:
+        """What delivering all waiting records immediately would do."""
+        return delivery_plan(await self.describe_due(call, topic))
 
     @route("POST", "/v1/topics/{topic}/due", problems=(404, 409))
     async def deliver_now(self, call: ApiCall, topic: str) -> DueRecords:

@@ -32,6 +32,7 @@ from sprawl.base.contract.links import (
     LinkPause,
     LinkPlan,
     LinkSummary,
+    MirrorAction,
     MirrorProgress,
     NewLink,
     RangesToCompare,
@@ -43,8 +44,13 @@ from sprawl.base.contract.links import (
     TopicsToVerify,
     VerificationReport,
 )
+from sprawl.features.links.action_plans import (
+    link_creation_plan,
+    link_deletion_plan,
+    mirror_plan,
+    warnings_about_other_topics,
+)
 from sprawl.features.links.client_file import link_settings_of
-from sprawl.features.links.deletion_plan import link_deletion_plan
 
 _SIDES: Final = {
     "source": "read at the source",
@@ -109,8 +115,9 @@ def link_create(
         return
     plan = ask(where, "POST", "/v1/links", body, _WAIT_LIMIT_SECONDS, answer=LinkPlan)
     show_rows(plan.topics, output)
-    click.echo(plan.summary, err=True)
-    click.echo(plan.problem or "nothing is mirrored yet; add --yes to proceed", err=True)
+    print_plan(link_creation_plan(plan))
+    if not plan.problem:
+        click.echo("nothing is mirrored yet; add --yes to proceed", err=True)
 
 
 def _source(typed: str) -> dict[str, str]:
@@ -354,16 +361,19 @@ def _chosen_topics(topics: str, everything: bool) -> list[str]:
 
 
 def _change(
-    where: NodeTarget, name: str, action: str, body: TopicsToFailOver | TopicsToRefresh, output: OutputOption
+    where: NodeTarget, name: str, action: MirrorAction, body: TopicsToFailOver | TopicsToRefresh, output: OutputOption
 ) -> None:
     """Sends a request about topics of a link, and shows a row for each."""
     rows = ask(where, "POST", f"{_path(name)}/{action}", body, 2 * _WAIT_LIMIT_SECONDS, answer=list[TopicOutcome])
     show_rows([TopicOutcome(row.topic, row.problem, row.note) for row in rows], output)
-    for warning in {row.elsewhere for row in rows} - {UNSET}:
-        click.echo(f"warning: {visible(warning)}", err=True)
     if body.plan:
+        print_plan(mirror_plan(action, rows))
         click.echo("nothing was changed; add --yes to proceed", err=True)
-    elif any(row.problem for row in rows):
+        return
+
+    for warning in warnings_about_other_topics(rows):
+        click.echo(f"warning: {visible(warning)}", err=True)
+    if any(row.problem for row in rows):
         fail("See the problems of these topics.", PARTIAL)
     else:
         click.echo(f"done; `sprawl-admin link describe {name}` shows the next step", err=not for_people(output))
@@ -384,7 +394,7 @@ def link_refresh(
 
     Example: `sprawl-admin link refresh old --topics orders --yes`
     """
-    _change(where, name, "refresh", TopicsToRefresh(_chosen_topics(topics, False), not yes, force), output)
+    _change(where, name, MirrorAction.REFRESH, TopicsToRefresh(_chosen_topics(topics, False), not yes, force), output)
 
 
 @app.command("promote")
@@ -419,7 +429,13 @@ def link_promote(
 
     Example: `sprawl-admin link promote old --topics orders --yes`
     """
-    _change(where, name, "promote", TopicsToPromote(_chosen_topics(topics, everything), not yes, quiet, force), output)
+    _change(
+        where,
+        name,
+        MirrorAction.PROMOTE,
+        TopicsToPromote(_chosen_topics(topics, everything), not yes, quiet, force),
+        output,
+    )
 
 
 @app.command("failover")
@@ -437,7 +453,7 @@ def link_failover(
 
     Example: `sprawl-admin link failover old --all --yes`
     """
-    _change(where, name, "failover", TopicsToFailOver(_chosen_topics(topics, everything), not yes), output)
+    _change(where, name, MirrorAction.FAILOVER, TopicsToFailOver(_chosen_topics(topics, everything), not yes), output)
 
 
 @app.command("return")
@@ -456,7 +472,9 @@ def link_return(
 
     Example: `sprawl-admin link return old --topics orders --yes`
     """
-    _change(where, name, "return", TopicsToReturn(_chosen_topics(topics, everything), not yes, force), output)
+    _change(
+        where, name, MirrorAction.RETURN, TopicsToReturn(_chosen_topics(topics, everything), not yes, force), output
+    )
 
 
 @app.command("delete")

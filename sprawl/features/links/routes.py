@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Annotated, TypeVar
 
 from sprawl.admin.http.declarations import ApiCall, HttpRoutes, LongRunning, route
+from sprawl.admin.http.problems import Problem
 from sprawl.base.contract import link_calls
 from sprawl.base.contract.calls import A, NodeCall, NoQuery, Q
 from sprawl.base.contract.link_calls import (
@@ -21,7 +22,10 @@ from sprawl.base.contract.links import (
     LinkDetails,
     LinkPause,
     LinkPlan,
+    LinkPlanRequest,
     LinkSummary,
+    MirrorAction,
+    MirrorPlanRequest,
     NewLink,
     RangesToCompare,
     TopicOutcome,
@@ -34,7 +38,7 @@ from sprawl.base.contract.links import (
 )
 from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.wire.client import ClientError
-from sprawl.features.links.deletion_plan import link_deletion_plan
+from sprawl.features.links.action_plans import link_creation_plan, link_deletion_plan, mirror_plan
 from sprawl.features.links.operations import (
     obstacles_of,
     refusal_of,
@@ -66,6 +70,27 @@ class LinkRoutes(HttpRoutes):
         if plan.problem:
             raise ApiError(ErrorCode.POLICY_VIOLATION, f"The link was not created: {plan.problem}.")
         return with_progress(await self._order(call, link_calls.CREATE_LINK, order))
+
+    @route("POST", "/v1/links/{link}/creation-plan", problems=(409,))
+    async def plan_link_creation(self, call: ApiCall, link: str, body: LinkPlanRequest) -> ActionPlan:
+        """What creating the link would do. Connects to the source, but changes nothing."""
+        return link_creation_plan(await self._order(call, link_calls.PLAN_LINK, NewLinkOrder(link, body.settings)))
+
+    @route("POST", "/v1/links/{link}/topics-plan", problems=(409, 429))
+    async def plan_mirror_action(self, call: ApiCall, link: str, body: MirrorPlanRequest) -> ActionPlan:
+        """What promoting, returning, refreshing or failing over these topics would do. Changes nothing."""
+        match body.action:
+            case MirrorAction.PROMOTE:
+                outcomes = await self.promote_topics(call, link, TopicsToPromote(body.topics, plan=True))
+            case MirrorAction.RETURN:
+                outcomes = await self.return_topics(call, link, TopicsToReturn(body.topics, plan=True))
+            case MirrorAction.FAILOVER:
+                outcomes = await self.fail_over_topics(call, link, TopicsToFailOver(body.topics, plan=True))
+            case MirrorAction.REFRESH:
+                if not body.topics:
+                    raise Problem(400, "`topics` must list at least one topic to refresh")
+                outcomes = await self.refresh_topics(call, link, TopicsToRefresh(body.topics, plan=True))
+        return mirror_plan(body.action, outcomes)
 
     @route("GET", "/v1/links/{link}/deletion-plan")
     async def plan_link_deletion(self, call: ApiCall, link: str) -> ActionPlan:

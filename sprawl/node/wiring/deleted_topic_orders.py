@@ -152,7 +152,8 @@ class DeletedTopicOrders:
             self._audit.done(
                 requester, "topics-undeleted", [name if name == deleted.name else f"{deleted.name} as {name}"]
             )
-        warnings = _warnings(replaced) + admit_again(self._controller.context(), deleted, name).report
+        warnings = _warnings(replaced, is_plan=query.plan)
+        warnings += admit_again(self._controller.context(), deleted, name).report
         warnings += [loss.description for loss in losses]
         replaced_id = UNSET if replaced is None else replaced.id
         return UndeletedTopic(name, deleted.id, deleted.partition_count, deleted.deleted_ms, warnings, replaced_id)
@@ -340,12 +341,12 @@ def _is_same_run(before: MetadataImage, now: MetadataImage, node: int) -> bool:
     return broker is not None and broker.active and broker.epoch == before.brokers[node].epoch
 
 
-def _warnings(replaced: TopicImage | None) -> list[str]:
+def _warnings(replaced: TopicImage | None, *, is_plan: bool) -> list[str]:
     """Returns what the operator has to do after the undeletion."""
     warnings = []
     if replaced is not None:
         warnings.append(
-            f"the existing topic {replaced.name} was deleted to free its name: `topic undelete {replaced.id} --as "
-            "NAME` restores it with its records"
+            f"the existing topic {replaced.name} {'will be' if is_plan else 'was'} deleted to free its name: "
+            f"`topic undelete {replaced.id} --as NAME` restores it with its records"
         )
     return warnings

@@ -9,8 +9,10 @@ from msgspec import UNSET, to_builtins
 from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
 from sprawl.admin.operations.access.acls import EVERYTHING, Grant, Rule, What, create_acls, delete_acls, entries
 from sprawl.admin.operations.access.users import alter_quota, delete_users, list_quotas, list_users, set_password
+from sprawl.admin.operations.plans.access import acl_deletion_plan, quota_plan
 from sprawl.base.contract.access import Acl, GrantedTopics, ListedUser, PasswordChange, PrincipalGrant
 from sprawl.base.contract.calls import NoQuery
+from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.contract.quotas import QUOTA_USE, ListedQuota, NodeQuotaUse, QuotaAlteration
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import Operation, ResourceType, word
@@ -42,6 +44,11 @@ class AclRoutes(HttpRoutes):
         rules = _grant(body).rules(body.principal)
         await create_acls(self._cluster.of(call.caller), rules)
         return [_acl(rule.entry()) for rule in rules]
+
+    @route("POST", "/v1/acls/deletion-plan", problems=(404, 501))
+    async def plan_acl_deletion(self, call: ApiCall, body: Acl) -> ActionPlan:
+        """What deleting this ACL would do. Changes nothing."""
+        return acl_deletion_plan(await delete_acls(self._cluster.of(call.caller), [_rule(body)], execute=False))
 
     @route("POST", "/v1/acls/delete", problems=(404, 501))
     async def delete_acl(self, call: ApiCall, body: Acl) -> None:
@@ -83,6 +90,11 @@ class QuotaRoutes(HttpRoutes):
         """Set or remove the quotas of a user, a client ID, both, or an IP address."""
         cluster = self._cluster.of(call.caller)
         await alter_quota(cluster, to_builtins(body.entity), to_builtins(body.limits), only_check=False)
+
+    @route("POST", "/v1/quotas/plan")
+    async def plan_quota(self, call: ApiCall, body: QuotaAlteration) -> ActionPlan:
+        """What setting or removing these quotas would do. Changes nothing."""
+        return await quota_plan(self._cluster.of(call.caller), to_builtins(body.entity), to_builtins(body.limits))
 
     @route("GET", "/v1/quotas/use")
     async def list_quota_use(self, call: ApiCall) -> list[NodeQuotaUse]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET
 
 from sprawl.admin.http.declarations import ApiCall, HttpRoutes, route
+from sprawl.admin.operations.plans.topics import undeletion_plan
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.deleted_topics import (
     LIST_DELETED,
@@ -15,6 +16,8 @@ from sprawl.base.contract.deleted_topics import (
     UndeleteOptions,
     UndeleteQuery,
 )
+from sprawl.base.contract.fields import with_fields
+from sprawl.base.contract.plans import ActionPlan
 from sprawl.base.contract.topics import OneTopic
 
 
@@ -31,6 +34,11 @@ class DeletedTopicRoutes(HttpRoutes):
         """Restore the deleted topic with this name or ID, including its records, settings and group offsets."""
         query = UndeleteQuery(topic, body.name or None, body.plan, body.replace, body.drop_protection or UNSET)
         return await self._cluster.calls.ask_controller(UNDELETE_TOPIC, query, call.caller)
+
+    @route("POST", "/v1/deleted-topics/{topic}/undelete-plan", problems=(404, 409, 422, 501))
+    async def plan_undeletion(self, call: ApiCall, topic: str, body: UndeleteOptions) -> ActionPlan:
+        """What restoring the deleted topic would do. Changes nothing."""
+        return undeletion_plan(await self.undelete_topic(call, topic, with_fields(body, plan=True)))
 
     @route("DELETE", "/v1/deleted-topics/{topic}", problems=(404, 409))
     async def purge_topic(self, call: ApiCall, topic: str) -> None:

@@ -30,6 +30,7 @@ from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.testing import Cluster
 from tests.admin.tui.pilot import cluster_access
 from tests.admin.tui.test_balancer import MOVED, SEEN
+from tools.harness.waiting import until
 
 pytestmark = pytest.mark.long
 
@@ -197,6 +198,93 @@ async def test_every_action_of_the_console_is_compared(cluster: Cluster) -> None
     async with cluster_access(cluster.node(1).address) as access:
         (line,) = await console_lines(access, *planned("delete-user", "ada"))
     assert line in await asyncio.to_thread(admin, cluster, "user delete ada")
+
+
+def shared_plan(cluster: Cluster, command: str, path: str, body: object = None) -> ActionPlan:
+    """Returns the console's plan for an action that the TUI does not offer, after comparing it with the command's."""
+
+    async def request() -> ActionPlan:
+        async with cluster_access(cluster.node(1).address) as access:
+            return await access.session.http("GET" if body is None else "POST", path, body, answer=ActionPlan)
+
+    def sample() -> tuple[ActionPlan, list[str]] | None:
+        before = asyncio.run(request())
+        printed = admin(cluster, command)
+        return (before, printed) if asyncio.run(request()) == before else None
+
+    plan, printed = until("background checks leave the plan unchanged while the command runs", sample)
+    assert plan.effects
+    assert [line for line in printed if line in plan.summary or line.startswith("warning:")] == plan.summary
+    return plan
+
+
+@pytest.fixture(scope="module")
+def broker() -> Iterator[Cluster]:
+    settings = {"authorizer.class.name": "StandardAuthorizer", "super.users": "User:ANONYMOUS"}
+    with Cluster(1, settings, in_memory=True, console=True, sprawl_deleted_topic_retention_ms=3_600_000) as running:
+        yield running
+
+
+def test_deleting_an_acl_has_one_plan(broker: Cluster) -> None:
+    admin(broker, "acl create User:ada read,write --topic orders")
+    acl = {"resource_type": "topic", "resource": "orders", "pattern": "literal", "host": "*"}
+    acl |= {"principal": "User:ada", "operation": "read", "permission": "allow"}
+    plan = shared_plan(broker, "acl delete --principal User:ada --operation read", "/v1/acls/deletion-plan", acl)
+    (line,) = plan.details
+    assert all(value in line for value in acl.values())
+
+
+def test_changing_a_quota_has_one_plan(broker: Cluster) -> None:
+    command = "quota alter --user ada --set producer_byte_rate=1234567 --unset consumer_byte_rate --dry-run"
+    quota = {"entity": {"user": "ada"}, "limits": {"producer_byte_rate": 1234567, "consumer_byte_rate": None}}
+    assert "1,234,567" in shared_plan(broker, command, "/v1/quotas/plan", quota).effects[-1]
+    assert admin(broker, "quota list -o json") == ["[]"]
+
+
+def test_undeleting_a_topic_has_one_plan(broker: Cluster) -> None:
+    broker.produce("lost", "a")
+    admin(broker, "topic delete lost --yes")
+    broker.create_topic("taken")
+    command = "topic undelete lost --as taken --replace"
+    options = {"name": "taken", "replace": True, "plan": False}
+    assert shared_plan(broker, command, "/v1/deleted-topics/lost/undelete-plan", options).warnings
+
+
+def test_delivering_now_has_one_plan(broker: Cluster) -> None:
+    broker.create_topic("mails")
+    broker.create_topic("later", 1, 1, {"sprawl.deliver.to": "mails", "sprawl.deliver.after.ms": 86_400_000})
+    broker.produce("later", "a", "b")
+    until("both records are counted", lambda: admin(broker, "topic due later")[-1].endswith(": 2"))
+    assert "2 records" in shared_plan(broker, "topic due later --now", "/v1/topics/later/delivery-plan").effects[0]
+
+
+def test_each_action_on_a_link_has_one_plan() -> None:
+    def topics_plan(action: str) -> ActionPlan:
+        body = {"action": action, "topics": ["moving"]}
+        return shared_plan(broker, f"link {action} old --topics moving", "/v1/links/old/topics-plan", body)
+
+    def succeeds(command: str) -> bool:
+        return CliRunner().invoke(cli.app, [*command.split(), "-b", broker.bootstrap_servers]).exit_code == 0
+
+    with Cluster(1, in_memory=True) as source, Cluster(1, in_memory=True, console=True) as broker:
+        source.create_topic("moving")
+        create = f"link create old --from {source.bootstrap_servers} --topics moving"
+        settings = {"bootstrap.servers": source.bootstrap_servers, "topics.include": "moving"}
+        assert len(shared_plan(broker, create, "/v1/links/old/creation-plan", {"settings": settings}).details) == 1
+
+        admin(broker, f"{create} --yes")
+        until("the mirror exists", lambda: succeeds("topic describe moving"))
+        until("writes are forwarded", lambda: succeeds("link alter old --set writes=forward"))
+        admin(broker, "link pause old")
+        assert topics_plan("promote").blocked
+        assert not topics_plan("failover").blocked
+        topics_plan("refresh")
+        shared_plan(broker, "link delete old", "/v1/links/old/deletion-plan")
+
+        admin(broker, "link resume old")
+        until("the mirror is promoted", lambda: succeeds("link promote old --all --quiet 0 --yes"))
+        admin(broker, "link pause old")
+        topics_plan("return")
 
 
 def test_views_word_no_plan_except_to_repeat_the_entered_record_or_acl() -> None:

@@ -19,7 +19,8 @@ from sprawl_protocol.errors import ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.admin.operations.groups.unread import TopicReaders
-    from sprawl.base.contract.deliveries import ReturnedLetter
+    from sprawl.base.contract.deleted_topics import UndeletedTopic
+    from sprawl.base.contract.deliveries import DueRecords, ReturnedLetter
 
 
 def topic_readers(cluster: ClusterQueries) -> TopicReaders:
@@ -62,6 +63,14 @@ async def _reject_if_deletion_is_disabled(cluster: ClusterQueries) -> None:
         return  # a topic's owner may delete it without access to the brokers' settings
     if is_disabled:
         raise ClusterRefusedError.of("cluster", ErrorCode.TOPIC_DELETION_DISABLED, "delete.topic.enable is false")
+
+
+def undeletion_plan(topic: UndeletedTopic) -> ActionPlan:
+    """Describes the result of a dry run of an undelete."""
+    partitions = counted(topic.partitions, "partition")
+    return ActionPlan(
+        [f"Restores {partitions} as {topic.name}, with the records, settings and committed offsets."], topic.warnings
+    )
 
 
 async def partitions_plan(cluster: ClusterQueries, topic: str, count: int) -> ActionPlan:
@@ -121,4 +130,15 @@ def redrive_plan(letters: Sequence[ReturnedLetter]) -> ActionPlan:
         details=limited(
             [f"{letter.id}: {letter.problem or f'from {letter.origin} into {letter.into}'}" for letter in letters]
         ),
+    )
+
+
+def delivery_plan(due: DueRecords) -> ActionPlan:
+    """Describes the immediate delivery of the records that wait in a delay topic."""
+    records = counted(due.records, "record")
+    problems = counted(len(due.problems), "partition")
+    return ActionPlan(
+        [f"Delivers all waiting records to {due.target} immediately ({records} counted). This cannot be undone."],
+        [f"the count or the delivery may be incomplete in {problems}"] if due.problems else [],
+        limited([f"partition {row.partition}: {row.problem}" for row in due.problems]),
     )

@@ -6,11 +6,12 @@ import { visible } from "./text.mjs";
 
 const TYPING_MS = 250;
 
-/** Shows the plan that `path` returns for `body`. Without a body, it sends a GET request. */
-export function PlanAt({ path, body }) {
+/** Loads the plan that `path` returns for `body`. It sends a GET request without a body, and nothing without a path. */
+export function usePlan(path, body) {
   const request = JSON.stringify([path, body]);
   const [answer, setAnswer] = useState({});
   useEffect(() => {
+    if (!path) return setAnswer({});
     const control = new AbortController();
     const load = () =>
       ask(body ? "POST" : "GET", path, body, control.signal).then(
@@ -25,6 +26,11 @@ export function PlanAt({ path, body }) {
   }, [request]);
 
   const { plan, error } = answer.request === request ? answer : {};
+  return { plan, error, ready: Boolean(plan) && !plan.blocked };
+}
+
+/** Shows the result of `usePlan`. */
+export function PlanText({ plan, error }) {
   return html`<div class="plan" role="status">
     ${error && html`<p class="stale">No plan: ${visible(error.message)}</p>`}
     ${!plan && !error && html`<p class="muted">Computing the plan…</p>`}
@@ -33,6 +39,8 @@ export function PlanAt({ path, body }) {
     ${plan?.details.length > 0 && html`<ul tabindex="0">${plan.details.map((line) => html`<li>${visible(line)}</li>`)}</ul>`}
   </div>`;
 }
+
+export const PlanAt = ({ path, body }) => html`<${PlanText} ...${usePlan(path, body)} />`;
 
 /** Takes the fields of `POST /v1/plans`. */
 export const Plan = (body) => html`<${PlanAt} path="/v1/plans" body=${body} />`;

@@ -5,6 +5,7 @@ import { Field, FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Heading, Loaded, Name, Panel, Search, Under } from "../parts.mjs";
+import { PlanAt } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { plural } from "../text.mjs";
@@ -91,7 +92,7 @@ export function Acls() {
           <${Loaded} live=${live} what="ACLs">
             ${(entries) => {
               const rows = entries.filter((row) => Object.values(row).join(" ").toLowerCase().includes(wanted));
-              if (!rows.length) return html`<${Empty} title="No ACLs">Without an ACL, only super users may use a resource.<//>`;
+              if (!rows.length) return html`<${Empty} title="No ACLs">Without an ACL, only super users may use a resource, unless allow.everyone.if.no.acl.found is true.<//>`;
               return html`<${Panel} title=${plural(rows.length, "ACL", "ACLs")}>
                 <${Table} columns=${columns} rows=${rows} label="ACLs" />
               <//>`;
@@ -101,8 +102,7 @@ export function Acls() {
     ${adding === "grant" && html`<${Grant} close=${() => setAdding("")} changed=${live.refresh} />`}
     ${doomed &&
     html`<${FormDialog} title="Delete this ACL?" verb="Delete the ACL" tone="danger" act=${remove} close=${() => setDoomed(null)}>
-      <p>${doomed.permission} <${Name}>${doomed.principal}<//> ${doomed.operation} on <${Resource} row=${doomed} /></p>
-      <p class="muted">The change takes effect immediately.</p>
+      <${PlanAt} path="/v1/acls/deletion-plan" body=${doomed} />
     <//>`}`;
 }
 

@@ -134,7 +134,7 @@ export function Balancer() {
       <${PlanAt} path="/v1/balancer/order-plan?order=undo" />
     <//>`}
     ${dialog === "plan" && html`<${FormDialog} title="Plan moves now?" verb="Plan" act=${() => act("plan")} close=${close}>
-      <p>The controller evaluates the load now. Nothing moves until you apply the plan.</p>
+      <p>The controller evaluates the load now. Planning moves nothing, but automatic balancing continues if it is enabled.</p>
     <//>`}
     ${["pause", "resume"].includes(dialog) && html`<${FormDialog} title=${dialog === "pause" ? "Pause the balancer?" : "Resume the balancer?"}
       verb=${dialog === "pause" ? "Pause" : "Resume"} act=${() => act(dialog)} close=${close}>

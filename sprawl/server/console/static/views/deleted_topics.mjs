@@ -5,34 +5,29 @@ import { Field, FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Empty, Heading, Loaded, Name, Panel } from "../parts.mjs";
+import { PlanText, usePlan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
-import { ago, bytes, duration, plural, time, visible } from "../text.mjs";
+import { ago, bytes, duration, time, visible } from "../text.mjs";
 
 function Undelete({ topic, close }) {
   const [name, setName] = useState(topic.name);
   const [replace, setReplace] = useState(false);
-  const [warnings, setWarnings] = useState(null);
+  const address = at`/v1/deleted-topics/${topic.id}`;
+  const wanted = { name: name.trim(), replace };
+  const planned = usePlan(wanted.name && `${address}/undelete-plan`, wanted);
   const undelete = async () => {
-    const path = at`/v1/deleted-topics/${topic.id}/undelete`;
-    const wanted = replace ? { name: name.trim(), replace } : { name: name.trim() };
-    if (warnings === null) {
-      const plan = await ask("POST", path, { ...wanted, plan: true });
-      if (plan.warnings.length) return setWarnings(plan.warnings);
-    }
-    await ask("POST", path, wanted);
+    await ask("POST", `${address}/undelete`, wanted);
     location.hash = at`#/topics/${wanted.name}`;
   };
-  const verb = warnings ? "Undelete anyway" : "Undelete";
-  return html`<${FormDialog} key=${verb} title=${`Undelete topic ${visible(topic.name)}?`} verb=${verb} act=${undelete} close=${close} ready=${name.trim() !== ""} stays>
-    <p>Its ${plural(topic.partitions, "partition")} are restored with their records, settings and group offsets.</p>
+  return html`<${FormDialog} title=${`Undelete topic ${visible(topic.name)}?`} verb="Undelete" act=${undelete} close=${close} ready=${planned.ready} stays>
     <${Field} label="Name" note="If the original name is in use, choose another one, or swap the two topics">
-      <input value=${name} onInput=${(event) => (setName(event.target.value), setWarnings(null))} autocomplete="off" spellcheck="false" />
+      <input value=${name} onInput=${(event) => setName(event.target.value)} autocomplete="off" spellcheck="false" />
     <//>
     <label>
-      <input type="checkbox" checked=${replace} onInput=${(event) => (setReplace(event.target.checked), setWarnings(null))} /> Swap with a topic that has this name
+      <input type="checkbox" checked=${replace} onInput=${(event) => setReplace(event.target.checked)} /> Swap with a topic that has this name
     </label>
-    ${warnings?.map((warning) => html`<p class="stale" role="status">Note that ${visible(warning)}.</p>`)}
+    ${wanted.name && html`<${PlanText} ...${planned} />`}
   <//>`;
 }
 

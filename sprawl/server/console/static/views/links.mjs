@@ -5,7 +5,7 @@ import { DeleteDialog, Dialog, Field, FormDialog } from "../dialogs.mjs";
 import { html, useEffect, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel, Sentence } from "../parts.mjs";
-import { PlanAt } from "../plan.mjs";
+import { PlanAt, PlanText, usePlan } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { ago, count, duration, plural, visible } from "../text.mjs";
@@ -53,7 +53,7 @@ const TOPICS = [
   { title: "State", of: (row) => html`<${Badge} tone=${state(row) === "follows" ? "good" : "warn"}>${state(row)}<//>` },
 ];
 
-/** The verb and the effect of each change, and the request if it is not about topics. */
+/** The verb of each change. A change whose command has no plan also has a description and a request. */
 const CHANGES = {
   pause: ["Pause", "Nothing more is copied until you resume. Clients can still read the copies.", ["POST", "/pause", {}]],
   resume: ["Resume", "The link continues where it stopped.", ["POST", "/resume", {}]],
@@ -62,36 +62,25 @@ const CHANGES = {
     "Producers can then write to this cluster too. The link forwards their records and group offsets to the source.",
     ["PATCH", "", { settings: { writes: "forward" } }],
   ],
-  promote: ["Promote", "This cluster becomes the primary for these topics. Producers that write here can keep running."],
-  return: ["Return", "The source becomes the primary for these topics again. Producers that write here can keep running."],
-  refresh: ["Copy again", "The copies of these topics are deleted, and copied again if the source still has them."],
-  failover: ["Fail over", "Use this only if the source is lost. This cluster becomes the primary for all topics. This cannot be undone."],
+  promote: ["Promote"],
+  return: ["Return"],
+  refresh: ["Copy again"],
+  failover: ["Fail over"],
 };
-const PLAN = [
-  { title: "Topic", kind: "lead", by: (row) => row.topic, of: (row) => html`<${Name}>${row.topic}<//>` },
-  { title: "Check", kind: "long", of: (row) => html`<${Sentence} text=${row.problem || row.note || "ready"} />` },
-];
 
 /** Shows the plan of a change before it is made. */
 function Change({ address, action, topics, close, done }) {
   const [verb, effect, request] = CHANGES[action];
-  const [plan, setPlan] = useState({ rows: null, error: null });
-  const send = (only) => ask("POST", `${address}/${action}`, { topics, plan: only });
-  useEffect(() => {
-    if (!request) send(true).then((rows) => setPlan({ rows }), (error) => setPlan({ error }));
-  }, []);
+  const planned = usePlan(request ? null : `${address}/topics-plan`, { action, topics });
   const act = async () => {
-    const answer = await (request ? ask(request[0], address + request[1], request[2]) : send(false));
+    const answer = await (request ? ask(request[0], address + request[1], request[2]) : ask("POST", `${address}/${action}`, { topics, plan: false }));
     done();
     const left = !request && answer.find((row) => row.problem);
     if (left) throw new Error(`${left.topic}: ${left.problem}`);
   };
-  const ready = Boolean(request || plan.rows?.every((row) => !row.problem));
+  const ready = Boolean(request) || planned.ready;
   return html`<${FormDialog} title=${`${verb}?`} verb=${verb} tone=${["refresh", "failover"].includes(action) ? "danger" : ""} act=${act} close=${close} ready=${ready}>
-    <p>${effect}</p>
-    ${plan.rows && html`<${Table} columns=${PLAN} rows=${plan.rows} label="Plan" />`}
-    ${plan.rows?.[0]?.elsewhere && html`<p class="muted">Warning: ${visible(plan.rows[0].elsewhere)}</p>`}
-    ${!request && !plan.rows && html`<p class=${plan.error ? "error" : "muted"}>${plan.error ? visible(plan.error.message) : "Checking…"}</p>`}
+    ${request ? html`<p>${effect}</p>` : html`<${PlanText} ...${planned} />`}
   <//>`;
 }
 
@@ -159,18 +148,26 @@ const GROUPS = [
 
 function NewLink({ close, done }) {
   const [fields, setFields] = useState({ name: "source", source: "", topics: ".*" });
-  const set = (key) => (event) => setFields({ ...fields, [key]: event.target.value });
+  const [checking, setChecking] = useState(false); // on request only, so that the broker never dials a half-typed address
+  const set = (key) => (event) => {
+    setFields({ ...fields, [key]: event.target.value });
+    setChecking(false);
+  };
+  const settings = { "bootstrap.servers": fields.source, "topics.include": fields.topics };
+  const planned = usePlan(checking && path`/v1/links/${fields.name}/creation-plan`, { settings });
   const create = async () => {
-    const settings = { "bootstrap.servers": fields.source, "topics.include": fields.topics };
     await ask("POST", "/v1/links", { name: fields.name, settings, plan: false });
     done();
   };
-  return html`<${FormDialog} title="Mirror another cluster" verb="Follow" act=${create} close=${close} ready=${Boolean(fields.name && fields.source && fields.topics)}>
+  return html`<${FormDialog} title="Mirror another cluster" verb="Follow" act=${create} close=${close} ready=${planned.ready}>
     <p class="muted">Its topics are mirrored continuously, with the same offsets. Clients can consume here, and produce to the source. The source is not changed.</p>
     <${Field} label="Brokers" note="host:port, comma-separated"><input value=${fields.source} onInput=${set("source")} spellcheck="false" autocomplete="off" /><//>
     <${Field} label="Topics" note="a regular expression"><input value=${fields.topics} onInput=${set("topics")} spellcheck="false" autocomplete="off" /><//>
     <${Field} label="Name of the link"><input value=${fields.name} onInput=${set("name")} spellcheck="false" autocomplete="off" /><//>
     <p class="muted">For TLS and authentication, use <code>sprawl-admin link create --from client.properties</code>.</p>
+    ${checking
+      ? html`<${PlanText} ...${planned} />`
+      : html`<p><button type="button" disabled=${!Object.values(fields).every(Boolean)} onClick=${() => setChecking(true)}>Show the plan</button></p>`}
   <//>`;
 }
 

@@ -6,7 +6,7 @@ import { DeleteDialog, Field, FormDialog } from "../dialogs.mjs";
 import { html, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Heading, Loaded, Name, Panel, Tabs, Under } from "../parts.mjs";
-import { Plan } from "../plan.mjs";
+import { Plan, PlanAt } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { count, duration, percent, plural, rate, visible } from "../text.mjs";
@@ -64,12 +64,13 @@ function Change({ quota, close, changed }) {
   const parts = Object.fromEntries((quota?.name ?? "").split(",").filter(Boolean).map((each) => [each.split("=")[0], each.slice(each.indexOf("=") + 1)]));
   const [entity, setEntity] = useState({ user: "", "client-id": "", ip: "", ...parts });
   const [limits, setLimits] = useState(Object.fromEntries(Object.keys(LIMITS).map((name) => [name, quota?.[name] ?? ""])));
+  const named = Object.entries(entity).filter(([, value]) => value !== "");
+  const changes = Object.entries(limits)
+    .filter(([name, value]) => String(value) !== String(quota?.[name] ?? ""))
+    .map(([name, value]) => [name, value === "" ? null : Number(value)]);
+  const wanted = { entity: Object.fromEntries(named), limits: Object.fromEntries(changes) };
   const save = async () => {
-    const named = Object.fromEntries(Object.entries(entity).filter(([, value]) => value !== ""));
-    const changes = Object.entries(limits)
-      .filter(([name, value]) => String(value) !== String(quota?.[name] ?? ""))
-      .map(([name, value]) => [name, value === "" ? null : Number(value)]);
-    await ask("POST", "/v1/quotas", { entity: named, limits: Object.fromEntries(changes) });
+    await ask("POST", "/v1/quotas", wanted);
     changed();
   };
   const field = (name, label) => html`<${Field} label=${label}>
@@ -77,15 +78,16 @@ function Change({ quota, close, changed }) {
   <//>`;
   const names = Object.keys(LIMITS).filter((name) => (name === "connection_creation_rate") === Boolean(entity.ip));
   return html`<${FormDialog} title=${quota ? "Change a quota" : "Set a quota"} verb="Save" act=${save} close=${close} ready=${Object.values(entity).some(Boolean)}>
-    <p class="muted">Applies per broker, immediately. * sets the default for users and clients without their own quota.</p>
+    <p class="muted">The name * sets the default for users and clients without their own quota.</p>
     <div class="fields">${field("user", "User")}${field("client-id", "Client ID")}${field("ip", "Or an address")}</div>
     <div class="fields">
       ${names.map(
-        (name) => html`<${Field} label=${LIMITS[name][0]} note=${limits[name] === "" ? "no limit" : LIMITS[name][1](Number(limits[name]))}>
+        (name) => html`<${Field} label=${LIMITS[name][0]} note=${limits[name] === "" ? "not set" : LIMITS[name][1](Number(limits[name]))}>
           <input type="number" min="0" step="any" value=${limits[name]} onInput=${(event) => setLimits({ ...limits, [name]: event.target.value })} />
         <//>`,
       )}
     </div>
+    ${named.length > 0 && changes.length > 0 && html`<${PlanAt} path="/v1/quotas/plan" body=${wanted} />`}
   <//>`;
 }
 

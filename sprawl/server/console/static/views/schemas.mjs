@@ -289,6 +289,6 @@ export function Subject({ at: [, name] }) {
     ${dialog === "add" && html`<${Add} newest=${shown.data} close=${() => setDialog("")} changed=${versions.refresh} />`}
     ${dialog === "delete" &&
     html`<${DeleteDialog} what="subject" name=${name} act=${remove} close=${() => setDialog("")}>
-      Producers can no longer use its ${plural(numbers.length, "version")}. Consumers can still read existing records.
+      Soft-deletes its ${plural(numbers.length, "version")}. Consumers can still read existing records. Producers may keep using a cached schema, or register it again.
     <//>`}`;
 }

@@ -5,7 +5,7 @@ import { DeleteDialog, Field, FormDialog } from "../dialogs.mjs";
 import { html, useEffect, useMemo, useReducer, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Heading, Loaded, Name, Panel, Tabs, Under } from "../parts.mjs";
-import { Plan } from "../plan.mjs";
+import { Plan, PlanAt } from "../plan.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
 import { ago, bytes, count, duration, plural, time, visible } from "../text.mjs";
@@ -177,7 +177,7 @@ function Due({ topic, may }) {
       ${!records && !problems.length && html`<${Empty} title="No waiting records">Send records with the header deliverAt or deliverAfter.<//>`}
       ${asking &&
       html`<${FormDialog} title="Deliver all records now" verb="Deliver" act=${deliver} close=${() => setAsking(false)} ready=${true}>
-        <p><${Name}>${topic.delivers_to}<//> gets ${plural(records, "record")} immediately. This cannot be undone.</p>
+        <${PlanAt} path=${path`/v1/topics/${topic.name}/delivery-plan`} />
       <//>`}`}
   <//>`;
 }
