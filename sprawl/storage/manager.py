@@ -63,8 +63,11 @@ log_ = logging.getLogger("sprawl.storage.manager")
 
 INDEX_DIRECTORY: Final = "index.rocksdb"
 _CLEAN_SHUTDOWN: Final = "clean-shutdown"
-"""File with the ends of logs that were closed in order, by the names of their directories. It is written once all is on
-stable storage, and removed durably before a log is opened. A start need neither read nor sync these logs."""
+"""File with the end offsets of cleanly closed logs, by directory name.
+
+It is written once everything is on stable storage, and durably removed before any log is opened. Recovery neither reads
+nor fsyncs these logs.
+"""
 _TICK_SECONDS: Final = 1.0
 _DIRECTORY_REQUESTS: Final = 4
 """Disk requests for creating or removing a partition's files."""
@@ -73,18 +76,18 @@ _TOO_MANY_FILES: Final = (
     "(ulimit -n, LimitNOFILE), or spread the partitions over more brokers"
 )
 _SLOW_TICK_SECONDS: Final = 30.0
-"""Time between looks at all logs. With 10,000 logs, a look takes tens of milliseconds."""
+"""Interval between scans of all logs. With 10,000 logs, a scan takes tens of milliseconds."""
 _CHECKPOINT_SECONDS: Final = 30.0
-_CHECKPOINTS_AT_ONCE: Final = 16
-_FEW_PRODUCERS: Final = 100
-"""A checkpoint takes 1 µs of the event loop per producer, so logs with more producers get theirs one at a time."""
+_CHECKPOINT_CONCURRENCY: Final = 16
+_CHEAP_CHECKPOINT_PRODUCERS: Final = 100
+"""Logs with more producers are checkpointed one at a time, because each producer takes 1 µs of the event loop."""
 _HIGH_WATERMARK_SECONDS: Final = 5.0
-"""As `replica.high.watermark.checkpoint.interval.ms` of Kafka."""
-_HURRIED_SECONDS: Final = 2.0
-"""Time between checks of retention while space is scarce."""
-_SCARCE: Final = 0.05
-"""Free part of the disk below which deletions do not wait for their time."""
-_TURN_SECONDS: Final = 0.005
+"""Interval for storing high watermarks, like Kafka's `replica.high.watermark.checkpoint.interval.ms`."""
+_URGENT_RETENTION_SECONDS: Final = 2.0
+"""Interval between retention checks while disk space is low."""
+_LOW_SPACE_RATIO: Final = 0.05
+"""Fraction of free disk space below which deletions skip their delay."""
+_YIELD_SECONDS: Final = 0.005
 """Time after which the maintenance of logs lets other tasks run."""
 _FIRST_RETENTION_SECONDS: Final = 30.0
 """Time before the first deletion, so that an operator can correct wrong settings. Kafka waits as long."""
@@ -96,13 +99,13 @@ class StorageSettings:
 
     memory_bytes: int
     disk_reserve_bytes: int
-    """Writing resumes only once this much is free."""
+    """Free space required before writes resume on a full disk."""
     retention_check_ms: int
     producer_expiration_ms: int
     tier_idle_ms: int = -1
-    """Time after which an unread segment that is also in the cloud tier leaves the disk; -1: retention decides."""
+    """Idle time after which the local copy of a tiered segment is deleted; -1 leaves that to retention."""
     wal_segment_bytes: int = 0
-    """Size of a WAL segment of the write-ahead log; 0: each log writes and syncs its own segments."""
+    """Size of a WAL segment. With 0, each log writes and fsyncs its own segments instead."""
 
 
 class LogManager:
@@ -116,9 +119,12 @@ class LogManager:
         frames: ReusedMemory | None = None,
         keep_in_store: Callable[[Log], None] | None = None,
     ) -> None:
-        """`power_failed` is True if the host has rebooted since this directory was last used, and None if that is
-        unknown. `frames` receives the request buffers whose records are no longer held. `keep_in_store` is called with
-        each of the broker's open internal logs, if those are kept in the object store."""
+        """Creates the manager. `start` opens the directory.
+
+        `power_failed` is True if the host has rebooted since this directory was last used, and None if that is unknown.
+        `frames` receives the request buffers whose records are no longer held. `keep_in_store` is called with each of
+        the broker's open internal logs, if those are kept in the object store.
+        """
         self._runtime = runtime
         self._files = runtime.files
         self.directory = directory
@@ -129,8 +135,9 @@ class LogManager:
         self.volume = Volume(runtime.clock.monotonic)
         self._write_ahead = WriteAheadLog(runtime, directory, settings.wal_segment_bytes, self.budget, self.volume)
         self._keep_in_store = keep_in_store
-        self._short_of_room = asyncio.Event()
-        self._scarce = asyncio.Event()
+
+        self._disk_full = asyncio.Event()
+        self._low_space = asyncio.Event()
         """Set while the disk is full or nearly full."""
         self._store: IndexStore | None = None
         self._logs: dict[tuple[UUID, int], Log] = {}
@@ -138,18 +145,19 @@ class LogManager:
         """Paths and descriptions of the logs of deleted topics, by topic and partition."""
         self._full: dict[Log, None] = {}
         """Logs that ran out of space."""
-        self._aging: dict[Log, None] = {}
-        """Logs to look at in the next second: those with `TopicConfig.has_short_ages`, or with new settings."""
+        self._fast_tick_logs: dict[Log, None] = {}
+        """Logs to check at the next tick: those with `TopicConfig.has_short_ages`, or with new settings."""
         self._background: asyncio.Task[None] | None = None
         self._removals: set[asyncio.Task[None]] = set()
         self._boot_id = runtime.boot_id
         self._clean_ends: dict[str, int] = {}
-        """Ends of logs that were closed in order and not opened since, by directory name."""
+        """End offsets of the cleanly closed logs that have not been reopened, by directory name."""
         self._disk = DiskWork(runtime)
+
         self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self.retention = LogRetention(
             runtime.files,
-            self._later,
+            self._remove_later,
             settings.tier_idle_ms,
             RetentionLimits(
                 producer_expiration_ms=lambda: settings.producer_expiration_ms,
@@ -162,11 +170,11 @@ class LogManager:
     @property
     def full(self) -> bool:
         """True while logs reject records because the disk is full."""
-        return self._short_of_room.is_set()
+        return self._disk_full.is_set()
 
     async def until_full(self) -> None:
         """Returns once the disk is full."""
-        await self._short_of_room.wait()
+        await self._disk_full.wait()
 
     @property
     def logs(self) -> list[Log]:
@@ -179,14 +187,16 @@ class LogManager:
         for name in self._files.list(self.directory):
             if name.endswith(DELETED) and not name.endswith(KEPT) and name not in (GUARD_FILE, RECEIPTS_DIRECTORY):
                 self._files.remove_tree(f"{self.directory}/{name}")
+
         self._find_kept()
-        self._clean_ends = _take_ends(self._files, self.directory)
+        self._clean_ends = _consume_clean_shutdown(self._files, self.directory)
         self._files.sync_dir(self.directory)  # earlier releases claimed a directory before it was durable
+
         await self._write_ahead.start()
         if not await self._hold_reserve() and self._reserve.given_up:
             self._reject_records()
         self._store = IndexStore(self._open_index, self._runtime.in_disk_thread)
-        self._background = restarting(self._tick_for_ever, "storage ticks")
+        self._background = restarting(self._run_maintenance, "storage ticks")
 
     def _find_kept(self) -> None:
         """Keeps each partition's newest retained log. An older one is left from a failed removal. Raises `OSError`."""
@@ -207,7 +217,7 @@ class LogManager:
             log_.warning("the index is damaged; rebuilding it from the logs: %s", error)
             self._files.remove_tree(path)
             if self._power_failed:
-                self._power_failed = None  # no checkpoint limits the cut: keep all
+                self._power_failed = None  # without checkpoints to bound the truncation, keep everything
             return self._runtime.open_kv(path)
 
     # -- logs -----------------------------------------------------------------------------------------------
@@ -225,25 +235,30 @@ class LogManager:
         key = (topic_id, partition)
         if key in self._logs:
             return self._logs[key]
+
         path = f"{self.directory}/{directory_name(topic, partition)}"
         if not self._files.may_open_many():
             raise OSError(errno.EMFILE, _TOO_MANY_FILES, path)
+
         if partition in self._kept.get(topic_id, ()):
-            await self._bring_back(topic_id, partition, path)
+            await self._restore_kept(topic_id, partition, path)
         await self._replay(path)
         is_new = not self._files.exists(path)  # urgent, because leader changes wait until the partitions are open
         async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=True) if is_new else nullcontext():
             await self._disk.run(lambda: claim(self._files, path, topic_id))
+
         index = LogIndex(self._store, log_id(topic_id, partition))
-        place = f"{self._boot_id} {self._files.identity(f'{path}/{METADATA_FILE}')}" if self._boot_id else None
+        page_cache_id = f"{self._boot_id} {self._files.identity(f'{path}/{METADATA_FILE}')}" if self._boot_id else None
         high_watermark = index.high_watermark()  # first, because recovery may drop the log's index
-        found, start = await self._recover(path, index, config, place)
-        segments = Segments(self._files, path, found.segments)
+        recovered, start = await self._recover(path, index, config, page_cache_id)
+
+        segments = Segments(self._files, path, recovered.segments)
         if not len(segments):
             async with self.volume.background(is_urgent=True):
                 await self._disk.run(segments.add, start, self._runtime.clock.wall_ms())
                 await self._disk.run(self._files.sync_dir, path)
-        found.epochs.truncate_start(start)
+        recovered.epochs.truncate_start(start)
+
         state = LogState(
             self._files,
             self._runtime.clock,
@@ -252,35 +267,37 @@ class LogManager:
             path,
             segments,
             index,
-            found.epochs,
-            found.producers,
-            found.aborted,
+            recovered.epochs,
+            recovered.producers,
+            recovered.aborted,
         )
         log = Log(
             PartitionDirectory(topic_id, topic, partition, path),
             config,
             state,
             log_start_offset=start,
-            damaged=found.damaged,
+            damaged=recovered.damaged,
             budget=self.budget,
             roll_jitter_ms=self._runtime.rng.randint(0, min(config.segment_jitter_ms, config.segment_ms)),
-            full=self._short_of_room.is_set(),
-            make_room=self._give_up_reserve,
+            full=self._disk_full.is_set(),
+            make_room=self._release_reserve,
             may_use_reserve=may_use_reserve,
-            in_trouble=self._record_trouble,
-            place=place,
+            on_full_or_failed=self._on_full_or_failed,
+            page_cache_id=page_cache_id,
             write_ahead=self._write_ahead,
         )
+
         log.checkpoints.restore_high_watermark(*high_watermark)
-        if found.read_bytes:
-            log.checkpoints.store(may_wait=True)  # or a node that dies again and again reads more at each start
+        if recovered.read_bytes:
+            log.checkpoints.store(may_wait=True)  # otherwise, each restart in a crash loop would read more
         if log.damaged is not None or was_damage_found(self._files, path):
             log.damage.update_markers()
+
         self._logs[key] = log
         if log.full:
             self._full[log] = None
         if config.has_short_ages:
-            self._aging[log] = None
+            self._fast_tick_logs[log] = None
         if self._keep_in_store is not None and config.durability is Durability.STORE and not config.diskless_enable:
             self._keep_in_store(log)
         return log
@@ -290,19 +307,21 @@ class LogManager:
         try:
             await self._write_ahead.replay.finish(path)
         except OSError as error:
-            if not is_full(error) or not self._give_up_reserve():
+            if not is_full(error) or not self._release_reserve():
                 raise
             await self._write_ahead.replay.finish(path)
 
     async def _recover(
-        self, path: str, index: LogIndex, config: TopicConfig, place: str | None
+        self, path: str, index: LogIndex, config: TopicConfig, page_cache_id: str | None
     ) -> tuple[Recovered, int]:
         """Returns the recovered state and the log start offset. Raises `OSError`."""
         clean_end = self._clean_ends.pop(posixpath.basename(path), None)
-        unverified = self._power_failed is False and clean_end is None and config.durability is not Durability.FSYNC
+        was_killed = self._power_failed is False and clean_end is None
+        trusts_page_cache = was_killed and config.durability is not Durability.FSYNC
         lost = lost_records(self._files, path)
         is_damaged = lost is not None or was_damage_found(self._files, path)
-        found = await recover(
+
+        recovered = await recover(
             self._files,
             self._disk,
             path,
@@ -310,31 +329,36 @@ class LogManager:
             config.index_interval_bytes,
             power_failed=False if is_damaged else self._power_failed,  # damage must not be cut off as a torn end
             clean_end=clean_end,
-            place=place if unverified else None,
+            page_cache_id=page_cache_id if trusts_page_cache else None,
         )
         if lost is not None:
             log_.error("%s: %s; rejecting new records until it is repaired", path, lost)
-            found.damaged = lost
-        recorded = saved_start(self._files, path)
-        if not found.segments:
-            return found, recorded
-        first, tiered = found.segments[0].base_offset, saved_tier_start(self._files, path)
-        start, end = max(recorded, first if tiered is None else min(tiered, first)), found.segments[-1].next_offset
+            recovered.damaged = lost
+
+        stored_start = saved_start(self._files, path)
+        if not recovered.segments:
+            return recovered, stored_start
+        first = recovered.segments[0].base_offset
+        tiered = saved_tier_start(self._files, path)
+        start = max(stored_start, first if tiered is None else min(tiered, first))
+        end = recovered.segments[-1].next_offset
         if start <= end:
-            return found, start
-        if found.damaged is None and config.durability is not Durability.FSYNC:
+            return recovered, start
+
+        if recovered.damaged is None and config.durability is not Durability.FSYNC:
             # Records below the start may be missing, because they were deleted before they were written or synced.
-            for segment in found.segments:
+            for segment in recovered.segments:
                 segment.file.close()
             await self._disk.run(begin_reset, self._files, path, start)
-            return await self._recover(path, index, config, place)
-        found.damaged = found.damaged or f"its log start offset is {start}, but its segment files end at offset {end}"
-        return found, end
+            return await self._recover(path, index, config, page_cache_id)
+        if not recovered.damaged:
+            recovered.damaged = f"its log start offset is {start}, but its segment files end at offset {end}"
+        return recovered, end
 
     def apply_config(self, log: Log, config: TopicConfig) -> None:
         """Changes a log's settings. Segment age limits take effect within a second."""
         log.apply_config(config)
-        self._aging[log] = None
+        self._fast_tick_logs[log] = None
 
     async def delete(self, log: Log, *, may_return: bool = False) -> None:
         """Deletes the log of a deleted topic, or of a moved replica that `may_return`, after `file.delete.delay.ms`."""
@@ -342,9 +366,10 @@ class LogManager:
         log.index.forget()
         if may_return:
             await log.index.flush()  # or a power failure could leave its checkpoint for the next log of this name
-        doomed = await self._disk.run(lambda: self._rename_deleted(log))
-        if doomed is not None:
-            self._later(log.config.file_delete_delay_ms, lambda: self._files.remove_tree(doomed))
+
+        deleted_path = await self._disk.run(lambda: self._rename_deleted(log))
+        if deleted_path is not None:
+            self._remove_later(log.config.file_delete_delay_ms, lambda: self._files.remove_tree(deleted_path))
 
     async def _close_log(self, log: Log) -> None:
         self._logs.pop((log.topic_id, log.partition), None)
@@ -374,6 +399,7 @@ class LogManager:
             log_.warning("%s: this replica of the deleted topic is not kept: %s", log, problem)
             await self.delete(log, may_return=True)
             return
+
         await self._close_log(log)
         path = await self._disk.run(lambda: set_aside(self._files, log.directory, log.topic_id, KEPT))
         self._kept.setdefault(log.topic_id, {})[log.partition] = path, kept
@@ -390,8 +416,8 @@ class LogManager:
         logs = list(self._kept.get(topic_id, {}).values())
         return await self._disk.run(lambda: [kept for path, kept in logs if is_whole(self._files, path)])
 
-    async def _bring_back(self, topic_id: UUID, partition: int, path: str) -> None:
-        """Raises `OSError`."""
+    async def _restore_kept(self, topic_id: UUID, partition: int, path: str) -> None:
+        """Moves an undeleted topic's retained log back to `path`. Raises `OSError`."""
         kept_path, _ = self._kept[topic_id][partition]
         self._clean_ends.pop(posixpath.basename(path), None)  # both belong to a former log of this name
         self._write_ahead.replay.forget(path)
@@ -410,9 +436,10 @@ class LogManager:
         for partition in partitions:
             self._drop_kept(topic_id, partition)
             LogIndex(self._store, log_id(topic_id, partition)).forget()
+
         for path in paths:
             try:
-                async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=self._scarce.is_set()):
+                async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=self._low_space.is_set()):
                     await self._disk.run(partial(remove_kept, self._files, path))
             except OSError as error:
                 log_.error("%s: cannot remove it, retrying at the next start: %s", path, error)
@@ -421,7 +448,7 @@ class LogManager:
 
     def lacks_room(self) -> bool:
         """Returns True if the disk is so full that retained logs must be deleted."""
-        minimum = max(_SCARCE * self._files.total_bytes(self.directory), 2 * self._settings.disk_reserve_bytes)
+        minimum = max(_LOW_SPACE_RATIO * self._files.total_bytes(self.directory), 2 * self._settings.disk_reserve_bytes)
         return self._files.free_bytes(self.directory) < minimum
 
     # -- other directories ----------------------------------------------------------------------------------
@@ -429,8 +456,8 @@ class LogManager:
     async def begin_anew(self, log: Log, reason: str = "is damaged") -> Log:
         """Replaces a damaged log with an empty one, and keeps the damaged one for the operator. Raises `OSError`."""
         await self._close_log(log)
-        aside = await self._disk.run(lambda: set_aside(self._files, log.directory, log.topic_id, STRAY))
-        log_.warning("%s %s; renamed to %s", log, reason, aside)
+        stray_path = await self._disk.run(lambda: set_aside(self._files, log.directory, log.topic_id, STRAY))
+        log_.warning("%s %s; renamed to %s", log, reason, stray_path)
         log.index.forget()
         await log.index.flush()
         return await self.open(log.topic_id, log.topic, log.partition, log.config, log.may_use_reserve)
@@ -445,9 +472,11 @@ class LogManager:
         No other state remains, so the replica starts empty if it returns to this broker.
         """
         self._forget(directory)
-        aside = await self._disk.run(lambda: set_aside(self._files, directory.path, directory.topic_id, STRAY))
+        stray_path = await self._disk.run(lambda: set_aside(self._files, directory.path, directory.topic_id, STRAY))
         log_.warning(
-            "%s: its replica was deleted or moved while the broker was offline; renamed to %s", directory.path, aside
+            "%s: its replica was deleted or moved while the broker was offline; renamed to %s",
+            directory.path,
+            stray_path,
         )
 
     async def discard(self, directory: PartitionDirectory) -> None:
@@ -460,13 +489,13 @@ class LogManager:
         LogIndex(self._store, log_id(directory.topic_id, directory.partition)).forget()
         self._write_ahead.replay.forget(directory.path)
 
-    def _later(self, delay_ms: int, work: Callable[[], None]) -> None:
+    def _remove_later(self, delay_ms: int, work: Callable[[], None]) -> None:
         """Schedules work, or runs it immediately if the disk is full or nearly full."""
 
         async def remove() -> None:
-            await set_within(self._scarce, delay_ms / 1000)
+            await set_within(self._low_space, delay_ms / 1000)
             try:
-                async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=self._scarce.is_set()):
+                async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=self._low_space.is_set()):
                     await self._runtime.in_disk_thread(work)
             except OSError as error:
                 log_.error("cannot remove deleted files, retrying at the next start: %s", error)
@@ -475,7 +504,7 @@ class LogManager:
         self._removals.add(task)
         task.add_done_callback(self._removals.discard)
 
-    def _record_trouble(self, log: Log) -> None:
+    def _on_full_or_failed(self, log: Log) -> None:
         if log.failed is None:
             self._full[log] = None
         elif not self.failed.done():
@@ -483,30 +512,34 @@ class LogManager:
 
     # -- background -----------------------------------------------------------------------------------------
 
-    async def _tick_for_ever(self) -> None:
+    async def _run_maintenance(self) -> None:
         """Runs periodic maintenance. Retention and checkpoints wait for the disk, so each has its own task."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._watch_for_ever(), name="storage ticks")
-            group.create_task(self._retain_for_ever(), name="retention")
-            group.create_task(self._checkpoint_for_ever(), name="checkpoints")
+            group.create_task(self._tick_loop(), name="storage ticks")
+            group.create_task(self._retention_loop(), name="retention")
+            group.create_task(self._checkpoint_loop(), name="checkpoints")
 
-    async def _watch_for_ever(self) -> None:
+    async def _tick_loop(self) -> None:
         clock = self._runtime.clock
-        next_slow_tick = next_high_watermarks = 0.0
+        next_slow_tick = 0.0
+        next_high_watermarks = 0.0
         while True:
             await sleep(_TICK_SECONDS)
             try:
-                await self._wait_for_free_space()
+                await self._check_free_space()
             except OSError as error:
                 log_.error("log index: cannot open it, retrying: %s", error)
-            now_ms, now = clock.wall_ms(), clock.monotonic()
-            due = list(self._aging)
-            self._aging = {log: None for log in due if log.config.has_short_ages and not log.closed}
+
+            now_ms = clock.wall_ms()
+            now = clock.monotonic()
+            due = list(self._fast_tick_logs)
+            self._fast_tick_logs = {log: None for log in due if log.config.has_short_ages and not log.closed}
             if now >= next_slow_tick:
                 next_slow_tick = now + _SLOW_TICK_SECONDS
                 due = self.logs
-            async for log in self._each(due):
+            async for log in self._iterate_logs(due):
                 self._tick(log, now_ms)
+
             if now >= next_high_watermarks:
                 next_high_watermarks = now + _HIGH_WATERMARK_SECONDS
                 await self._store_high_watermarks()
@@ -515,53 +548,53 @@ class LogManager:
         assert self._store is not None, "started"
         logs = self.logs
         for first in range(0, len(logs), ITEMS_PER_ITERATION):
-            if changes := [
-                change
-                for log in logs[first : first + ITEMS_PER_ITERATION]
-                for change in log.checkpoints.high_watermark_changes()
-            ]:
+            chunk = logs[first : first + ITEMS_PER_ITERATION]
+            changes = [change for log in chunk for change in log.checkpoints.high_watermark_changes()]
+            if changes:
                 self._store.write(changes)
             await sleep(0)
 
-    async def _retain_for_ever(self) -> None:
+    async def _retention_loop(self) -> None:
         clock = self._runtime.clock
         first = clock.monotonic() + min(_FIRST_RETENTION_SECONDS, self._settings.retention_check_ms / 1000)
-        next_retention, next_hurried = first, 0.0
+        next_retention = first
+        next_urgent = 0.0
         while True:
             await sleep(_TICK_SECONDS)
             now = clock.monotonic()
             if now >= next_retention:
                 next_retention = now + self._settings.retention_check_ms / 1000
                 self.retention.forget_all_but(self.logs)
-            elif self._scarce.is_set() and now >= next_hurried:
-                next_hurried = now + _HURRIED_SECONDS
+            elif self._low_space.is_set() and now >= next_urgent:
+                next_urgent = now + _URGENT_RETENTION_SECONDS
             else:
                 continue
-            async for log in self._each():
+
+            async for log in self._iterate_logs():
                 if now >= first:
                     await self.retention.apply(log, clock.expiry_ms())
                 else:
                     await self.retention.drop_below_start(log)
 
-    async def _checkpoint_for_ever(self) -> None:
+    async def _checkpoint_loop(self) -> None:
         clock = self._runtime.clock
-        began = clock.monotonic()
+        started_at = clock.monotonic()
         while True:
-            await sleep(max(began + _CHECKPOINT_SECONDS - clock.monotonic(), _TICK_SECONDS))
-            began = clock.monotonic()
+            await sleep(max(started_at + _CHECKPOINT_SECONDS - clock.monotonic(), _TICK_SECONDS))
+            started_at = clock.monotonic()
             await self.checkpoint(in_background=True)
 
-    async def _each(self, logs: list[Log] | None = None) -> AsyncIterator[Log]:
+    async def _iterate_logs(self, logs: list[Log] | None = None) -> AsyncIterator[Log]:
         """Iterates over the logs, yielding to the event loop in between, because there may be thousands."""
         clock = self._runtime.clock
-        began = clock.monotonic()
+        started_at = clock.monotonic()
         for log in self.logs if logs is None else logs:
             if log.closed:
                 continue  # meanwhile
             yield log
-            if clock.monotonic() - began > _TURN_SECONDS:
+            if clock.monotonic() - started_at > _YIELD_SECONDS:
                 await sleep(0)
-                began = clock.monotonic()
+                started_at = clock.monotonic()
 
     def _tick(self, log: Log, now_ms: int) -> None:
         if log.config.flush_ms < FOREVER:
@@ -572,35 +605,38 @@ class LogManager:
             except (ApiError, OSError) as error:
                 log_.error("%s: %s", log, error)
 
-    async def _wait_for_free_space(self) -> None:
+    async def _check_free_space(self) -> None:
         assert self._store is not None
         free = self._files.free_bytes(self.directory)
         if any(log.full and not log.closed for log in self._full):
             self._reject_records()
-        elif free >= _SCARCE * self._files.total_bytes(self.directory):
-            self._scarce.clear()
+        elif free >= _LOW_SPACE_RATIO * self._files.total_bytes(self.directory):
+            self._low_space.clear()
         else:
-            self._scarce.set()
+            self._low_space.set()
+
         if self._store.broken is None and not self.full:
             return
         if free <= self._settings.disk_reserve_bytes or not await self._hold_reserve():
             return
-        self._short_of_room.clear()
+
+        self._disk_full.clear()
         if self._store.broken is not None and not self._store.busy:
             await self._store.try_flush()
         if self._store.broken is not None and not self._store.busy:
             self._store.reopen()
             log_.warning("log index: open again")
+
         full = [log for log in self._full if log.full and not log.closed]
         if full:
             log_.warning("the disk has free space again: %d logs accept records", len(full))
         self._full.clear()
         for log in full:
-            log.flusher.room_again()
+            log.flusher.resume_writes()
 
     def _reject_records(self) -> None:
-        self._short_of_room.set()
-        self._scarce.set()
+        self._disk_full.set()
+        self._low_space.set()
 
     async def _hold_reserve(self) -> bool:
         """Returns True if the reserve exists, or is disabled."""
@@ -611,15 +647,16 @@ class LogManager:
             log_.error("no disk space reserved; deleting records may fail on a full disk: %s", error)
             return not is_full(error)
 
-    def _give_up_reserve(self) -> bool:
+    def _release_reserve(self) -> bool:
         """Releases the reserve for work that frees space, after which no log accepts records. Raises `OSError`."""
-        if not any([self._write_ahead.give_up_free_file(), self._reserve.give_up()]):
+        if not any([self._write_ahead.release_standby_file(), self._reserve.give_up()]):
             return False
+
         minimum = self._settings.disk_reserve_bytes
         log_.error("the disk is full: all logs reject records until more than %d bytes are free", minimum)
         self._reject_records()
         for log in self.logs:
-            log.no_room()
+            log.mark_full()
         return True
 
     async def checkpoint(self, *, in_background: bool = False) -> None:
@@ -641,15 +678,16 @@ class LogManager:
                 if not log.closed:
                     await store(log)
 
-        due = [log async for log in self._each() if log.failed is None and not log.checkpoints.is_current]
+        due = [log async for log in self._iterate_logs() if log.failed is None and not log.checkpoints.is_current]
         if in_background:
-            cheap = [log for log in due if len(log.producers) <= _FEW_PRODUCERS]
-            costly = [log for log in due if len(log.producers) > _FEW_PRODUCERS]
-            await side_by_side(cheap, store_in_background, min(len(cheap), _CHECKPOINTS_AT_ONCE))
-            async for log in self._each(costly):
+            cheap = [log for log in due if len(log.producers) <= _CHEAP_CHECKPOINT_PRODUCERS]
+            costly = [log for log in due if len(log.producers) > _CHEAP_CHECKPOINT_PRODUCERS]
+            await side_by_side(cheap, store_in_background, min(len(cheap), _CHECKPOINT_CONCURRENCY))
+            async for log in self._iterate_logs(costly):
                 await store_in_background(log)
         else:
             await side_by_side(due, store, SYNCS_AT_STOP)
+
         await self._store_high_watermarks()
         await self._store.flush()
 
@@ -663,22 +701,26 @@ class LogManager:
         await self._write_ahead.close()
         if self._store is None:
             return
+
         await self.checkpoint()
         await cancel_all(self._removals)
-        in_order = self._store.broken is None
+        is_clean = self._store.broken is None
         ends = {posixpath.basename(log.directory): log.checkpoints.clean_end for log in self.logs}
+
         logs = self.logs
         for log in logs:
             log.close()
         self._logs.clear()
         for log in logs:
             await log.until_closed()
+
         await self._store.close()
         self._store = None
-        if in_order:
-            await self._disk.run(self._observe_ends, {name: end for name, end in ends.items() if end is not None})
+        if is_clean:
+            clean_ends = {name: end for name, end in ends.items() if end is not None}
+            await self._disk.run(self._write_clean_shutdown, clean_ends)
 
-    def _observe_ends(self, ends: dict[str, int]) -> None:
+    def _write_clean_shutdown(self, ends: dict[str, int]) -> None:
         try:
             self._files.write_atomic(f"{self.directory}/{_CLEAN_SHUTDOWN}", json.dumps(ends).encode())
         except OSError as error:
@@ -699,7 +741,7 @@ async def logs_to_restore(
         await logs.close()
 
 
-def _take_ends(files: FileSystem, root: str) -> dict[str, int]:
+def _consume_clean_shutdown(files: FileSystem, root: str) -> dict[str, int]:
     """Returns and removes the log ends that the last shutdown stored, because they are valid only once.
 
     Raises `OSError`.
@@ -707,9 +749,11 @@ def _take_ends(files: FileSystem, root: str) -> dict[str, int]:
     path = f"{root}/{_CLEAN_SHUTDOWN}"
     if not files.exists(path):
         return {}
+
     recorded = files.read_bytes(path)
     files.remove(path)
     files.sync_dir(root)
+
     try:
         found = json.loads(recorded)
     except ValueError:

@@ -37,9 +37,9 @@ class PausedLogManager(LogManager):
         super().__init__(runtime, directory, settings)
         self.may_tick = asyncio.Event()
 
-    async def _tick_for_ever(self) -> None:
+    async def _run_maintenance(self) -> None:
         await self.may_tick.wait()
-        await super()._tick_for_ever()
+        await super()._run_maintenance()
 
 
 class Disk:

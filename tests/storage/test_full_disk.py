@@ -48,7 +48,7 @@ async def fill(log: Log) -> None:
         await asyncio.sleep(0)
 
 
-async def room_again(log: Log, seconds: float) -> None:
+async def resume_writes(log: Log, seconds: float) -> None:
     async with asyncio.timeout(seconds):
         while log.full:
             await asyncio.sleep(0.1)
@@ -66,7 +66,7 @@ def test_records_deleted_on_a_full_disk_make_room_within_seconds() -> None:
         log.start.advance(log.log_end_offset - 1)
         with pytest.raises(ApiError, match="disk is full"):
             append(log)
-        await room_again(log, seconds=6)
+        await resume_writes(log, seconds=6)
         append(log)
         assert log.size_bytes < 2 * MIB
 
@@ -96,7 +96,7 @@ def test_a_manager_tells_that_its_disk_is_full_until_there_is_room() -> None:
             await manager.until_full()
         assert manager.full
         node.disk.capacity *= 2
-        await room_again(log, seconds=6)
+        await resume_writes(log, seconds=6)
         assert not manager.full
 
     tell(story)
@@ -108,7 +108,7 @@ def test_a_shorter_retention_makes_room_within_seconds() -> None:
         await asyncio.sleep(40)  # retention is not looked at before
         await fill(log)
         log.apply_config(config(**SEGMENTS, retention_bytes=str(2 * MIB)))
-        await room_again(log, seconds=6)
+        await resume_writes(log, seconds=6)
 
     tell(story)
 
@@ -141,7 +141,7 @@ def test_after_a_start_on_a_full_disk_records_still_wait_for_room() -> None:
         with pytest.raises(ApiError, match="disk is full"):
             append(log)
         log.start.advance(log.log_end_offset - 1)
-        await room_again(log, seconds=6)
+        await resume_writes(log, seconds=6)
         append(log)
 
     tell(before, after)

@@ -15,15 +15,15 @@ _WAL_SEGMENT_BYTES: Final = 32 * 1024
 
 
 def main() -> None:
-    record_held = Volume.record_held
+    record_rotation_wait = Volume.record_rotation_wait
 
     def record_and_log(volume: Volume, began: float) -> None:
-        record_held(volume, began)
+        record_rotation_wait(volume, began)
         print(ROTATION_WAIT, file=sys.stderr)
 
     with (
         patch.object(node, "WAL_SEGMENT_BYTES", _WAL_SEGMENT_BYTES),
-        patch.object(Volume, "record_held", record_and_log),
+        patch.object(Volume, "record_rotation_wait", record_and_log),
     ):
         cli.main()
 

@@ -260,7 +260,7 @@ class _LogUser:
         batch = memoryview(empty_batch(old.base_offset, old.next_offset, 0))
         new = log.replacement.begin([old])
         new.segment.file.append([batch])
-        new.pass_by(read_header(batch), log.index, 300)
+        new.record_batch(read_header(batch), log.index, 300)
         await new.segment.file.sync()
         self._expected.may_lose(old.base_offset, old.next_offset)
         if await log.replacement.swap([old], new):
@@ -422,14 +422,14 @@ _REPLAY: Final = "sprawl.storage.wal.write_ahead_replay:Replay"
 MUTANTS: Final = (
     Mutant(
         "W1: logged batches overtake an unsynced large one",
-        f"{_FLUSHER}._advance_by_logged",
+        f"{_FLUSHER}._advance_from_wal",
         " and self._sync.stable_offset >= self._direct_offset",
         "",
     ),
     Mutant("W1: the write-ahead log is not synced", f"{_AHEAD}._sync", "wal_segment.file.sync()", "asyncio.sleep(0)"),
     Mutant(
         "W2: a WAL segment is freed before its logs are synced",
-        f"{_AHEAD}._next_wal_segment",
+        f"{_AHEAD}._rotate",
         "await _sync_logged(flusher)",
         "pass",
     ),

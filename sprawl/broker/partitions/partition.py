@@ -176,7 +176,7 @@ class Partition:
             return earlier
         except ApiError as problem:
             # If the broker refused the batch before, the gap is not the producer's (`rejected_batches.py`).
-            self.log.reject_if_unfit()
+            self.log.check_appendable()
             is_gap = problem.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
             if is_gap and (earlier := self._inherited_batch(header)) is not None:
                 return earlier

@@ -252,7 +252,7 @@ class SegmentRepair:
         try:
             async for data, found in self._whole(partition, segment):
                 for _, header in found:
-                    new.pass_by(header, log.index, log.config.index_interval_bytes)
+                    new.record_batch(header, log.index, log.config.index_interval_bytes)
                 await log.replacement.write(new, [data[at : at + header.size] for at, header in found])
                 await sleep(0)  # others have their turn
             await new.segment.file.sync()

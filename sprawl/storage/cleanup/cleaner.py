@@ -42,10 +42,10 @@ from sprawl_protocol.records import BatchHeader, read_header
 
 log_ = logging.getLogger("sprawl.storage.cleaner")
 
-_WRITE_AT_ONCE: Final = 512 * 1024
-_MIN_PAUSE: Final = 0.05
-"""Least time between two looks at all logs, because each uses the event loop."""
-_LONGEST_PAUSE: Final = 5.0
+_WRITE_BUFFER_BYTES: Final = 512 * 1024
+_MIN_BACKOFF_SECONDS: Final = 0.05
+"""Minimum interval between scans of all logs, because each scan runs on the event loop."""
+_MAX_SLEEP_SECONDS: Final = 5.0
 """Time after which the settings are read again."""
 _RETRY_SECONDS: Final = (10.0, 30.0, 90.0, 600.0)
 
@@ -59,11 +59,11 @@ def retry_seconds(failures: int) -> float:
 class CleanerSettings:
     enabled: bool
     backoff: float
-    """Seconds between two looks for work."""
+    """Seconds between checks for logs to compact."""
     memory_bytes: int
     """Memory for the keys of one run."""
     bytes_per_second: float
-    """Read and written together."""
+    """I/O limit for reads and writes combined."""
 
     @classmethod
     def of(cls, config: CleanerConfig) -> Self:
@@ -94,14 +94,17 @@ class Due:
     start: int
     """First offset that was never compacted."""
     until: int
-    """Exclusive."""
+    """End offset of the cleanable range, exclusive."""
     stable_offset: int
     ratio: float
     overdue: bool
 
 
 def must_stay(config: TopicConfig, age_ms: int, end: int, lacking: int | None) -> bool:
-    """Returns True if records before offset `end` must not be compacted yet. See `RetentionLimits` for `lacking`."""
+    """Returns True if records before offset `end` must not be compacted yet.
+
+    `lacking` is the first offset that is not in the topic's Iceberg table, or None without a table.
+    """
     if lacking is not None and end > lacking and age_ms < min(WAITS_FOR_TABLE_MS, config.max_compaction_lag_ms):
         return True
     return config.min_compaction_lag_ms > max(age_ms, 0)
@@ -110,27 +113,32 @@ def must_stay(config: TopicConfig, age_ms: int, end: int, lacking: int | None) -
 def due(
     log: Log, stable_offset: int, now_ms: int, lacking: int | None = None, *, for_tombstones: bool = False
 ) -> Due | None:
-    """Returns how far a log can be compacted now, or None. See `RetentionLimits` for `lacking`."""
+    """Returns how far a log can be compacted now, or None. See `must_stay` for `lacking`."""
     config = log.config
     if not config.compacts or log.damaged is not None or log.failed is not None:
         return None
+
     start = max(min(log.index.compacted_until(), log.log_end_offset), log.local_start_offset)
-    clean = dirty = 0
-    oldest, until = now_ms, start
+    clean = 0
+    dirty = 0
+    oldest = now_ms
+    until = start
     for segment in log.segments:
         if segment is log.segments.active or segment.next_offset > stable_offset:
             break
-        written = segment.newest_ms
+        newest_ms = segment.newest_ms
         if segment.next_offset <= start:
             clean += segment.size
             continue
-        if must_stay(config, now_ms - written, segment.next_offset, lacking):
+        if must_stay(config, now_ms - newest_ms, segment.next_offset, lacking):
             break
         dirty += segment.size
-        oldest = min(oldest, segment.created_ms, written)
+        oldest = min(oldest, segment.created_ms, newest_ms)
         until = segment.next_offset
+
     if not dirty and not for_tombstones:
         return None
+
     ratio = dirty / max(clean + dirty, 1)
     overdue = now_ms - oldest > config.max_compaction_lag_ms
     if not overdue and not for_tombstones and ratio < config.min_cleanable_dirty_ratio:
@@ -141,7 +149,7 @@ def due(
 async def learn_keys(
     keys: KeyMap, batch: memoryview, header: BatchHeader, aborted: AbortedBatches, in_thread: InThread
 ) -> None:
-    """Raises `ProtocolError`."""
+    """Adds a batch's keys to the key map, unless it is a control batch or aborted. Raises `ProtocolError`."""
     if header.is_control or not header.record_count or aborted.transaction_of(header) is not None:
         return
     try:
@@ -153,16 +161,16 @@ async def learn_keys(
 async def compacted(
     compactor: Compactor, batch: memoryview, header: BatchHeader, in_thread: InThread
 ) -> Iterator[Buffer]:
-    """Returns the bytes to write now. Raises `ProtocolError`."""
-    left: Buffer | None = batch
+    """Compacts one batch, and returns the output that is ready to be written. Raises `ProtocolError`."""
+    retained: Buffer | None = batch
     if compactor.must_read(header):
         try:
-            left = await inspect_content(
+            retained = await inspect_content(
                 batch, header, lambda content: compactor.compacted(batch, header, content), in_thread
             )
         except TooLargeError:
-            compactor.leaves_some()
-    return compactor.take(batch, header, left)
+            compactor.mark_skipped()
+    return compactor.take(batch, header, retained)
 
 
 class Cleaner:
@@ -175,9 +183,12 @@ class Cleaner:
         unwritten: Callable[[Log], int | None],
         expirable_until: Callable[[Log], int],
     ) -> None:
-        """`settings` returns the current settings. `logs` excludes internal topics, whose writers keep them small. See
+        """Creates the cleaner.
+
+        `settings` returns the current settings. `logs` excludes internal topics, whose writers keep them small. See
         `RetentionLimits` for `unwritten`. `expirable_until` returns the offset from which another copy of the log may
-        still need tombstones and markers."""
+        still need tombstones and markers.
+        """
         self._expirable_until = expirable_until
         self._waiting: dict[Log, WaitingTombstones] = {}
         self._settings = settings
@@ -185,71 +196,76 @@ class Cleaner:
         self._in_thread = runtime.in_thread
         self._logs = logs
         self._high_watermark_of = high_watermark_of
-        self._unwritten = unwritten
+        self._table_end_offset = unwritten
         self.counters = CleanerCounters()
-        self._pace = Pace(lambda: settings().bytes_per_second)
-        self._set_aside: dict[tuple[UUID, int], float] = {}
-        """Logs that could not be compacted, and until when they are left alone."""
+        self._throttler = Pace(lambda: settings().bytes_per_second)
+        self._retry_at: dict[tuple[UUID, int], float] = {}
+        """Time of the next attempt for each log whose compaction failed."""
         self._failures: dict[Log, int] = {}
 
     @property
     def set_aside(self) -> int:
         """The number of logs that failed to compact, and are waiting for a retry."""
         now = self._clock.monotonic()
-        return sum(until > now for until in self._set_aside.values())
+        return sum(until > now for until in self._retry_at.values())
 
     def max_dirty_percent(self) -> float:
         """The highest dirty ratio among the logs that are due, or 0 if none is."""
-        return 100.0 * max((one.ratio for log in self._logs() if (one := self._due(log)) is not None), default=0.0)
+        return 100.0 * max((work.ratio for log in self._logs() if (work := self._due(log)) is not None), default=0.0)
 
     async def run(self) -> None:
         """Runs until the broker stops."""
         if not self._settings().enabled:
             await asyncio.Event().wait()
         while True:
-            await self._pause()
-            while (next_one := await self._filthiest()) is not None and await self.clean(next_one):
+            await self._back_off()
+            while (work := await self._dirtiest()) is not None and await self.clean(work):
                 pass
 
-    async def _pause(self) -> None:
+    async def _back_off(self) -> None:
         """Sleeps while rereading the settings, so that an excessive backoff can be corrected."""
-        began = self._clock.monotonic()
+        started_at = self._clock.monotonic()
         while True:
-            left = began + max(self._settings().backoff, _MIN_PAUSE) - self._clock.monotonic()
-            if left <= 0:
+            remaining = started_at + max(self._settings().backoff, _MIN_BACKOFF_SECONDS) - self._clock.monotonic()
+            if remaining <= 0:
                 return
-            await sleep(min(left, _LONGEST_PAUSE))
+            await sleep(min(remaining, _MAX_SLEEP_SECONDS))
 
-    async def _filthiest(self) -> Due | None:
+    async def _dirtiest(self) -> Due | None:
         self._waiting = {log: waiting for log, waiting in self._waiting.items() if not log.closed}
         self._failures = {log: count for log, count in self._failures.items() if not log.closed}
         found = [
-            one async for log in cooperatively(self._logs()) if not log.closed and (one := self._due(log)) is not None
+            work async for log in cooperatively(self._logs()) if not log.closed and (work := self._due(log)) is not None
         ]
-        return max(found, key=lambda one: (one.overdue, one.ratio), default=None)
+        return max(found, key=lambda work: (work.overdue, work.ratio), default=None)
 
     def _due(self, log: Log) -> Due | None:
-        if not log.config.compacts or self._clock.in_doubt:  # tombstones go by their age
+        if not log.config.compacts or self._clock.in_doubt:  # tombstones expire by age
             return None
         now = self._clock.monotonic()
-        if self._set_aside.get((log.topic_id, log.partition), now) > now:
+        if self._retry_at.get((log.topic_id, log.partition), now) > now:
             return None
+
         stable_offset = log.last_stable_offset(self._high_watermark_of(log))
-        waiting, now_ms = self._waiting.get(log), self._clock.wall_ms()
+        waiting = self._waiting.get(log)
+        now_ms = self._clock.wall_ms()
         for_tombstones = waiting is not None and waiting.are_due(self._expirable_until(log), now_ms)
-        return due(log, stable_offset, now_ms, self._unwritten(log), for_tombstones=for_tombstones)
+        return due(log, stable_offset, now_ms, self._table_end_offset(log), for_tombstones=for_tombstones)
 
     async def clean(self, work: Due) -> bool:
         """Compacts one log once. On failure, it logs the reason, schedules a retry and returns False."""
-        log, before = work.log, work.log.size_bytes
+        log = work.log
+        before = work.log.size_bytes
         try:
             await log.replacement.mend(log.config.index_interval_bytes)
-            keys, until = await self._keys(work)
+            keys, until = await self._build_key_map(work)
             rules = self._rules(work, keys, until)
+
             unfinished: set[int] = set()
-            for run in self._runs(log, until):
+            for run in self._group_segments(log, until):
                 if not await self._compact(log, run, rules, unfinished):
-                    return False  # or a later tombstone would go before the records that it is about
+                    return False  # otherwise, a later tombstone could be removed before the records that it deletes
+
             log.index.mark_compacted(until)
             if log.config.remote_storage_enable:
                 self._waiting[log] = rules.tally.waiting
@@ -261,24 +277,25 @@ class Cleaner:
         except (ApiError, DamagedError, ProtocolError, OSError) as error:
             self.counters.failures += 1
             self._failures[log] = self._failures.get(log, 0) + 1
-            pause = retry_seconds(self._failures[log])
-            self._set_aside[log.topic_id, log.partition] = self._clock.monotonic() + pause
-            log_.error("%s: compaction failed, retrying in %d s: %s", log, pause, error)
+            backoff = retry_seconds(self._failures[log])
+            self._retry_at[log.topic_id, log.partition] = self._clock.monotonic() + backoff
+            log_.error("%s: compaction failed, retrying in %d s: %s", log, backoff, error)
             return False
+
         self._failures.pop(log, None)
         self.counters.runs += 1
         self.counters.bytes_freed += max(before - log.size_bytes, 0)
         log_.info("%s: compacted up to offset %d: the log is now %d bytes (was %d)", log, until, log.size_bytes, before)
         return True
 
-    async def _keys(self, work: Due) -> tuple[KeyMap, int]:
+    async def _build_key_map(self, work: Due) -> tuple[KeyMap, int]:
         """Builds the key map of the dirty records. Returns it, and the offset at which its memory limit was reached."""
         keys = KeyMap(self._settings().max_keys)
         for segment in work.log.segments.all[:]:
             if segment.next_offset <= work.start or segment.next_offset > work.until:
                 continue
             aborted = _aborted_in(work.log, [segment])
-            async for batch, header in batches(work.log, segment, self._pace):
+            async for batch, header in batches(work.log, segment, self._throttler):
                 if header.last_offset < work.start:
                     continue
                 if not keys.has_room_for(header):
@@ -286,7 +303,7 @@ class Cleaner:
                 await learn_keys(keys, batch, header, aborted, self._in_thread)
         return keys, work.until
 
-    def _runs(self, log: Log, until: int) -> list[list[Segment]]:
+    def _group_segments(self, log: Log, until: int) -> list[list[Segment]]:
         """Groups the segments into runs, each of which is merged into one segment."""
         runs: list[list[Segment]] = []
         size = 0
@@ -332,38 +349,41 @@ class Cleaner:
         except BaseException:
             log.replacement.drop(new)
             raise
-        log.index.forget_aborted(compactor.abort_markers_gone)  # again: a store that broke may have them back
+
+        log.index.forget_aborted(compactor.abort_markers_gone)  # again, because a reopened store may restore them
         swapped = await log.replacement.swap(run, new)
         if swapped:
             log.forget_aborted(compactor.forgettable)
         return swapped
 
     async def _write(self, log: Log, run: Sequence[Segment], compactor: Compactor, new: Replacement) -> None:
-        waiting: list[Buffer] = []
+        buffered: list[Buffer] = []
         size = 0
-        async for batch in self._left(log, run, compactor):
-            new.pass_by(read_header(batch), log.index, log.config.index_interval_bytes)
-            waiting.append(batch)
+        async for batch in self._retained_batches(log, run, compactor):
+            new.record_batch(read_header(batch), log.index, log.config.index_interval_bytes)
+            buffered.append(batch)
             size += len(batch)
-            if size >= _WRITE_AT_ONCE:
-                await self._written(log, new, waiting, size)
-                waiting, size = [], 0
-        await self._written(log, new, waiting, size)
+            if size >= _WRITE_BUFFER_BYTES:
+                await self._flush(log, new, buffered, size)
+                buffered = []
+                size = 0
+
+        await self._flush(log, new, buffered, size)
         if new.segment.next_offset != run[-1].next_offset:
             raise ProtocolError(f"{log}: offsets from {new.segment.next_offset} on would be lost")
 
-    async def _left(self, log: Log, run: Sequence[Segment], compactor: Compactor) -> AsyncIterator[Buffer]:
+    async def _retained_batches(self, log: Log, run: Sequence[Segment], compactor: Compactor) -> AsyncIterator[Buffer]:
         for segment in run:
-            async for batch, header in batches(log, segment, self._pace):
-                for left in await compacted(compactor, batch, header, self._in_thread):
-                    yield left
-        for left in compactor.finish():
-            yield left
+            async for batch, header in batches(log, segment, self._throttler):
+                for retained in await compacted(compactor, batch, header, self._in_thread):
+                    yield retained
+        for retained in compactor.finish():
+            yield retained
 
-    async def _written(self, log: Log, new: Replacement, waiting: list[Buffer], size: int) -> None:
-        if waiting:
-            await log.replacement.write(new, waiting)
-            await self._pace.keep(size)
+    async def _flush(self, log: Log, new: Replacement, buffered: list[Buffer], size: int) -> None:
+        if buffered:
+            await log.replacement.write(new, buffered)
+            await self._throttler.keep(size)
 
 
 def _aborted_in(log: Log, run: Sequence[Segment]) -> AbortedBatches:

@@ -43,54 +43,55 @@ from sprawl_protocol.primitives import INT64_MAX, Buffer
 from sprawl_protocol.records import BatchHeader, content_of
 from sprawl_protocol.transaction_markers import read_marker
 
-_LONGEST_KEPT: Final = 40
-"""A UUID has 36 characters. A digest takes ten times as long as all else that is done with a key."""
-_DIGEST: Final = 41
-"""Longer than any key that is kept as it is: no digest can be taken for a key."""
+_MAX_RAW_KEY_BYTES: Final = 40
+"""Longest key that is stored unhashed. A UUID (36) fits, because hashing costs ten times all other work on a key."""
+_DIGEST_BYTES: Final = 41
+"""Size of a key's digest. It exceeds every unhashed key, so the two cannot collide."""
 BYTES_PER_KEY: Final = 200
-"""Bytes of memory, about: the key or its digest, the offset, and their place in a dict."""
+"""Approximate memory per key: the key or its digest, the offset, and their dict entry."""
 
 
 class KeyMap:
     """The latest offset of each key. Keys longer than 40 bytes are stored as a 41-byte BLAKE2b digest."""
 
     def __init__(self, maximum: int) -> None:
-        """`maximum` is the number of keys to hold, which may be exceeded by a few thousand."""
-        self._last: dict[bytes, int] = {}
-        self._maximum = maximum
+        """Creates an empty map. `maximum` is the number of keys to hold, which may be exceeded by a few thousand."""
+        self._latest_offsets: dict[bytes, int] = {}
+        self._max_keys = maximum
         self.left_some = False
-        """Records were passed over that may have any key: tombstones and markers behind them stay."""
+        """True if records were skipped. They may have any key, so later tombstones and markers must be kept."""
 
     def __len__(self) -> int:
-        return len(self._last)
+        return len(self._latest_offsets)
 
     def has_room_for(self, header: BatchHeader) -> bool:
         """Returns whether a batch fits. The first batch always does, although its last keys may be skipped."""
-        return not self._last or len(self._last) + header.record_count <= self._maximum
+        return not self._latest_offsets or len(self._latest_offsets) + header.record_count <= self._max_keys
 
     def observe(self, content: Buffer, header: BatchHeader) -> None:
         """Adds a batch's keys. Its offsets must follow all earlier ones. Raises `ProtocolError`."""
-        last, base = self._last, header.base_offset
-        for some in keyed_records(bytes(content), header.record_count):
-            if len(last) > self._maximum:
+        latest_offsets = self._latest_offsets
+        base = header.base_offset
+        for chunk in keyed_records(bytes(content), header.record_count):
+            if len(latest_offsets) > self._max_keys:
                 self.left_some = True
                 return
-            for key, offset in zip(some.keys, some.offsets, strict=True):
+            for key, offset in zip(chunk.keys, chunk.offsets, strict=True):
                 if key is not None:
-                    last[key if len(key) <= _LONGEST_KEPT else _digest(key)] = base + offset
+                    latest_offsets[key if len(key) <= _MAX_RAW_KEY_BYTES else _digest(key)] = base + offset
 
     def newest_of(self, keys: Iterable[bytes | None], offsets: Iterable[int], base: int) -> list[int]:
         """Returns the zero-based indices of the records that are the latest of their key."""
-        find = self._last.get
+        find = self._latest_offsets.get
         return [
-            at
-            for at, (key, offset) in enumerate(zip(keys, offsets, strict=True))
-            if key is not None and find(key if len(key) <= _LONGEST_KEPT else _digest(key), -1) <= base + offset
+            index
+            for index, (key, offset) in enumerate(zip(keys, offsets, strict=True))
+            if key is not None and find(key if len(key) <= _MAX_RAW_KEY_BYTES else _digest(key), -1) <= base + offset
         ]
 
 
 def _digest(key: bytes) -> bytes:
-    return blake2b(key, digest_size=_DIGEST).digest()
+    return blake2b(key, digest_size=_DIGEST_BYTES).digest()
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,28 +100,29 @@ class Rules:
 
     newest: KeyMap
     until: int
-    """Exclusive: what lies behind is not compacted."""
+    """End offset of the range to compact, exclusive."""
     now_ms: int
     delete_retention_ms: int
     dated_from: int
-    """Horizons that are noted below were noted by these rules; others are not believed."""
+    """Offset below which stored delete horizons are trusted, because these rules assigned them."""
     dated_until: int
-    """Tombstones below get a horizon, and go when it is past."""
+    """Offset below which tombstones get a delete horizon, and are removed once it has passed."""
     last_of_producers: Container[int]
     """Last offsets of the batches with producers' newest sequence numbers."""
     epochs_without_batches: Mapping[int, int]
-    """Newest epochs, by producer id, of producers that only a marker is known of."""
+    """Latest epochs, by producer ID, of the producers that have a marker but no later batch."""
     stable_end: int
     """The last stable offset."""
     awaited_from: int = INT64_MAX
     """Tombstones from this offset on stay, because a group that the topic waits for has not read them."""
     tally: TombstoneTally = field(default_factory=TombstoneTally)
     keeps_markers: bool = False
-    """True on the disk of a tiered log: a new replica needs the ends of the transactions that the tier has."""
+    """True for a tiered log's local segments, because a new replica needs the markers of tiered transactions."""
 
     def mark_waiting(self, header: BatchHeader) -> None:
         """Records a batch whose tombstones are retained."""
-        waiting, horizon = self.tally.waiting, self.horizon_of(header) or self.new_horizon
+        waiting = self.tally.waiting
+        horizon = self.horizon_of(header) or self.new_horizon
         if header.last_offset >= self.dated_until:
             waiting.first_undated = min(waiting.first_undated, header.last_offset)
         elif horizon >= self.now_ms and not self.newest.left_some:
@@ -141,7 +143,7 @@ class Rules:
 
 
 EpochsWithin = Callable[[int, int], Iterable[tuple[int, int]]]
-"""(leader epoch, first offset) of those that wrote the offsets from one up to another: `LeaderEpochs.within`."""
+"""Returns the (leader epoch, first offset) pairs of an offset range, like `LeaderEpochs.within`."""
 
 
 class Compactor:
@@ -150,14 +152,18 @@ class Compactor:
     def __init__(
         self, rules: Rules, start: int, epochs: EpochsWithin, aborted: AbortedBatches, unfinished: set[int]
     ) -> None:
-        """`aborted` has the run's aborted transactions. `unfinished` has the IDs of producers with a retained batch
-        before the run whose marker comes later, and is updated for the next run."""
+        """Starts a run at offset `start`.
+
+        `aborted` has the run's aborted transactions. `unfinished` has the IDs of producers with a retained batch before
+        the run whose marker comes later, and is updated for the next run.
+        """
         self._rules = rules
         self._epochs = epochs
         self._aborted = aborted
         self._unfinished = unfinished
-        self._due = self._end = start
-        """Offsets in between, if any, get an empty batch of leader epoch `_epoch`."""
+        self._empty_start = start
+        self._empty_end = start
+        """The pending range of removed offsets, which becomes one empty batch with leader epoch `_epoch`."""
         self._epoch = -1
         self.changed = False
         self.forgettable: list[TransactionIndexEntry] = []
@@ -176,72 +182,84 @@ class Compactor:
         )
 
     def take(self, batch: memoryview, header: BatchHeader, compacted: Buffer | None) -> Iterator[Buffer]:
-        """Returns the bytes to write now. `compacted` is the batch itself if its records were not inspected."""
-        yield from self._leave_gap(header)
-        is_old = header.last_offset < self._rules.until
+        """Consumes the next batch, and yields the output that is ready to be written.
+
+        `compacted` is the batch itself if its records were not inspected.
+        """
+        yield from self._fill_gap(header)
+
+        is_cleanable = header.last_offset < self._rules.until
         if header.is_control:
-            compacted = self._marker(batch, header)
-        elif is_old and header.record_count and self._aborted.transaction_of(header) is not None:
+            compacted = self._compact_marker(batch, header)
+        elif is_cleanable and header.record_count and self._aborted.transaction_of(header) is not None:
             compacted = _without_records(header) if self._keeps_sequence(header) else None
         self.changed |= compacted is not batch
-        if is_old and not header.record_count and not header.is_control and not self._keeps_sequence(header):
+
+        if is_cleanable and not header.record_count and not header.is_control and not self._keeps_sequence(header):
             compacted = None
         if compacted is None:
-            yield from self._leave_empty(header.base_offset, header.next_offset, header.partition_leader_epoch)
+            yield from self._extend_empty(header.base_offset, header.next_offset, header.partition_leader_epoch)
             return
+
         if header.is_transactional and not header.is_control and (compacted is batch or len(compacted) > HEADER_SIZE):
             self._unfinished.add(header.producer_id)
         yield from self.finish()
-        self._due = self._end = header.next_offset
+        self._empty_start = header.next_offset
+        self._empty_end = self._empty_start
         yield compacted
 
-    def _marker(self, batch: memoryview, header: BatchHeader) -> Buffer | None:
+    def _compact_marker(self, batch: memoryview, header: BatchHeader) -> Buffer | None:
         """Returns the control batch to keep, or None if it is removed."""
         rules = self._rules
         has_batches = header.producer_id in self._unfinished
         self._unfinished.discard(header.producer_id)
         if has_batches or rules.keeps_markers or header.producer_id < 0 or not rules.may_expire(header):
             return batch
+
         horizon = rules.horizon_of(header)
         if horizon is None:
             return _with_horizon(batch, header, rules.new_horizon)
         if horizon >= rules.now_ms:
             return batch
+
         transaction = self._aborted.transaction_of(header)
         if transaction is not None:
             self.forgettable.append(transaction)
             return batch
+
         has_newest_epoch = rules.epochs_without_batches.get(header.producer_id) == header.producer_epoch
         if has_newest_epoch or header.next_offset == rules.stable_end:
             return batch
+
         marker = read_marker(batch, 0, header)
         if marker is not None and not marker.commit:
             self.abort_markers_gone.append(header.base_offset)
         return None
 
-    def leaves_some(self) -> None:
+    def mark_skipped(self) -> None:
         """Records that a batch is kept unread. It may contain any key, so later tombstones must be kept."""
         self._rules.newest.left_some = True
 
     def finish(self) -> Iterator[Buffer]:
-        if self._due < self._end:
-            yield empty_batch(self._due, self._end, self._epoch)
-            self._due = self._end
+        if self._empty_start < self._empty_end:
+            yield empty_batch(self._empty_start, self._empty_end, self._epoch)
+            self._empty_start = self._empty_end
 
-    def _leave_gap(self, header: BatchHeader) -> Iterator[Buffer]:
+    def _fill_gap(self, header: BatchHeader) -> Iterator[Buffer]:
         """Fills the gap before a batch with empty batches. Kafka's compaction leaves such gaps."""
         end = header.base_offset
-        if self._end < end:
-            found = list(self._epochs(self._end, end)) or [(header.partition_leader_epoch, self._end)]
-            for (epoch, _), upto in zip(found, [*(first for _, first in found[1:]), end], strict=True):
-                yield from self._leave_empty(self._end, upto, epoch)
+        if self._empty_end < end:
+            epochs = list(self._epochs(self._empty_end, end)) or [(header.partition_leader_epoch, self._empty_end)]
+            for (epoch, _), epoch_end in zip(epochs, [*(first for _, first in epochs[1:]), end], strict=True):
+                yield from self._extend_empty(self._empty_end, epoch_end, epoch)
 
-    def _leave_empty(self, start: int, end: int, epoch: int) -> Iterator[Buffer]:
+    def _extend_empty(self, start: int, end: int, epoch: int) -> Iterator[Buffer]:
         """Extends the pending empty batch, or starts a new one if the leader epoch changes."""
         if epoch != self._epoch:
             yield from self.finish()
-        assert start == self._end, "batches follow each other"
-        self._end, self._epoch = end, epoch
+        assert start == self._empty_end, "batches follow each other"
+        self._empty_end = end
+        self._epoch = epoch
 
     def _keeps_sequence(self, header: BatchHeader) -> bool:
         return header.producer_id >= 0 and header.last_offset in self._rules.last_of_producers
@@ -252,45 +270,57 @@ class Compactor:
         `content` is the decompressed records. Raises `ProtocolError`.
         """
         rules = self._rules
-        recorded = header.base_timestamp if header.has_delete_horizon else None
-        horizon, may_go = rules.horizon_of(header), rules.may_expire(header)
-        past = may_go and horizon is not None and horizon < rules.now_ms
-        past = past and header.last_offset < rules.awaited_from
+        stored_horizon = header.base_timestamp if header.has_delete_horizon else None
+        horizon = rules.horizon_of(header)
+        may_expire = rules.may_expire(header)
+        is_expired = may_expire and horizon is not None and horizon < rules.now_ms
+        is_expired = is_expired and header.last_offset < rules.awaited_from
+
         records = bytes(content)
-        left: list[bytes] = []
-        count, first, newest, has_tombstones = 0, 0, -INT64_MAX, False
-        for some in keyed_records(records, header.record_count):
-            begins, times = some.begins, some.times
-            kept = rules.newest.newest_of(some.keys, some.offsets, header.base_offset)
-            if some.tombstones:
-                tombstones = set(some.tombstones)
-                if may_go and (deletions := tombstones.intersection(kept)):
-                    due_ms = rules.new_horizon if horizon is None else horizon
-                    last_offset = header.base_offset + some.offsets[max(deletions)]
-                    rules.tally.observe(TombstoneSpan(last_offset, due_ms - rules.delete_retention_ms, due_ms, past))
-                if past:
-                    kept = [at for at in kept if at not in tombstones]
+        retained: list[bytes] = []
+        count = 0
+        first = 0
+        newest = -INT64_MAX
+        has_tombstones = False
+
+        for chunk in keyed_records(records, header.record_count):
+            begins = chunk.begins
+            times = chunk.times
+            kept = rules.newest.newest_of(chunk.keys, chunk.offsets, header.base_offset)
+            if chunk.tombstones:
+                tombstones = set(chunk.tombstones)
+                if may_expire and (deletions := tombstones.intersection(kept)):
+                    horizon_ms = rules.new_horizon if horizon is None else horizon
+                    last_offset = header.base_offset + chunk.offsets[max(deletions)]
+                    dated_ms = horizon_ms - rules.delete_retention_ms
+                    rules.tally.observe(TombstoneSpan(last_offset, dated_ms, horizon_ms, is_expired))
+                if is_expired:
+                    kept = [index for index in kept if index not in tombstones]
                 else:
                     has_tombstones = has_tombstones or not tombstones.isdisjoint(kept)
+
             if len(kept) == len(times):
-                left.append(records[begins[0] : begins[-1]])
+                retained.append(records[begins[0] : begins[-1]])
             elif kept:
-                left += [records[begins[at] : begins[at + 1]] for at in kept]
-                times = [times[at] for at in kept]
+                retained += [records[begins[index] : begins[index + 1]] for index in kept]
+                times = [times[index] for index in kept]
             else:
                 continue
+
             first = first if count else times[0]
             count += len(kept)
             newest = max(newest, max(times))
+
         if has_tombstones:
             rules.mark_waiting(header)
-        if horizon is None and has_tombstones and may_go:
+        if horizon is None and has_tombstones and may_expire:
             horizon = rules.new_horizon
-        elif count == header.record_count and horizon == recorded:
+        elif count == header.record_count and horizon == stored_horizon:
             return batch
+
         if not count:
             return _without_records(header) if self._keeps_sequence(header) else None
-        return rebuilt_batch(header, b"".join(left), count, horizon, first, newest)
+        return rebuilt_batch(header, b"".join(retained), count, horizon, first, newest)
 
 
 def rebuilt_batch(
@@ -303,9 +333,11 @@ def rebuilt_batch(
         base = horizon
     elif header.has_delete_horizon:
         base += first
+
     content: Buffer = records
     if base != header.base_timestamp:
         content = with_times_from(records, count, header.base_timestamp - base)
+
     largest = max(min(header.base_timestamp + newest, INT64_MAX), NO_TIMESTAMP)
     return pack_batch(
         compress(codec, content),
@@ -325,7 +357,7 @@ def rebuilt_batch(
 def _with_horizon(batch: memoryview, header: BatchHeader, horizon: int) -> bytearray:
     """Returns the marker with a delete horizon. Raises `ProtocolError`."""
     content = bytes(content_of(batch, 0, header))
-    times = [time for some in keyed_records(content, header.record_count) for time in some.times] or [0]
+    times = [time for chunk in keyed_records(content, header.record_count) for time in chunk.times] or [0]
     return rebuilt_batch(header, content, header.record_count, horizon, times[0], max(times))
 
 

@@ -34,7 +34,7 @@ class RetentionLimits:
     tiered_until: Callable[[Log], int]
     """Returns the end of the records that the cloud tier has too. Local retention deletes only these."""
     unwritten: Callable[[Log], int | None]
-    """Returns the first offset that the topic's table lacks; None without a table. Retention waits a day for it."""
+    """Returns the first offset not yet in the topic's Iceberg table, if it has one. Retention waits a day for it."""
 
 
 class LogRetention:
@@ -45,8 +45,11 @@ class LogRetention:
         tier_idle_ms: int,
         limits: RetentionLimits,
     ) -> None:
-        """`remove_later` runs work after a delay in ms, or immediately if disk space is low. See `StorageSettings` for
-        `tier_idle_ms`."""
+        """Creates the retention policy for all of a broker's logs.
+
+        `remove_later` runs work after a delay in ms, or immediately if disk space is low. See `StorageSettings` for
+        `tier_idle_ms`.
+        """
         self._files = files
         self._remove_later = remove_later
         self._tier_idle_ms = tier_idle_ms
@@ -70,39 +73,43 @@ class LogRetention:
             log.producers.expire(now_ms, self._limits.producer_expiration_ms())
         if log.failed is not None:
             return
+
         # Batches in memory belong to the newest segment, whose age and size depend on them.
-        _try(log, log.flusher.write_buffered)
+        _run_logging_errors(log, log.flusher.write_buffered)
         if log.config.remote_storage_enable:
             await self._retain_locally(log, now_ms)
             if not log.config.remote_log_copy_disable:
                 return  # records stay until they are in the tier
+
         await self.drop_below_start(log)  # needs no high watermark: the metadata log has none here
         if not log.config.deletes or log.closed:
             return
-        count = self._expired(log, now_ms, self._limits.high_watermark_of(log))
+        count = self._count_expired(log, now_ms, self._limits.high_watermark_of(log))
         if count:
             await self._drop(log, count)
 
     async def drop_below_start(self, log: Log) -> None:
         """Deletes the segments below the log start offset, regardless of `cleanup.policy`."""
-        gone = _below_start(log)
-        if gone == len(log.segments):
-            _try(log, log.write_pending)  # records in memory belong to the newest segment
-            gone = _below_start(log)
-        if gone and log.failed is None and not log.closed:
-            await self._drop(log, gone)
+        count = _count_below_start(log)
+        if count == len(log.segments):
+            _run_logging_errors(log, log.write_pending)  # records in memory belong to the newest segment
+            count = _count_below_start(log)
+        if count and log.failed is None and not log.closed:
+            await self._drop(log, count)
 
     async def _retain_locally(self, log: Log, now_ms: int) -> None:
         """Removes local segments that are also in the cloud tier, or that are below the log start offset."""
         await self.drop_below_start(log)
         if log.closed:
             return
-        keep_ms = log.config.local_ms
-        if 0 <= keep_ms < now_ms - log.segments.active.newest_ms and not log.config.diskless_enable:
-            _try(log, log.roll)  # only closed segments are uploaded, and deleted then
+
+        retention_ms = log.config.local_ms
+        if 0 <= retention_ms < now_ms - log.segments.active.newest_ms and not log.config.diskless_enable:
+            _run_logging_errors(log, log.roll)  # only closed segments are uploaded, and deleted then
+
         until = min(self._limits.high_watermark_of(log), self._limits.tiered_until(log))
         idle_ms = self._tier_idle_ms
-        count = self._expired(log, now_ms, until, local=True)
+        count = self._count_expired(log, now_ms, until, local=True)
         if now_ms:
             key = (log.topic_id, log.partition)
             idle = self._idle.count(key, log.segments.all, until=until, idle_ms=idle_ms, now_ms=now_ms)
@@ -110,7 +117,7 @@ class LogRetention:
         if count:
             await self._drop(log, count, tiered=True)
 
-    def _expired(self, log: Log, now_ms: int, until: int, *, local: bool = False) -> int:
+    def _count_expired(self, log: Log, now_ms: int, until: int, *, local: bool = False) -> int:
         """Returns the number of segments that may be deleted, none of which ends after `until`."""
         config = log.config
         count = expired(
@@ -123,51 +130,54 @@ class LogRetention:
             lacking=None if local else self._limits.unwritten(log),
             wait=None if local else wait_of(log),
         )
+
         if log.tail.unwritten_bytes:  # the newest segment's age does not include these records yet
             count = min(count, len(log.segments) - 1)
         return 0 if count == 1 and log.segments.active.is_empty and len(log.segments) == 1 else count
 
     async def _drop(self, log: Log, count: int, *, tiered: bool = False) -> None:
         try:
-            taken = await log.start.drop_segments(count, tiered=tiered)
+            removed = await log.start.drop_segments(count, tiered=tiered)
         except (ApiError, OSError) as error:
             if not log.closed:  # or else it was deleted meanwhile
                 log_.error("%s: %s", log, error)
             return
-        if not taken:
+        if not removed:
             return
+
         if tiered:
             log_.info(
                 "%s: deleted %d uploaded segments from the disk; the local log starts at offset %d",
                 log,
-                len(taken),
+                len(removed),
                 log.local_start_offset,
             )
         else:
             log_.info(
                 "%s: %d segments deleted by retention; the log starts at offset %d",
                 log,
-                len(taken),
+                len(removed),
                 log.log_start_offset,
             )
-        self._remove_later(log.config.file_delete_delay_ms, lambda: self._remove_segments(taken))
 
-    def _remove_segments(self, taken: list[Segment]) -> None:
-        for segment in taken:
+        self._remove_later(log.config.file_delete_delay_ms, lambda: self._remove_segments(removed))
+
+    def _remove_segments(self, removed: list[Segment]) -> None:
+        for segment in removed:
             segment.file.close()
             path = f"{segment.file.path}.deleted"
             if self._files.exists(path):
                 self._files.remove(path)
 
 
-def _try(log: Log, work: Callable[[], None]) -> None:
+def _run_logging_errors(log: Log, work: Callable[[], None]) -> None:
     try:
         work()
     except (ApiError, OSError) as error:
         log_.error("%s: %s", log, error)
 
 
-def _below_start(log: Log) -> int:
+def _count_below_start(log: Log) -> int:
     """Returns the number of segments that end before the log's start."""
     active = log.segments.active
     if active.next_offset <= log.log_start_offset and not active.is_empty:
@@ -182,7 +192,7 @@ class IdleSegments:
     """
 
     def __init__(self) -> None:
-        self._seen: dict[Hashable, dict[int, tuple[int, int]]] = {}
+        self._read_stats: dict[Hashable, dict[int, tuple[int, int]]] = {}
         """Number of reads and the time of its last change, by log and base offset."""
 
     def count(self, log: Hashable, segments: Sequence[Segment], *, until: int, idle_ms: int, now_ms: int) -> int:
@@ -191,17 +201,19 @@ class IdleSegments:
         The last of `segments` is the active one. If `idle_ms` is -1, no segment is ever idle.
         """
         if idle_ms < 0:
-            self._seen.pop(log, None)
+            self._read_stats.pop(log, None)
             return 0
-        before = self._seen.get(log, {})
-        seen: dict[int, tuple[int, int]] = {}
+
+        before = self._read_stats.get(log, {})
+        stats: dict[int, tuple[int, int]] = {}
         for segment in segments[:-1]:
             reads, since_ms = before.get(segment.base_offset, (segment.reads, now_ms))
-            seen[segment.base_offset] = segment.reads, since_ms if reads == segment.reads else now_ms
-        self._seen[log] = seen
+            stats[segment.base_offset] = segment.reads, since_ms if reads == segment.reads else now_ms
+        self._read_stats[log] = stats
+
         count = 0
         for segment in segments[:-1]:
-            if segment.next_offset > until or now_ms - seen[segment.base_offset][1] < idle_ms:
+            if segment.next_offset > until or now_ms - stats[segment.base_offset][1] < idle_ms:
                 break
             count += 1
         return count
@@ -209,8 +221,8 @@ class IdleSegments:
     def keep(self, logs: Iterable[Hashable]) -> None:
         """Discards the state of all other logs."""
         kept = set(logs)
-        for gone in [log for log in self._seen if log not in kept]:
-            del self._seen[gone]
+        for deleted in [log for log in self._read_stats if log not in kept]:
+            del self._read_stats[deleted]
 
 
 WAITS_FOR_TABLE_MS: Final = 86_400_000
@@ -275,13 +287,14 @@ def expired(
     count = 0
     for segment in segments:
         age_ms = now_ms - segment.newest_ms
-        waits = lacking is not None and segment.next_offset > lacking
-        too_old = retention_ms >= 0 and age_ms > retention_ms + waits * WAITS_FOR_TABLE_MS
-        too_much = retention_bytes >= 0 and total - segment.size >= retention_bytes
-        too_much = too_much and not (waits and age_ms <= WAITS_FOR_TABLE_MS)
-        cut_off = segment.next_offset <= log_start_offset
+        awaits_table = lacking is not None and segment.next_offset > lacking
+        too_old = retention_ms >= 0 and age_ms > retention_ms + awaits_table * WAITS_FOR_TABLE_MS
+        too_large = retention_bytes >= 0 and total - segment.size >= retention_bytes
+        too_large = too_large and not (awaits_table and age_ms <= WAITS_FOR_TABLE_MS)
+        is_below_start = segment.next_offset <= log_start_offset
         is_awaited = wait is not None and segment.next_offset > wait.offset and total <= wait.max_bytes
-        if segment.next_offset > high_watermark or not (cut_off or ((too_old or too_much) and not is_awaited)):
+
+        if segment.next_offset > high_watermark or not (is_below_start or ((too_old or too_large) and not is_awaited)):
             break
         total -= segment.size
         count += 1

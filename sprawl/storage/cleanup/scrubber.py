@@ -24,14 +24,14 @@ from sprawl_protocol.errors import ApiError
 log_ = logging.getLogger("sprawl.storage.scrubber")
 
 _POLL_SECONDS: Final = 60.0
-_AT_ONCE: Final = 64
-"""Logs in one turn of the event loop, because each needs a look into the index: 2 ms."""
+_LOGS_PER_ITERATION: Final = 64
+"""Logs to check per event loop iteration. Each needs an index lookup, which totals 2 ms."""
 
 
 @dataclass(frozen=True, slots=True)
 class ScrubSettings:
     interval_ms: int
-    """-1 turns the scrubber off."""
+    """Interval between scrubs of a log; -1 disables the scrubber."""
     bytes_per_second: float
 
 
@@ -40,7 +40,7 @@ class Scrubber:
         self._settings = settings
         self._clock = clock
         self._logs = logs
-        self._pace = Pace(lambda: settings.bytes_per_second)
+        self._throttler = Pace(lambda: settings.bytes_per_second)
         self.bytes_read = 0
         self.found_damaged = 0
 
@@ -49,9 +49,10 @@ class Scrubber:
         interval_ms = self._settings.interval_ms
         if interval_ms < 0:
             await asyncio.Event().wait()
+
         while True:
             await sleep(min(_POLL_SECONDS, interval_ms / 1000))
-            async for log in cooperatively(self._logs(), _AT_ONCE):
+            async for log in cooperatively(self._logs(), _LOGS_PER_ITERATION):
                 if self._clock.wall_ms() - log.index.scrubbed_ms() >= interval_ms:
                     await self.scrub(log)
 
@@ -59,16 +60,17 @@ class Scrubber:
         """Checks all closed segments of a log."""
         if log.closed or log.failed is not None or log.damaged is not None:
             return
+
         try:
             for segment in log.segments.all[:-1]:
-                async for _ in batches(log, segment, self._pace):
+                async for _ in batches(log, segment, self._throttler):
                     pass
                 self.bytes_read += segment.size
             log.index.mark_scrubbed(self._clock.wall_ms())
         except ApiError as damage:
             self.found_damaged += 1
             log_.error("segment check: damage found: %s", damage.message)
-        except OSError as problem:
-            log_.error("segment check: %s cannot be read: %s", log, problem)
+        except OSError as error:
+            log_.error("segment check: %s cannot be read: %s", log, error)
         except (CutError, ValueError):
-            return  # compacted, cut or deleted meanwhile: the next time
+            return  # compacted, truncated or deleted meanwhile, so the next poll retries

@@ -21,11 +21,11 @@ from sprawl_protocol.batches import end_of_whole
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, read_header
 
-_STEP: Final = 32 * 1024
+_YIELD_COST: Final = 32 * 1024
 """Work after which other tasks run, as `cost_of` counts it."""
-_MIN_PAUSE: Final = 0.01
-_LONGEST_PAUSE: Final = 1.0
-"""Time after which the pace is read again, so that an operator can correct a much too slow one."""
+_MIN_SLEEP_SECONDS: Final = 0.01
+_MAX_SLEEP_SECONDS: Final = 1.0
+"""Time after which the limit is read again, so that an operator can correct one that is far too low."""
 
 
 class Pace:
@@ -33,15 +33,15 @@ class Pace:
 
     def __init__(self, bytes_per_second: Callable[[], float]) -> None:
         self._bytes_per_second = bytes_per_second
-        self._debt = 0.0
-        """Bytes that were taken too early."""
+        self._excess_bytes = 0.0
+        """Bytes processed ahead of the rate limit."""
 
     async def keep(self, size: int) -> None:
-        self._debt += size
-        while self._debt >= _MIN_PAUSE * (rate := self._bytes_per_second()):
-            pause = min(self._debt / rate, _LONGEST_PAUSE)
-            self._debt -= pause * rate
-            await sleep(pause)
+        self._excess_bytes += size
+        while self._excess_bytes >= _MIN_SLEEP_SECONDS * (rate := self._bytes_per_second()):
+            delay = min(self._excess_bytes / rate, _MAX_SLEEP_SECONDS)
+            self._excess_bytes -= delay * rate
+            await sleep(delay)
 
 
 async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple[memoryview, BatchHeader]]:
@@ -50,15 +50,19 @@ async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple
     Raises `ApiError` at any damage, after reporting it to the log. Raises `OSError`, `CutError` or `ValueError` if the
     segment has been removed.
     """
-    position, due, step = 0, segment.base_offset, 0
+    position = 0
+    expected_offset = segment.base_offset
+    cost = 0
     while position < segment.size:
         await log.volume.prefetch(segment.file, position, SCAN_CHUNK)
-        data, found = await log.reader.batches_at(segment, position, due)
-        for pos, header in found:
+        data, headers = await log.reader.batches_at(segment, position, expected_offset)
+        for pos, header in headers:
             yield data[pos : pos + header.size], header
-            position, due, step = position + header.size, header.next_offset, step + cost_of(header)
-            if step >= _STEP:
-                step = 0
+            position = position + header.size
+            expected_offset = header.next_offset
+            cost = cost + cost_of(header)
+            if cost >= _YIELD_COST:
+                cost = 0
                 await sleep(0)
         await pace.keep(len(data))
 
@@ -71,7 +75,7 @@ async def whole_batches(pieces: AsyncIterator[Buffer], in_thread: InThread) -> A
         end = await in_thread(partial(end_of_whole, data, 0))
         yield data[:end]
         if max(HEADER_SIZE, size_at(data, end)) <= len(data) - end:
-            read_header(data, end)  # names the damage, which further pieces cannot mend
+            read_header(data, end)  # raises for the corrupt header, which more data cannot fix
         rest = bytes(data[end:])
     if rest:
         raise ProtocolError("the segment ends within a batch")

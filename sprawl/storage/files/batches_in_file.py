@@ -9,7 +9,7 @@ from sprawl.base.runtime.real.files import read_part
 from sprawl_protocol.batches import in_a_row
 from sprawl_protocol.primitives import Buffer
 
-_AT_ONCE: Final = 4 * 1024 * 1024
+_CHUNK_BYTES: Final = 4 * 1024 * 1024
 
 
 class BatchesInFile(NamedTuple):
@@ -21,22 +21,28 @@ class BatchesInFile(NamedTuple):
     begin: int
     """Offset of the first record."""
     end: int
-    """Offset behind the last one."""
+    """Offset after the last record."""
     epoch: int
 
     def read(self) -> Iterator[Buffer]:
         """Yields a few megabytes at a time. It stops early if the file is damaged, or no longer has the batches."""
-        at, behind, due, room = self.position, self.position + self.size, self.begin, _AT_ONCE
-        while due < self.end:
+        position = self.position
+        end_position = self.position + self.size
+        next_offset = self.begin
+        read_size = _CHUNK_BYTES
+
+        while next_offset < self.end:
             try:
-                data = memoryview(read_part(self.path, at, min(room, behind - at)))
+                data = memoryview(read_part(self.path, position, min(read_size, end_position - position)))
             except OSError:
                 return
-            size, due = in_a_row(data, 0, len(data), due, self.epoch, self.end)
+
+            size, next_offset = in_a_row(data, 0, len(data), next_offset, self.epoch, self.end)
             if size:
                 yield data[:size]
-                at, room = at + size, _AT_ONCE
-            elif len(data) < room:
+                position = position + size
+                read_size = _CHUNK_BYTES
+            elif len(data) < read_size:
                 return
             else:
-                room *= 2  # for a large batch
+                read_size *= 2  # for a large batch

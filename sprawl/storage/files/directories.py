@@ -23,8 +23,8 @@ log = logging.getLogger("sprawl.storage.directories")
 METADATA_FILE: Final = "partition.metadata"
 DELETED: Final = "-delete"
 STRAY: Final = "-stray"
-_LONGEST_PREFIX: Final = 200
-"""Part of the topic's name that a renamed directory keeps. File systems allow 255 bytes, and a topic may have 249."""
+_MAX_PREFIX_LENGTH: Final = 200
+"""Characters of the topic name in a renamed directory. File systems allow 255 bytes, and a topic may have 249."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,15 +62,17 @@ def claim(files: FileSystem, path: str, topic_id: UUID) -> None:
     owner = read_metadata(files, path)
     if owner == topic_id:
         return
+
     if owner is not None:
-        aside = set_aside(files, path, owner, STRAY)
-        log.warning("%s belongs to a deleted topic of the same name; renamed to %s", path, aside)
+        new_path = set_aside(files, path, owner, STRAY)
+        log.warning("%s belongs to a deleted topic of the same name; renamed to %s", path, new_path)
+
     files.make_dirs(path)
     files.sync_dir(posixpath.dirname(path))
     write_metadata(files, path, topic_id)
 
 
-def set_aside(files: FileSystem, path: str, topic_id: UUID, ending: str) -> str:
+def set_aside(files: FileSystem, path: str, topic_id: UUID, suffix: str) -> str:
     """Durably renames a directory to a unique name, and returns that name.
 
     It must be unique because a replica may be added and removed again before its old directory is deleted. It keeps the
@@ -78,16 +80,17 @@ def set_aside(files: FileSystem, path: str, topic_id: UUID, ending: str) -> str:
     """
     parent, own_name = posixpath.split(path)
     topic, dash, number = own_name.rpartition("-")
-    name = posixpath.join(parent, f"{topic[:_LONGEST_PREFIX]}{dash}{number}.{text_of(topic_id)}")
-    names = itertools.chain([name + ending], (f"{name}.{count}{ending}" for count in itertools.count(1)))
-    aside = next(candidate for candidate in names if not files.exists(candidate))
-    files.rename(path, aside)
+    name = posixpath.join(parent, f"{topic[:_MAX_PREFIX_LENGTH]}{dash}{number}.{text_of(topic_id)}")
+    names = itertools.chain([name + suffix], (f"{name}.{count}{suffix}" for count in itertools.count(1)))
+    new_path = next(candidate for candidate in names if not files.exists(candidate))
+
+    files.rename(path, new_path)
     files.sync_dir(posixpath.dirname(path))
-    return aside
+    return new_path
 
 
 def partition_directories(files: FileSystem, root: str) -> list[PartitionDirectory]:
-    found = []
+    directories = []
     for name in files.list(root):
         topic, dash, number = name.rpartition("-")
         if not dash or not topic or not number.isdigit():
@@ -95,5 +98,5 @@ def partition_directories(files: FileSystem, root: str) -> list[PartitionDirecto
         path = f"{root}/{name}"
         topic_id = read_metadata(files, path)
         if topic_id is not None:
-            found.append(PartitionDirectory(topic_id, topic, int(number), path))
-    return found
+            directories.append(PartitionDirectory(topic_id, topic, int(number), path))
+    return directories

@@ -18,8 +18,8 @@ from sprawl.base.runtime.durations import moment_text
 log = logging.getLogger("sprawl.storage.directory_stamps")
 
 STAMPS_FILE: Final = "stamps"
-_REMEMBERED_RUNS: Final = 32
-_REMEMBERED_DIRECTORIES: Final = 256
+_MAX_RUNS: Final = 32
+_MAX_DIRECTORIES: Final = 256
 _RUNS_SKIPPED: Final = 1_000_000
 _CHECKSUM_DIGITS: Final = 8
 
@@ -35,30 +35,35 @@ class _StampsFile(msgspec.Struct, frozen=True):
 
 
 def _read(runtime: Runtime, path: str) -> _StampsFile:
-    """Raises `OSError`."""
+    """Reads the stamps file. A missing or corrupt file yields an empty history. Raises `OSError`."""
     if not runtime.files.exists(path):
         return _StampsFile()
+
     raw = runtime.files.read_bytes(path)
     body = raw[_CHECKSUM_DIGITS:]
     if body and raw[:_CHECKSUM_DIGITS] == b"%08x" % crc32c(body):
         return msgspec.json.decode(body, type=_StampsFile)
+
     log.error("%s is damaged, so this start cannot detect whether the directory is an old copy. Check the disk", path)
-    return _without_past(runtime, DirectoryPast())
+    return _without_history(runtime, DirectoryPast())
 
 
-def _without_past(runtime: Runtime, past: DirectoryPast) -> _StampsFile:
+def _without_history(runtime: Runtime, past: DirectoryPast) -> _StampsFile:
     return _StampsFile(DirectoryPast(first_run=max(past.next_run + _RUNS_SKIPPED, runtime.clock.wall_ms())))
 
 
 def forget_stamps(runtime: Runtime, directory: str) -> None:
     """Declares a stopped directory current, regardless of what its witnesses have recorded. Raises `OSError`."""
     path = f"{directory}/{STAMPS_FILE}"
-    runtime.files.write_atomic(path, _without_past(runtime, _read(runtime, path).past).pack())
+    runtime.files.write_atomic(path, _without_history(runtime, _read(runtime, path).past).pack())
 
 
 class DirectoryStamps:
     def __init__(self, runtime: Runtime, directory: str, directory_id: str, on_stale: Callable[[str], None]) -> None:
-        """`on_stale` receives the evidence that the directory is a stale copy. Raises `OSError`."""
+        """Loads the stored stamps.
+
+        `on_stale` receives the evidence that the directory is a stale copy. Raises `OSError`.
+        """
         self._runtime = runtime
         self._path = f"{directory}/{STAMPS_FILE}"
         self.directory_id = directory_id
@@ -67,13 +72,13 @@ class DirectoryStamps:
         self.witnessed = dict(self._stored.witnessed)
         """The newest stamps of other nodes, by directory id."""
         self.running_at = self._stored.running_at
-        """The node's address; None after an orderly stop. Until the listeners are open, that of the last run."""
+        """The broker's address, or None after a clean shutdown. It is the previous run's until the listeners open."""
         self.progress: Callable[[], object] = tuple
         """Returns a value that changes when the directory gets records or metadata."""
         self.newest: DirectoryStamp | None = None
-        """The stamp that witnesses may see. None until this run has stored one."""
+        """The latest stamp that may be sent to other brokers, or None until this run has stored one."""
         self._stamped_progress: object = None
-        self._storing: asyncio.Task[None] | None = None
+        self._store_task: asyncio.Task[None] | None = None
         self._is_failing = False
 
     @property
@@ -95,9 +100,10 @@ class DirectoryStamps:
         known = self.witnessed.pop(shown.directory_id, None)
         if shown.past.stamps and (known is None or shown.past.has(known)):
             known = shown.past.stamps[-1]
+
         if known is not None:
             self.witnessed[shown.directory_id] = known
-        if len(self.witnessed) > _REMEMBERED_DIRECTORIES:
+        if len(self.witnessed) > _MAX_DIRECTORIES:
             del self.witnessed[next(iter(self.witnessed))]
         return known
 
@@ -109,11 +115,12 @@ class DirectoryStamps:
         await self._until_idle()
         progress = self.progress()
         stamp = self.newest if self.newest is not None and progress == self._stamped_progress else self._next_stamp()
-        stamps = (*(own for own in self.past.stamps if own.run < stamp.run), stamp)[-_REMEMBERED_RUNS:]
+        stamps = (*(own for own in self.past.stamps if own.run < stamp.run), stamp)[-_MAX_RUNS:]
         wanted = _StampsFile(DirectoryPast(stamps, stamps[0].run), dict(self.witnessed), self.running_at)
+
         if wanted != self._stored:
-            self._storing = asyncio.create_task(self._store(wanted, progress), name="store the directory's stamp")
-            await asyncio.shield(self._storing)  # or an older write could overtake the next one
+            self._store_task = asyncio.create_task(self._store(wanted, progress), name="store the directory's stamp")
+            await asyncio.shield(self._store_task)  # or an older write could overtake the next one
 
     async def close(self) -> None:
         await self._until_idle()
@@ -122,27 +129,29 @@ class DirectoryStamps:
             await self.advance()
 
     def _next_stamp(self) -> DirectoryStamp:
-        now_ms, last = self._runtime.clock.wall_ms(), self.newest
+        now_ms = self._runtime.clock.wall_ms()
+        last = self.newest
         if last is None:
             return DirectoryStamp(self.past.next_run, self._runtime.token_bytes(8).hex(), 1, now_ms)
         return DirectoryStamp(last.run, last.token, last.tick + 1, now_ms)
 
     async def _until_idle(self) -> None:
-        while self._storing is not None and not self._storing.done():
-            await asyncio.wait({self._storing})
+        while self._store_task is not None and not self._store_task.done():
+            await asyncio.wait({self._store_task})
 
     async def _store(self, wanted: _StampsFile, progress: object) -> None:
         try:
             await self._runtime.in_disk_thread(partial(self._runtime.files.write_atomic, self._path, wanted.pack()))
-        except OSError as problem:
+        except OSError as error:
             log.log(
                 logging.DEBUG if self._is_failing else logging.WARNING,
                 "cannot write %s, retrying: %s",
                 self._path,
-                problem,
+                error,
             )
             self._is_failing = True
             return
+
         self._is_failing = False
         self._stored = wanted
         self._stamped_progress = progress

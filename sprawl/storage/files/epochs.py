@@ -34,10 +34,12 @@ class LeaderEpochs:
         """
         if self._entries and self._entries[-1][0] == epoch:  # as for nearly every batch
             return False
+
         while self._entries and self._entries[-1][0] > epoch and self._entries[-1][1] >= start_offset:
             self._entries.pop()
         if epoch <= self.latest:
             return False
+
         while self._entries and self._entries[-1][1] >= start_offset:
             self._entries.pop()
         self._entries.append((epoch, start_offset))
@@ -49,6 +51,7 @@ class LeaderEpochs:
             for epoch, start in entries:
                 self.assign(epoch, start)
             return
+
         epoch, start = self._entries[0]
         earlier = [entry for entry in entries if entry[1] < start]
         if earlier and earlier[-1][0] == epoch:
@@ -59,8 +62,8 @@ class LeaderEpochs:
         """Returns the epoch that wrote `offset`, or -1 if it is unknown."""
         if self._entries and offset >= self._entries[-1][1]:
             return self._entries[-1][0]
-        at = bisect_right(self._entries, offset, key=lambda entry: entry[1]) - 1
-        return self._entries[at][0] if at >= 0 else -1
+        index = bisect_right(self._entries, offset, key=lambda entry: entry[1]) - 1
+        return self._entries[index][0] if index >= 0 else -1
 
     def end_offset_for(self, epoch: int, log_end_offset: int) -> tuple[int, int]:
         """Returns the largest epoch not above `epoch` and its end offset, or (-1, -1) if there is none."""
@@ -68,13 +71,14 @@ class LeaderEpochs:
             return -1, -1
         if epoch == self._entries[-1][0]:  # followers ask for this thousands of times a second
             return epoch, log_end_offset
-        at = bisect_right(self._entries, epoch, key=lambda entry: entry[0]) - 1
+
+        index = bisect_right(self._entries, epoch, key=lambda entry: entry[0]) - 1
         if epoch > self.latest:
             return -1, -1
-        if at < 0:
+        if index < 0:
             return epoch, self._entries[0][1]
-        end = self._entries[at + 1][1] if at + 1 < len(self._entries) else log_end_offset
-        return self._entries[at][0], end
+        end = self._entries[index + 1][1] if index + 1 < len(self._entries) else log_end_offset
+        return self._entries[index][0], end
 
     def before(self, offset: int) -> tuple[tuple[int, int], ...]:
         """Returns the entries of the epochs that started below `offset`."""
@@ -82,8 +86,8 @@ class LeaderEpochs:
 
     def within(self, start: int, end: int) -> tuple[tuple[int, int], ...]:
         """Returns the entries of the epochs with offsets from `start` up to `end`, the first one clipped to `start`."""
-        at = max(bisect_right(self._entries, start, key=lambda entry: entry[1]) - 1, 0)
-        return tuple((epoch, max(first, start)) for epoch, first in self._entries[at:] if first < end)
+        index = max(bisect_right(self._entries, start, key=lambda entry: entry[1]) - 1, 0)
+        return tuple((epoch, max(first, start)) for epoch, first in self._entries[index:] if first < end)
 
     def truncate_end(self, offset: int) -> None:
         """Removes the epochs that started at or after `offset`."""
@@ -92,6 +96,6 @@ class LeaderEpochs:
 
     def truncate_start(self, offset: int) -> None:
         """Removes the epochs before the new log start `offset`, and clips the one that contains it."""
-        at = bisect_right(self._entries, offset, key=lambda entry: entry[1]) - 1
-        if at >= 0:
-            self._entries[: at + 1] = [(self._entries[at][0], offset)]
+        index = bisect_right(self._entries, offset, key=lambda entry: entry[1]) - 1
+        if index >= 0:
+            self._entries[: index + 1] = [(self._entries[index][0], offset)]

@@ -41,17 +41,17 @@ from sprawl.storage.files.transactions import TransactionIndexEntry
 log_ = logging.getLogger("sprawl.storage.index")
 
 _LONG: Final = struct.Struct(">Q")
-_TWO: Final = struct.Struct(">QQ")
-_THREE: Final = struct.Struct(">QQQ")
+_TWO_LONGS: Final = struct.Struct(">QQ")
+_THREE_LONGS: Final = struct.Struct(">QQQ")
 _ENTRY: Final = struct.Struct(">Qq")
 _SEGMENT: Final = struct.Struct(">QQqq")
 _ABORTED: Final = struct.Struct(">qqq")
 _TOMBSTONES: Final = struct.Struct(">qqq?")
-_LIMIT: Final = 1 << 63
-_WRITTEN: Final = b"q" + _LONG.pack(_LIMIT - 1)
-"""Key of the written checkpoint. `forget_behind` deletes it, also that of releases that do not know it."""
+_KEY_LIMIT: Final = 1 << 63
+_WRITTEN_KEY: Final = b"q" + _LONG.pack(_KEY_LIMIT - 1)
+"""Key of the written checkpoint. It is in a range that `truncate_from` deletes, even in releases that predate it."""
 _SPARSE_BYTES: Final = 1 << 20
-"""Distance of positions while the store is behind."""
+"""Distance between indexed positions while the store is lagging."""
 
 Change = tuple[bytes, bytes | None]
 
@@ -101,7 +101,7 @@ class IndexStore:
         open_store: Callable[[], KeyValueStore],
         in_thread: Callable[[Callable[[], None]], Coroutine[Any, Any, None]],
     ) -> None:
-        """Raises `OSError`."""
+        """Opens the store. Raises `OSError`."""
         self._open = open_store
         self._in_thread = in_thread
         self._store = open_store()
@@ -110,7 +110,7 @@ class IndexStore:
         self.is_behind = False
         """True if writes piled up in memory at the latest write, because the disk is slow."""
         self.openings = 1
-        """The last changes of a store that broke may be missing once it is open again."""
+        """How often the store has been opened. Reopening a broken store may lose its latest changes."""
 
     @property
     def busy(self) -> bool:
@@ -125,7 +125,7 @@ class IndexStore:
             self._store.write(changes)
             self.is_behind = self._store.is_behind
         except OSError as error:
-            self._observe(error)
+            self._mark_broken(error)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         return self._store.scan(start, end)
@@ -137,7 +137,7 @@ class IndexStore:
         try:
             self._store.delete_range(start, end)
         except OSError as error:
-            self._observe(error)
+            self._mark_broken(error)
 
     async def flush(self) -> None:
         """Makes all earlier writes durable, unless the store is `broken` afterward.
@@ -159,10 +159,10 @@ class IndexStore:
         try:
             self._store.flush()
         except OSError as error:
-            self._observe(error)
+            self._mark_broken(error)
 
     def reopen(self) -> None:
-        """Raises `OSError`."""
+        """Closes and reopens a broken store. Raises `OSError`."""
         self._close()
         self._store = self._open()
         self.broken = None
@@ -181,7 +181,7 @@ class IndexStore:
         except OSError as error:
             log_.warning("log index: cannot write the last changes, so the next start takes longer: %s", error)
 
-    def _observe(self, error: OSError) -> None:
+    def _mark_broken(self, error: OSError) -> None:
         if self.broken is None:
             log_.error("log index: write failed, so lookups take longer until it is reopened: %s", error)
         self.broken = str(error)
@@ -193,14 +193,14 @@ class LogIndex:
     def __init__(self, store: IndexStore, id_: bytes) -> None:
         self._store = store
         self._id = id_
-        self._written: tuple[int, Checkpoint] | None = None
-        """The last checkpoint, and in which opening of the store it was written."""
-        self._complete_in = store.openings
-        """Opening of the store in which it has all aborted transactions up to the last checkpoint."""
+        self._last_checkpoint: tuple[int, Checkpoint] | None = None
+        """The value of `IndexStore.openings` when the last checkpoint was written, and that checkpoint."""
+        self._complete_opening = store.openings
+        """The value of `IndexStore.openings` when the store last had all checkpointed aborted transactions."""
         self._scrubbed_ms: int | None = None
-        """None until it was read: the scrubber asks each minute for each log."""
-        self._sparse_place = (-1, 0)
-        """Segment and MiB of the latest position that was noted while the store was behind."""
+        """Cached time of the last scrub, or None until it is read. The scrubber polls it every minute."""
+        self._last_sparse_slot = (-1, 0)
+        """Segment and MiB of the latest position that was indexed while the store was lagging."""
 
     @property
     def broken(self) -> bool:
@@ -211,33 +211,35 @@ class LogIndex:
         self._store.write(changes)
 
     def place(self, segment: int, offset: int, position: int, timestamp_before: int) -> list[Change]:
-        """Indexes a position. `timestamp_before` is the segment's largest timestamp before `position`.
+        """Returns the changes that index a position. `timestamp_before` is the segment's largest earlier timestamp.
 
         Most positions are skipped while the store is lagging, so lookups then scan more batch headers.
         """
         if self._store.is_behind:
-            sparse_place = segment, position // _SPARSE_BYTES
-            if sparse_place == self._sparse_place:
+            sparse_slot = segment, position // _SPARSE_BYTES
+            if sparse_slot == self._last_sparse_slot:
                 return []
-            self._sparse_place = sparse_place
-        changes: list[Change] = [
-            (self._id + b"o" + _TWO.pack(segment, offset), _ENTRY.pack(position, timestamp_before))
-        ]
+            self._last_sparse_slot = sparse_slot
+
+        key = self._id + b"o" + _TWO_LONGS.pack(segment, offset)
+        changes: list[Change] = [(key, _ENTRY.pack(position, timestamp_before))]
         if timestamp_before >= 0:
-            changes.append((self._id + b"t" + _THREE.pack(segment, timestamp_before, offset), _LONG.pack(position)))
+            key = self._id + b"t" + _THREE_LONGS.pack(segment, timestamp_before, offset)
+            changes.append((key, _LONG.pack(position)))
         return changes
 
     def place_of(self, segment: int, offset: int) -> tuple[int, int]:
         """Returns a position at or before the batch that contains `offset`, and the offset expected there."""
-        start = self._id + b"o" + _TWO.pack(segment, 0)
-        for key, value in self._store.scan_back(start, self._id + b"o" + _TWO.pack(segment, offset + 1)):
+        start = self._id + b"o" + _TWO_LONGS.pack(segment, 0)
+        for key, value in self._store.scan_back(start, self._id + b"o" + _TWO_LONGS.pack(segment, offset + 1)):
             return int(_ENTRY.unpack(value)[0]), int(_LONG.unpack(key[-_LONG.size :])[0])
         return 0, segment
 
     def place_before(self, segment: int, timestamp: int) -> tuple[int, int]:
         """Like `place_of`, for a position before which the segment has no record at or after `timestamp`."""
-        start = self._id + b"t" + _THREE.pack(segment, 0, 0)
-        for key, value in self._store.scan_back(start, self._id + b"t" + _THREE.pack(segment, max(timestamp, 0), 0)):
+        start = self._id + b"t" + _THREE_LONGS.pack(segment, 0, 0)
+        end = self._id + b"t" + _THREE_LONGS.pack(segment, max(timestamp, 0), 0)
+        for key, value in self._store.scan_back(start, end):
             return int(_LONG.unpack(value)[0]), int(_LONG.unpack(key[-_LONG.size :])[0])
         return 0, segment
 
@@ -267,8 +269,8 @@ class LogIndex:
     def forget_places(self, segment: int) -> None:
         """Removes a segment's positions, so that lookups scan it from the start."""
         for kind, start, end in (
-            (b"o", _TWO.pack(segment, 0), _TWO.pack(segment, _LIMIT)),
-            (b"t", _THREE.pack(segment, 0, 0), _THREE.pack(segment, _LIMIT, 0)),
+            (b"o", _TWO_LONGS.pack(segment, 0), _TWO_LONGS.pack(segment, _KEY_LIMIT)),
+            (b"t", _THREE_LONGS.pack(segment, 0, 0), _THREE_LONGS.pack(segment, _KEY_LIMIT, 0)),
         ):
             self._store.delete_range(self._id + kind + start, self._id + kind + end)
 
@@ -277,12 +279,12 @@ class LogIndex:
         self._store.write([(self._id + b"n" + _LONG.pack(segment), _SEGMENT.pack(*astuple(facts)))])
 
     def swapped(self, segment: int) -> list[Change]:
-        """Records that the segment's positions are complete again."""
+        """Returns the change that marks a segment's replacement as complete and indexed."""
         return [(self._id + b"n" + _LONG.pack(segment), None)]
 
     def swaps(self) -> dict[int, SegmentFacts]:
         """Returns unfinished replacements by segment."""
-        found = self._store.scan_back(self._id + b"n", self._id + b"n" + _LONG.pack(_LIMIT))
+        found = self._store.scan_back(self._id + b"n", self._id + b"n" + _LONG.pack(_KEY_LIMIT))
         return {_LONG.unpack(key[-_LONG.size :])[0]: SegmentFacts(*_SEGMENT.unpack(value)) for key, value in found}
 
     def aborted(self, transaction: TransactionIndexEntry) -> Change:
@@ -292,7 +294,8 @@ class LogIndex:
     def aborted_from(self, offset: int, until: int, count: int) -> list[TransactionIndexEntry]:
         """Returns the first `count` transactions whose abort markers are from `offset` up to `until`, exclusive."""
         found: list[TransactionIndexEntry] = []
-        start, end = self._id + b"a" + _LONG.pack(offset), self._id + b"a" + _LONG.pack(until)
+        start = self._id + b"a" + _LONG.pack(offset)
+        end = self._id + b"a" + _LONG.pack(until)
         for key, value in islice(self._store.scan(start, end), count):
             producer_id, first_offset, stable = _ABORTED.unpack(value)
             found.append(TransactionIndexEntry(producer_id, first_offset, _LONG.unpack(key[-_LONG.size :])[0], stable))
@@ -343,34 +346,38 @@ class LogIndex:
         spans = b"".join(_TOMBSTONES.pack(*astuple(span)) for span in tally.after(self.tombstones()))
         self._store.write([(self._id + b"e", spans or None)])
 
-    def forget_behind(self, segment: int, offset: int) -> None:
+    def truncate_from(self, segment: int, offset: int) -> None:
         """Removes the entries from `offset` onward, which is in `segment`. The checkpoint is unchanged."""
-        self._written = None
-        start, end = self._id + b"o" + _TWO.pack(segment, offset), self._id + b"o" + _TWO.pack(segment, _LIMIT)
+        self._last_checkpoint = None
+
+        start = self._id + b"o" + _TWO_LONGS.pack(segment, offset)
+        end = self._id + b"o" + _TWO_LONGS.pack(segment, _KEY_LIMIT)
         by_time: list[Change] = []
         for key, value in self._store.scan_back(start, end):
-            at = _TWO.unpack_from(key, len(self._id) + 1)[1]
+            entry_offset = _TWO_LONGS.unpack_from(key, len(self._id) + 1)[1]
             timestamp = _ENTRY.unpack(value)[1]
             if timestamp >= 0:
-                by_time.append((self._id + b"t" + _THREE.pack(segment, timestamp, at), None))
+                by_time.append((self._id + b"t" + _THREE_LONGS.pack(segment, timestamp, entry_offset), None))
         self._store.write(by_time)
-        following = _LONG.pack(segment + 1)
+
+        next_segment = _LONG.pack(segment + 1)
         for kind, first in (
-            (b"o", _TWO.pack(segment, offset)),
-            (b"t", following),
+            (b"o", _TWO_LONGS.pack(segment, offset)),
+            (b"t", next_segment),
             (b"s", _LONG.pack(segment)),
-            (b"n", following),
-            (b"q", following),
+            (b"n", next_segment),
+            (b"q", next_segment),
             (b"a", _LONG.pack(offset)),
         ):
-            self._store.delete_range(self._id + kind + first, self._id + kind + _LONG.pack(_LIMIT))
+            self._store.delete_range(self._id + kind + first, self._id + kind + _LONG.pack(_KEY_LIMIT))
 
     def offset_at(self, segment: int, position: int) -> int:
         """Returns the offset of the nearest indexed batch at or before `position` in the segment."""
-        start, end = self._id + b"o" + _TWO.pack(segment, 0), self._id + b"o" + _TWO.pack(segment, _LIMIT)
+        start = self._id + b"o" + _TWO_LONGS.pack(segment, 0)
+        end = self._id + b"o" + _TWO_LONGS.pack(segment, _KEY_LIMIT)
         for key, value in self._store.scan_back(start, end):
             if _ENTRY.unpack(value)[0] <= position:
-                return int(_TWO.unpack_from(key, len(self._id) + 1)[1])
+                return int(_TWO_LONGS.unpack_from(key, len(self._id) + 1)[1])
         return segment
 
     async def flush(self) -> None:
@@ -380,73 +387,74 @@ class LogIndex:
     @property
     def has_checkpoint(self) -> bool:
         """Returns True if the store has the last checkpoint that was written."""
-        return self._written is not None and self._written[0] == self._store.openings
+        return self._last_checkpoint is not None and self._last_checkpoint[0] == self._store.openings
 
     def has(self, checkpoint: Checkpoint) -> bool:
         """Returns whether this is the last checkpoint that was written, so that the log has not changed since."""
-        return self._written == (self._store.openings, checkpoint)
+        return self._last_checkpoint == (self._store.openings, checkpoint)
 
     def confirm(self, checkpoint: Checkpoint) -> None:
-        """Records that the previous process's last checkpoint is still valid, and that the index has nothing
-        past it.
-        """
-        self._written = (self._store.openings, checkpoint)
+        """Records that the previous process's last checkpoint is still valid, with no index entries after it."""
+        self._last_checkpoint = (self._store.openings, checkpoint)
 
     def checkpoint(self, checkpoint: Checkpoint, producers: bytes, aborted: Iterable[TransactionIndexEntry]) -> None:
         """Writes a checkpoint. `aborted` has all transactions up to it, which are rewritten if the store has failed."""
         openings = self._store.openings
-        if self._complete_in != openings:
-            self._store.write([self.aborted(each) for each in aborted])
+        if self._complete_opening != openings:
+            self._store.write([self.aborted(transaction) for transaction in aborted])
+
         text = json.dumps(asdict(checkpoint), separators=(",", ":")).encode()
-        self._store.write([(self._id + b"c", text), (self._id + b"p", producers), (self._id + _WRITTEN, None)])
+        self._store.write([(self._id + b"c", text), (self._id + b"p", producers), (self._id + _WRITTEN_KEY, None)])
         if self.broken:
-            self._written = None
+            self._last_checkpoint = None
         else:
-            self._written, self._complete_in = (openings, checkpoint), openings
+            self._last_checkpoint = (openings, checkpoint)
+            self._complete_opening = openings
 
     def last_checkpoint(self) -> tuple[Checkpoint, bytes] | None:
-        text, producers = self._store.get(self._id + b"c"), self._store.get(self._id + b"p")
+        text = self._store.get(self._id + b"c")
+        producers = self._store.get(self._id + b"p")
         if text is None or producers is None:
             return None
         try:
-            return _checkpoint(json.loads(text)), producers
+            return _parse_checkpoint(json.loads(text)), producers
         except (ValueError, TypeError, KeyError):
             return None  # damaged, or from another version: recovery derives it from the log
 
-    def mark_written(self, checkpoint: Checkpoint, producers: bytes, place: str) -> None:
+    def mark_written(self, checkpoint: Checkpoint, producers: bytes, page_cache_id: str) -> None:
         """Stores a checkpoint up to which the log is written but not fsynced.
 
-        `place` identifies the host's boot and the directory, because only that page cache has these bytes. The next
-        checkpoint replaces it.
+        `page_cache_id` identifies the host's boot and the directory, because only that page cache has these bytes. The
+        next checkpoint replaces it.
         """
-        if self._complete_in == self._store.openings:
-            text = json.dumps({"place": place, **asdict(checkpoint)}, separators=(",", ":")).encode()
-            self._store.write([(self._id + _WRITTEN, text + b"\n" + producers)])
+        if self._complete_opening == self._store.openings:
+            text = json.dumps({"place": page_cache_id, **asdict(checkpoint)}, separators=(",", ":")).encode()
+            self._store.write([(self._id + _WRITTEN_KEY, text + b"\n" + producers)])
 
-    def written_checkpoint(self, place: str) -> tuple[Checkpoint, bytes] | None:
-        """Returns the checkpoint of `mark_written` with its producer states, or None if there is none for `place`."""
-        text, _, producers = (self._store.get(self._id + _WRITTEN) or b"").partition(b"\n")
+    def written_checkpoint(self, page_cache_id: str) -> tuple[Checkpoint, bytes] | None:
+        """Returns the checkpoint and producer states of `mark_written`, or None if this page cache has none."""
+        text, _, producers = (self._store.get(self._id + _WRITTEN_KEY) or b"").partition(b"\n")
         try:
             fields = json.loads(text)
-            return (_checkpoint(fields), producers) if fields.pop("place") == place else None
+            return (_parse_checkpoint(fields), producers) if fields.pop("place") == page_cache_id else None
         except (ValueError, TypeError, KeyError):
             return None
 
     def forget_written(self) -> None:
         """Removes the written checkpoint after writes may have been lost, so that the next startup verifies them."""
-        self._store.write([(self._id + _WRITTEN, None)])
+        self._store.write([(self._id + _WRITTEN_KEY, None)])
 
     def forget_checkpoints(self) -> None:
         """Removes all checkpoints, so that the next startup reads the whole log."""
-        self._written = None
-        self._store.write([(self._id + key, None) for key in (b"c", b"p", _WRITTEN)])
+        self._last_checkpoint = None
+        self._store.write([(self._id + key, None) for key in (b"c", b"p", _WRITTEN_KEY)])
 
     def forget(self) -> None:
-        self._written = None
+        self._last_checkpoint = None
         self._store.delete_range(self._id, self._id + b"\xff")
 
 
-def _checkpoint(fields: dict[str, Any]) -> Checkpoint:
-    """Raises `ValueError`, `TypeError` and `KeyError`."""
+def _parse_checkpoint(fields: dict[str, Any]) -> Checkpoint:
+    """Builds a checkpoint from its JSON fields. Raises `ValueError`, `TypeError` and `KeyError`."""
     fields["epochs"] = tuple((int(epoch), int(start)) for epoch, start in fields["epochs"])
     return Checkpoint(**fields)

@@ -20,7 +20,7 @@ from sprawl.base.runtime import FileSystem
 from sprawl.storage.files.directories import DELETED, STRAY, read_metadata, set_aside
 
 KEPT: Final = f"-kept{DELETED}"
-"""Earlier versions remove directories with this ending at their start, as they should: they cannot bring them back."""
+"""Suffix of a retained directory. Earlier releases cannot restore one, so they correctly remove it at startup."""
 _MARKER: Final = "kept.json"
 
 

@@ -17,13 +17,13 @@ from sprawl_protocol.records import BatchHeader, content_of
 
 log = logging.getLogger("sprawl.storage.large_batches")
 
-_SMALL: Final = 32 * 1024
-"""Bytes that are decompressed, or compressed, at once: a millisecond's work for the slowest codec."""
+_MAX_INLINE_BYTES: Final = 32 * 1024
+"""Most bytes to decompress or compress on the event loop. The slowest codec takes a millisecond for them."""
 
-_LONG: Final = 8 * 1024
+_YIELD_BYTES: Final = 8 * 1024
 """Decompressed bytes after which other tasks run."""
-_LIKE: Final = 50
-"""Looking at a record takes as long as reading so many bytes."""
+_RECORD_COST_BYTES: Final = 50
+"""Cost of inspecting one record, as the number of bytes that take as long to read."""
 
 InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 T = TypeVar("T")
@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 def cost_of(header: BatchHeader) -> int:
     """Returns the cost of inspecting a small batch, as the number of bytes that take as long to read."""
-    return header.size + _LIKE * min(header.record_count, FEW_RECORDS)
+    return header.size + _RECORD_COST_BYTES * min(header.record_count, FEW_RECORDS)
 
 
 async def inspect_content(
@@ -44,18 +44,19 @@ async def inspect_content(
     """Calls `inspector` with the batch's decompressed records. Raises the errors of `content_of` and of `inspector`."""
     if header.record_count <= FEW_RECORDS:
         try:
-            content = content_of(batch, 0, header, _SMALL)
+            content = content_of(batch, 0, header, _MAX_INLINE_BYTES)
         except TooLargeError:
             pass
         else:
-            if header.codec_number and len(content) > _LONG:
+            if header.codec_number and len(content) > _YIELD_BYTES:
                 await sleep(0)
             return inspector(content)
+
     found: T = await in_thread(lambda: inspector(content_of(batch, 0, header, limit)))
     return found
 
 
-Times = Iterable[tuple[int, int]]
+TimestampsAndOffsets = Iterable[tuple[int, int]]
 """Timestamps and offsets of records, in the order of the batch."""
 
 
@@ -72,7 +73,7 @@ async def first_record(
 ) -> Located | None:
     """Returns the first record at or after `from_offset` whose timestamp is at least `timestamp`."""
 
-    def find(times: Times) -> Located | None:
+    def find(times: TimestampsAndOffsets) -> Located | None:
         for time, offset in times:
             if time >= timestamp and offset >= from_offset:
                 return Located(offset, time, header.partition_leader_epoch)
@@ -84,28 +85,34 @@ async def first_record(
 async def newest_time(batch: memoryview, header: BatchHeader, from_offset: int, in_thread: InThread) -> int:
     """Returns the largest timestamp from `from_offset` onward, or -1 if there are no such records."""
 
-    def find(times: Times) -> int:
+    def find(times: TimestampsAndOffsets) -> int:
         return max((time for time, offset in times if offset >= from_offset), default=-1)
 
     return await _search(batch, header, from_offset, find, in_thread)
 
 
 async def _search(
-    batch: memoryview, header: BatchHeader, from_offset: int, find: Callable[[Times], T], in_thread: InThread
+    batch: memoryview,
+    header: BatchHeader,
+    from_offset: int,
+    find: Callable[[TimestampsAndOffsets], T],
+    in_thread: InThread,
 ) -> T:
     if not header.record_count:
         return find(())  # compaction has left the offsets only
+
     try:
-        return await inspect_content(batch, header, lambda content: find(_times(content, header)), in_thread)
+        return await inspect_content(batch, header, lambda content: find(_timestamps(content, header)), in_thread)
     except ProtocolError as error:
         # The checksum is correct, so a producer wrote it like this: treat the whole batch as one record.
         log.warning("the batch at offset %d cannot be searched by time: %s", header.base_offset, error)
         return find([(header.max_timestamp, max(header.base_offset, from_offset))])
 
 
-def _times(content: memoryview, header: BatchHeader) -> Times:
+def _timestamps(content: memoryview, header: BatchHeader) -> TimestampsAndOffsets:
     found = read_contents(content, header.record_count, gaps=True)
-    base_time, base_offset = header.base_timestamp, header.base_offset
+    base_time = header.base_timestamp
+    base_offset = header.base_offset
     if header.log_append_time:
         return ((header.max_timestamp, base_offset + offset) for _, offset in found.times_and_offsets())
     return ((base_time + time, base_offset + offset) for time, offset in found.times_and_offsets())

@@ -17,7 +17,7 @@ from sprawl.base.runtime import FileSystem
 from sprawl.storage.files.segment import base_offset_of, file_name
 
 _START_FILE: Final = "log-start-offset"
-"""The first offset kept, where that is not the first one in the files: DeleteRecords has moved it."""
+"""File with the log start offset, if DeleteRecords has moved it past the first offset in the segments."""
 _TIER_FILE: Final = "log-start-in-tier"
 """File with the log's start at the time when its first segments moved to the tier. The start may have advanced."""
 _RESET_FILE: Final = "reset-to"
@@ -25,21 +25,21 @@ _RESET_FILE: Final = "reset-to"
 
 def saved_start(files: FileSystem, directory: str) -> int:
     """Returns the stored log start offset, or 0. Raises `OSError`."""
-    return _offset_in(files, f"{directory}/{_START_FILE}", "remove it to make all records visible again") or 0
+    return _read_offset(files, f"{directory}/{_START_FILE}", "remove it to make all records visible again") or 0
 
 
 def record_start(files: FileSystem, directory: str, offset: int) -> None:
-    """Raises `OSError`."""
+    """Durably stores the log start offset. Raises `OSError`."""
     files.write_atomic(f"{directory}/{_START_FILE}", f"{offset}\n".encode())
 
 
 def saved_tier_start(files: FileSystem, directory: str) -> int | None:
     """Returns the start offset in the tier, or None if the log starts at its first segment. Raises `OSError`."""
-    return _offset_in(files, f"{directory}/{_TIER_FILE}", "remove it to open the log without its tiered part")
+    return _read_offset(files, f"{directory}/{_TIER_FILE}", "remove it to open the log without its tiered part")
 
 
 def save_tier_start(files: FileSystem, directory: str, offset: int) -> None:
-    """Raises `OSError`."""
+    """Durably stores the log's start offset in the cloud tier. Raises `OSError`."""
     files.write_atomic(f"{directory}/{_TIER_FILE}", f"{offset}\n".encode())
 
 
@@ -62,22 +62,25 @@ def has_reset(files: FileSystem, directory: str) -> bool:
 
 def finish_reset(files: FileSystem, directory: str) -> None:
     """Completes any pending reset, leaving one empty segment. Raises `OSError`."""
-    offset = _offset_in(files, f"{directory}/{_RESET_FILE}", "remove it to open the log in its previous state")
+    offset = _read_offset(files, f"{directory}/{_RESET_FILE}", "remove it to open the log in its previous state")
     if offset is None:
         return
+
     for name in files.list(directory):
         if base_offset_of(name) is not None:
             files.remove(f"{directory}/{name}")
     if saved_start(files, directory) > offset:
         files.remove(f"{directory}/{_START_FILE}")
     files.sync_dir(directory)
+
     files.open(f"{directory}/{file_name(offset)}", create=True).close()
     files.sync_dir(directory)
+
     files.remove(f"{directory}/{_RESET_FILE}")
     files.sync_dir(directory)
 
 
-def _offset_in(files: FileSystem, path: str, remedy: str) -> int | None:
+def _read_offset(files: FileSystem, path: str, remedy: str) -> int | None:
     try:
         return int(files.read_bytes(path))
     except FileNotFoundError:

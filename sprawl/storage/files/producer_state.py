@@ -15,12 +15,12 @@ from mypy_extensions import i64, mypyc_attr
 from sprawl_protocol.batches import BatchHeader
 
 REMEMBERED_BATCHES: Final = 5
-_FIELDS: Final = 4
-"""A batch is so many numbers: those of `Batch`, in their order."""
+_FIELDS_PER_BATCH: Final = 4
+"""Integers stored per batch: the fields of `Batch`, in order."""
 _SEQUENCE: Final = -4
 _LAST_OFFSET: Final = -3
 _OFFSET_DELTA: Final = -2
-"""Places of a batch's numbers, counted from their end."""
+"""Indexes of a batch's fields, relative to the batch's end."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ class Batch:
 @mypyc_attr(acyclic=True)
 class Producer:
     __slots__ = (
-        "_numbers",
+        "_batch_fields",
         "coordinator_epoch",
         "epoch",
         "first_sequence",
@@ -57,16 +57,14 @@ class Producer:
         "transaction_start",
     )
 
-    def __init__(self, epoch: int, first_sequence: int, numbers: vec[i64], heard_ms: int) -> None:
+    def __init__(self, epoch: int, first_sequence: int, fields: vec[i64], heard_ms: int) -> None:
         self.epoch = epoch
         self.first_sequence = first_sequence
-        """First sequence of the epoch as far as it is known here, or the first one after the last abort marker. No
-        sequence was left out since."""
-        self._numbers = numbers
-        """The latest batches, oldest first."""
+        """First known sequence of this epoch, or the first after the last abort marker. Later ones have no gaps."""
+        self._batch_fields = fields
+        """The fields of the latest batches, flattened, oldest first."""
         self.heard_ms = heard_ms
-        """Time of the last batch by the broker's clock, because timestamps of records may be old or missing. A batch
-        that was taken back may count."""
+        """Broker time of the last append, even if it was rolled back. Record timestamps may be old or missing."""
         self.coordinator_epoch = -1
         """Epoch of the transaction coordinator that wrote its last marker; -1 if there was none."""
         self.transaction_start = -1
@@ -75,66 +73,66 @@ class Producer:
 
     def add(self, header: BatchHeader) -> None:
         assert self.is_draft, "other states are shared"
-        self._numbers = append(self._numbers, header.base_sequence)
-        self._numbers = append(self._numbers, header.base_offset + header.last_offset_delta)
-        self._numbers = append(self._numbers, header.last_offset_delta)
-        self._numbers = append(self._numbers, header.max_timestamp)
+        self._batch_fields = append(self._batch_fields, header.base_sequence)
+        self._batch_fields = append(self._batch_fields, header.base_offset + header.last_offset_delta)
+        self._batch_fields = append(self._batch_fields, header.last_offset_delta)
+        self._batch_fields = append(self._batch_fields, header.max_timestamp)
 
     def copy(self) -> Producer:
-        return self._with(self._numbers[:], is_draft=self.is_draft)
+        return self._copy_with(self._batch_fields[:], is_draft=self.is_draft)
 
     def before(self, offset: int) -> Producer:
         """Returns a copy without the batches that start at or after `offset`."""
-        numbers = self._numbers
-        end = len(numbers)
-        while end and numbers[end + _LAST_OFFSET] - numbers[end + _OFFSET_DELTA] >= offset:
-            end -= _FIELDS
-        return self._with(numbers[:end], is_draft=self.is_draft)
+        fields = self._batch_fields
+        end = len(fields)
+        while end and fields[end + _LAST_OFFSET] - fields[end + _OFFSET_DELTA] >= offset:
+            end -= _FIELDS_PER_BATCH
+        return self._copy_with(fields[:end], is_draft=self.is_draft)
 
     def sealed(self) -> Producer:
         """Returns an immutable copy with only the retained batches."""
-        return self._with(self.remembered_numbers(), is_draft=False)
+        return self._copy_with(self.retained_fields(), is_draft=False)
 
-    def _with(self, numbers: vec[i64], *, is_draft: bool) -> Producer:
-        producer = Producer(self.epoch, self.first_sequence, numbers, self.heard_ms)
+    def _copy_with(self, fields: vec[i64], *, is_draft: bool) -> Producer:
+        producer = Producer(self.epoch, self.first_sequence, fields, self.heard_ms)
         producer.coordinator_epoch = self.coordinator_epoch
         producer.transaction_start = self.transaction_start
         producer.is_draft = is_draft
         return producer
 
-    def remembered_numbers(self) -> vec[i64]:
-        return self._numbers[len(self._numbers) - self.batch_count * _FIELDS :]
+    def retained_fields(self) -> vec[i64]:
+        return self._batch_fields[len(self._batch_fields) - self.batch_count * _FIELDS_PER_BATCH :]
 
     @property
     def batch_count(self) -> int:
         """The number of retained batches."""
-        return min(len(self._numbers) // _FIELDS, REMEMBERED_BATCHES)
+        return min(len(self._batch_fields) // _FIELDS_PER_BATCH, REMEMBERED_BATCHES)
 
     @property
     def batches(self) -> tuple[Batch, ...]:
         """The retained batches, oldest first."""
-        return tuple(self._batch_at(-age * _FIELDS) for age in range(self.batch_count, 0, -1))
+        return tuple(self._batch_at(-age * _FIELDS_PER_BATCH) for age in range(self.batch_count, 0, -1))
 
     @property
     def last_batch(self) -> Batch | None:
-        return self._batch_at(-_FIELDS) if len(self._numbers) else None
+        return self._batch_at(-_FIELDS_PER_BATCH) if len(self._batch_fields) else None
 
-    def _batch_at(self, at: int) -> Batch:
-        numbers = self._numbers
-        return Batch(numbers[at], numbers[at + 1], numbers[at + 2], numbers[at + 3])
+    def _batch_at(self, index: int) -> Batch:
+        fields = self._batch_fields
+        return Batch(fields[index], fields[index + 1], fields[index + 2], fields[index + 3])
 
     @property
     def last_offset(self) -> int:
         """The offset of the producer's last record, or -1 if no batch is retained."""
-        return self._numbers[_LAST_OFFSET] if len(self._numbers) else -1
+        return self._batch_fields[_LAST_OFFSET] if len(self._batch_fields) else -1
 
     @property
     def next_sequence(self) -> int:
-        numbers = self._numbers
-        return (numbers[_SEQUENCE] + numbers[_OFFSET_DELTA] + 1) & 0x7FFFFFFF if len(numbers) else 0
+        fields = self._batch_fields
+        return (fields[_SEQUENCE] + fields[_OFFSET_DELTA] + 1) & 0x7FFFFFFF if len(fields) else 0
 
     def is_silent_since(self, time_ms: int) -> bool:
-        """Returns True if the last batch is older and no transaction is open, and False if its time is unknown."""
+        """Returns True if the last append is known to precede `time_ms`, and no transaction is open."""
         return 0 < self.heard_ms < time_ms and self.transaction_start < 0
 
     def batch_with(self, base_sequence: int, offset_delta: int) -> Batch | None:

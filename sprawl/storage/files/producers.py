@@ -45,20 +45,20 @@ from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import BatchHeader
 from sprawl_protocol.transaction_markers import TransactionMarker, read_marker
 
-_VERSION: Final = b"\x01"
-_WITH_TRANSACTIONS: Final = b"\x02"
+_VERSION_1: Final = b"\x01"
+_VERSION_2: Final = b"\x02"
 _COUNTS: Final = struct.Struct(">II")
 _TRANSACTION: Final = struct.Struct(">qiq")
 _ENDED: Final = struct.Struct(">qq")
-_MARKERS_RAISE_EPOCH: Final = 2
+_EPOCH_BUMP_VERSION: Final = 2
 """First transaction version whose markers raise the epoch (KIP-1228)."""
-_LARGEST_EPOCH: Final = 2**15 - 1
+_MAX_EPOCH: Final = 2**15 - 1
 MAX_PRODUCERS: Final = 20_000
-"""Producers that one log remembers, in about 7 MB. Only those with an open transaction can exceed it."""
-_FORGOTTEN_AT_ONCE: Final = 1000
+"""Maximum producers per log, which take about 7 MB. Only producers with an open transaction can exceed it."""
+_EVICTION_BATCH: Final = 1000
 MAX_SHORT_LIVED: Final = 1000
 SHORT_LIVED_MS: Final = 600_000
-"""Twice the time for which librdkafka repeats a batch by default, and five times that of Java's producer."""
+"""Expiration of short-lived producers: twice librdkafka's default delivery timeout, and five times Java's."""
 _NONE: Final = -1
 _ENTRY: Final = struct.Struct(">qhiqB")
 _BATCH: Final = "iqiq"
@@ -67,7 +67,7 @@ _BATCH: Final = "iqiq"
 class ProducerStates:
     def __init__(self) -> None:
         self._producers: dict[int, Producer] = {}
-        """The producer that has been silent for the longest time comes first."""
+        """States by producer ID, least recently active first."""
         self._undo: list[tuple[int, int, Producer | None]] = []
         """Offset, producer id and former state for each draft since the last `commit`."""
         self.unstable = UnstableTransactions()
@@ -93,110 +93,118 @@ class ProducerStates:
 
     def epochs_without_batches(self) -> dict[int, int]:
         """Returns, by producer ID, the epochs of producers that have sent nothing since a marker bumped their epoch."""
-        return {key: each.epoch for key, each in self._producers.items() if not each.batch_count}
+        return {key: state.epoch for key, state in self._producers.items() if not state.batch_count}
 
     def in_transaction(self, producer_id: int, epoch: int) -> bool:
         """Returns whether the producer has an open transaction that started in this epoch."""
-        known = self._producers.get(producer_id)
-        return known is not None and known.transaction_start >= 0 and known.epoch == epoch
+        current = self._producers.get(producer_id)
+        return current is not None and current.transaction_start >= 0 and current.epoch == epoch
 
     # -- checking -------------------------------------------------------------------------------------------
 
     def check(self, header: BatchHeader) -> Batch | None:
         """Returns the original append of a duplicate batch, or None for a new one. Raises `ApiError`."""
-        known = self._producers.get(header.producer_id)
-        if known is None:
+        current = self._producers.get(header.producer_id)
+        if current is None:
             return None
-        if header.producer_epoch < known.epoch:
-            raise _stale_epoch(header.producer_id, header.producer_epoch, known.epoch)
-        duplicate = self._check_sequence(header, known) if header.base_sequence >= 0 else None
-        if known.transaction_start >= 0 and duplicate is None and not header.attributes & TRANSACTIONAL:
+        if header.producer_epoch < current.epoch:
+            raise _stale_epoch(header.producer_id, header.producer_epoch, current.epoch)
+
+        duplicate = self._check_sequence(header, current) if header.base_sequence >= 0 else None
+        if current.transaction_start >= 0 and duplicate is None and not header.attributes & TRANSACTIONAL:
             raise ApiError(
                 ErrorCode.INVALID_TXN_STATE,
-                f"producer {header.producer_id} has an open transaction since offset {known.transaction_start} and "
+                f"producer {header.producer_id} has an open transaction since offset {current.transaction_start} and "
                 "sent a batch outside of it: end the transaction first",
             )
         return duplicate
 
-    def _check_sequence(self, header: BatchHeader, known: Producer) -> Batch | None:
-        if header.producer_epoch > known.epoch:
+    def _check_sequence(self, header: BatchHeader, current: Producer) -> Batch | None:
+        if header.producer_epoch > current.epoch:
             if header.base_sequence != 0:
                 raise _out_of_order(header, "a new epoch must begin with sequence 0")
             return None
-        expected = known.next_sequence
+
+        expected = current.next_sequence
         if header.base_sequence == expected:
             return None
-        if not known.batch_count:
+        if not current.batch_count:
             raise _out_of_order(header, "expected 0 after a transaction marker that raised the epoch")
-        if header.attributes & TRANSACTIONAL and known.sent_before_abort(header.base_sequence):
+
+        if header.attributes & TRANSACTIONAL and current.sent_before_abort(header.base_sequence):
             raise ApiError(
                 ErrorCode.UNKNOWN_PRODUCER_ID,
                 f"producer {header.producer_id} sent sequence {header.base_sequence} before it aborted a transaction, "
                 "and now sends it again: abort this transaction too, which raises the epoch",
             )
-        if (batch := known.batch_with(header.base_sequence, header.last_offset_delta)) is not None:
+        if (batch := current.batch_with(header.base_sequence, header.last_offset_delta)) is not None:
             return batch
         raise _out_of_order(header, f"expected {expected}")
 
     def check_marker(
         self, producer_id: int, producer_epoch: int, coordinator_epoch: int, transaction_version: int
     ) -> None:
-        """Raises `ApiError` if the marker must not be appended.
+        """Validates a transaction marker's epochs. Raises `ApiError` if the marker must not be appended.
 
         A version 2 marker has a higher epoch than its transaction. One with the same epoch is a retry if no transaction
         is open, because a coordinator writes it again after a restart (KAFKA-19999).
         """
-        known = self._producers.get(producer_id)
-        if known is None:
+        current = self._producers.get(producer_id)
+        if current is None:
             return
-        stale = producer_epoch < known.epoch
-        if transaction_version >= _MARKERS_RAISE_EPOCH and producer_epoch == known.epoch:
+
+        stale = producer_epoch < current.epoch
+        if transaction_version >= _EPOCH_BUMP_VERSION and producer_epoch == current.epoch:
             # Epoch 32767 should never be in use; Kafka lets a transaction end that has it nonetheless.
-            stale = known.transaction_start >= 0 and producer_epoch != _LARGEST_EPOCH
+            stale = current.transaction_start >= 0 and producer_epoch != _MAX_EPOCH
         if stale:
-            raise _stale_epoch(producer_id, producer_epoch, known.epoch)
-        if coordinator_epoch < known.coordinator_epoch:
+            raise _stale_epoch(producer_id, producer_epoch, current.epoch)
+
+        if coordinator_epoch < current.coordinator_epoch:
             raise ApiError(
                 ErrorCode.TRANSACTION_COORDINATOR_FENCED,
                 f"the marker for producer {producer_id} has coordinator epoch {coordinator_epoch}, but a marker with "
-                f"epoch {known.coordinator_epoch} was already written",
+                f"epoch {current.coordinator_epoch} was already written",
             )
 
-    # -- noting ---------------------------------------------------------------------------------------------
+    # -- updating -------------------------------------------------------------------------------------------
 
     def update(self, header: BatchHeader, now_ms: int) -> None:
         """Records a data batch that has been appended at the offset in its header."""
         producer_id = header.producer_id
-        producer = self._take_out(producer_id)
+        producer = self._pop(producer_id)
         is_outside_transaction = producer is None or producer.transaction_start < 0
         opens_transaction = header.is_transactional and is_outside_transaction
         if producer is None or not producer.is_draft or producer.epoch != header.producer_epoch or opens_transaction:
             producer = self._new_draft(producer, header, header.base_sequence)
+
         if header.base_sequence >= 0:  # a coordinator's batches have none
             producer.add(header)
         if opens_transaction:
             producer.transaction_start = header.base_offset
             self.unstable.begin(producer_id, header.base_offset)
+
         producer.heard_ms = now_ms
         self._producers[producer_id] = producer
 
-    def _take_out(self, producer_id: int) -> Producer | None:
+    def _pop(self, producer_id: int) -> Producer | None:
         """Removes a producer, so that its next state is inserted as the most recent."""
         producer = self._producers.get(producer_id)
         if producer is not None:
             del self._producers[producer_id]
         return producer
 
-    def _new_draft(self, known: Producer | None, header: BatchHeader, first_sequence: int) -> Producer:
+    def _new_draft(self, current: Producer | None, header: BatchHeader, first_sequence: int) -> Producer:
         """Returns a mutable state for a batch or marker. `first_sequence` applies if the epoch is new."""
-        self._undo.append((header.base_offset, header.producer_id, known))
-        if known is not None and known.epoch == header.producer_epoch:
-            draft = Producer(known.epoch, known.first_sequence, known.remembered_numbers(), known.heard_ms)
+        self._undo.append((header.base_offset, header.producer_id, current))
+        if current is not None and current.epoch == header.producer_epoch:
+            draft = Producer(current.epoch, current.first_sequence, current.retained_fields(), current.heard_ms)
         else:
             draft = Producer(header.producer_epoch, first_sequence, vec[i64](), heard_ms=0)
-        if known is not None:
-            draft.coordinator_epoch = known.coordinator_epoch
-            draft.transaction_start = known.transaction_start
+
+        if current is not None:
+            draft.coordinator_epoch = current.coordinator_epoch
+            draft.transaction_start = current.transaction_start
         draft.is_draft = True
         return draft
 
@@ -204,23 +212,27 @@ class ProducerStates:
         self, header: BatchHeader, marker: TransactionMarker, now_ms: int
     ) -> TransactionIndexEntry | None:
         """Records an appended marker. Returns the transaction if it was aborted."""
-        producer_id, offset = header.producer_id, header.base_offset
-        known = self._take_out(producer_id)
-        producer = self._producers[producer_id] = self._new_draft(known, header, first_sequence=0)
+        producer_id = header.producer_id
+        offset = header.base_offset
+        current = self._pop(producer_id)
+        producer = self._new_draft(current, header, first_sequence=0)
+        self._producers[producer_id] = producer
         if producer.batch_count and not marker.commit:
             producer.first_sequence = producer.next_sequence
         producer.heard_ms = now_ms
         producer.coordinator_epoch = marker.coordinator_epoch
         producer.transaction_start = _NONE
-        if known is None or known.transaction_start < 0:
+
+        if current is None or current.transaction_start < 0:
             return None
         stable = self.unstable.end(producer_id, offset)
-        return None if marker.commit else TransactionIndexEntry(producer_id, known.transaction_start, offset, stable)
+        return None if marker.commit else TransactionIndexEntry(producer_id, current.transaction_start, offset, stable)
 
     def end_open_transactions(self) -> None:
         """Ends transactions without markers, because no coordinator would end those of a restored log."""
         for producer_id in self._open_transactions():
-            producer = self._producers[producer_id] = self._producers[producer_id].copy()
+            producer = self._producers[producer_id].copy()
+            self._producers[producer_id] = producer
             producer.transaction_start = _NONE
         self.unstable = UnstableTransactions()
 
@@ -239,17 +251,17 @@ class ProducerStates:
 
     def commit(self) -> None:
         """Discards the undo state, because the batches are in the file. Keeps at most `MAX_PRODUCERS` producers."""
-        self._seal(self._with_drafts())
+        self._seal(self._draft_ids())
         if (excess := len(self._producers) - MAX_PRODUCERS) > 0:
-            silent = (producer_id for producer_id, state in self._producers.items() if state.transaction_start < 0)
-            for producer_id in list(islice(silent, excess + _FORGOTTEN_AT_ONCE)):
+            evictable = (producer_id for producer_id, state in self._producers.items() if state.transaction_start < 0)
+            for producer_id in list(islice(evictable, excess + _EVICTION_BATCH)):
                 del self._producers[producer_id]
 
-    def _with_drafts(self) -> set[int]:
+    def _draft_ids(self) -> set[int]:
         return {producer_id for _, producer_id, _ in self._undo}
 
-    def _seal(self, with_drafts: set[int]) -> None:
-        for producer_id in with_drafts:
+    def _seal(self, draft_ids: set[int]) -> None:
+        for producer_id in draft_ids:
             self._producers[producer_id] = self._producers[producer_id].sealed()
         self._undo.clear()
 
@@ -263,18 +275,19 @@ class ProducerStates:
                 del self._producers[producer_id]
             else:
                 self._producers[producer_id] = before
-        for producer_id in self._with_drafts():
+
+        for producer_id in self._draft_ids():
             self._producers[producer_id] = self._producers[producer_id].before(offset)
         if len(undo) < drafts:  # a transaction begins and ends with a new draft
             self.unstable = UnstableTransactions(self._open_transactions(), self.unstable.ended_before(offset))
 
     def _open_transactions(self) -> dict[int, int]:
-        return {key: each.transaction_start for key, each in self._producers.items() if each.transaction_start >= 0}
+        return {key: state.transaction_start for key, state in self._producers.items() if state.transaction_start >= 0}
 
     def restore(self, state: ProducerStates) -> None:
         """Adopts all producers of `state`. `roll_back` cannot revert this."""
         self._producers = dict(state._producers)
-        self._seal(state._with_drafts())
+        self._seal(state._draft_ids())
         self.unstable = state.unstable.copy()
 
     def as_of(self, offset: int) -> ProducerStates:
@@ -297,14 +310,16 @@ class ProducerStates:
         """
         short_lived = 0
         for producer_id, producer in reversed(list(self._producers.items())):
-            kept_ms = expiration_ms
+            max_idle_ms = expiration_ms
             if producer.batch_count < REMEMBERED_BATCHES and producer.coordinator_epoch == _NONE:
                 short_lived += 1
-                kept_ms = expiration_ms if short_lived <= MAX_SHORT_LIVED else min(expiration_ms, SHORT_LIVED_MS)
+                max_idle_ms = expiration_ms if short_lived <= MAX_SHORT_LIVED else min(expiration_ms, SHORT_LIVED_MS)
+
             if producer.heard_ms <= 0:
-                dated = self._producers[producer_id] = producer.copy()
-                dated.heard_ms = now_ms
-            elif producer.is_silent_since(now_ms - kept_ms) and not producer.is_draft:
+                updated = producer.copy()
+                self._producers[producer_id] = updated
+                updated.heard_ms = now_ms
+            elif producer.is_silent_since(now_ms - max_idle_ms) and not producer.is_draft:
                 del self._producers[producer_id]
 
     def clear(self) -> None:
@@ -320,22 +335,23 @@ class ProducerStates:
         for producer_id, producer in self._producers.items():
             count = producer.batch_count
             out += _ENTRY.pack(producer_id, producer.epoch, producer.first_sequence, producer.heard_ms, count)
-            out += struct.pack(">" + _BATCH * count, *list(producer.remembered_numbers()))
+            out += struct.pack(">" + _BATCH * count, *list(producer.retained_fields()))
         return bytes(out)
 
     def _dump_transactions(self) -> bytearray:
         ended = self.unstable.ended
-        known = [
-            (producer_id, each.coordinator_epoch, each.transaction_start)
-            for producer_id, each in self._producers.items()
-            if each.transaction_start >= 0 or each.coordinator_epoch >= 0
+        transactional = [
+            (producer_id, state.coordinator_epoch, state.transaction_start)
+            for producer_id, state in self._producers.items()
+            if state.transaction_start >= 0 or state.coordinator_epoch >= 0
         ]
-        if not known and not ended:
-            return bytearray(_VERSION if self._producers else b"")
-        out = bytearray(_WITH_TRANSACTIONS)
-        out += _COUNTS.pack(len(known), len(ended))
-        for numbers in known:
-            out += _TRANSACTION.pack(*numbers)
+        if not transactional and not ended:
+            return bytearray(_VERSION_1 if self._producers else b"")
+
+        out = bytearray(_VERSION_2)
+        out += _COUNTS.pack(len(transactional), len(ended))
+        for fields in transactional:
+            out += _TRANSACTION.pack(*fields)
         for transaction in ended:
             out += _ENDED.pack(transaction.first_offset, transaction.last_offset)
         return out
@@ -343,41 +359,45 @@ class ProducerStates:
     @classmethod
     def load(cls, data: bytes) -> ProducerStates:
         """Deserializes the output of `dump`. Raises `ValueError` for anything else."""
-        if data and data[:1] not in (_VERSION, _WITH_TRANSACTIONS):
+        if data and data[:1] not in (_VERSION_1, _VERSION_2):
             raise ValueError("the producer state has an unsupported version")
+
         states = cls()
-        pos = len(_VERSION)
+        pos = len(_VERSION_1)
         transactions: dict[int, tuple[int, int]] = {}
         ended: list[EndedTransaction] = []
+
         try:
-            if data.startswith(_WITH_TRANSACTIONS):
-                known, count = _COUNTS.unpack_from(data, pos)
+            if data.startswith(_VERSION_2):
+                transaction_count, count = _COUNTS.unpack_from(data, pos)
                 pos += _COUNTS.size
-                for _ in range(known):
-                    producer_id, *numbers = _TRANSACTION.unpack_from(data, pos)
-                    transactions[producer_id] = (numbers[0], numbers[1])
+                for _ in range(transaction_count):
+                    producer_id, *fields = _TRANSACTION.unpack_from(data, pos)
+                    transactions[producer_id] = (fields[0], fields[1])
                     pos += _TRANSACTION.size
                 for _ in range(count):
                     ended.append(EndedTransaction(*_ENDED.unpack_from(data, pos)))
                     pos += _ENDED.size
+
             while pos < len(data):
-                producer_id, epoch, first, heard_ms, count = _ENTRY.unpack_from(data, pos)
+                producer_id, epoch, first_sequence, heard_ms, count = _ENTRY.unpack_from(data, pos)
                 pos += _ENTRY.size
                 layout = ">" + _BATCH * count
-                producer = Producer(epoch, first, vec[i64](struct.unpack_from(layout, data, pos)), heard_ms)
+                producer = Producer(epoch, first_sequence, vec[i64](struct.unpack_from(layout, data, pos)), heard_ms)
                 pos += struct.calcsize(layout)
                 producer.coordinator_epoch, producer.transaction_start = transactions.get(producer_id, (_NONE, _NONE))
                 states._producers[producer_id] = producer
         except struct.error:
             raise ValueError("the producer state is truncated") from None
+
         states.unstable = UnstableTransactions(states._open_transactions(), ended)
         return states
 
 
-def _stale_epoch(producer_id: int, epoch: int, known: int) -> ApiError:
+def _stale_epoch(producer_id: int, epoch: int, current: int) -> ApiError:
     return ApiError(
         ErrorCode.INVALID_PRODUCER_EPOCH,
-        f"producer {producer_id} is at epoch {known}, but the request has epoch {epoch}",
+        f"producer {producer_id} is at epoch {current}, but the request has epoch {epoch}",
     )
 
 

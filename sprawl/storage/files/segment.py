@@ -16,7 +16,7 @@ from sprawl_protocol.records import LOG_OVERHEAD, BatchHeader, check_crc, read_h
 SUFFIX: Final = ".log"
 DELETED: Final = ".deleted"
 CLEANED: Final = ".cleaned"
-"""Ending of a file that will replace a segment. It has no effect until it is renamed."""
+"""Suffix of a file that will replace a segment. It has no effect until it is renamed."""
 
 
 class DamagedError(Exception):
@@ -61,12 +61,12 @@ class Segment:
     created_ms: int = 0
     modified_ms: int = 0
     """Time of the last write to the file."""
-    timeless: bool = False
+    lacks_timestamps: bool = False
     """True if the records were read and have no timestamps."""
     first_timestamp: int = -1
     """Timestamp of the first batch; -1 while there is none."""
     last_indexed: int = 0
-    """Position of the newest place in the index."""
+    """Position of the last indexed batch."""
     synced: int = 0
     """Bytes known to be on stable storage."""
     ends_after_gap: bool = False

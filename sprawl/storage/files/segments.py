@@ -14,7 +14,7 @@ from sprawl.storage.files.segment import DELETED, Segment, base_offsets_in, file
 
 _BASE_OFFSET: Final = attrgetter("base_offset")
 MAX_OFFSET_DELTA = 2**31 - 1
-"""Kafka's offset index counts from the base offset in 32 bits; a segment it could not index is not made."""
+"""Largest offset range of a segment, because Kafka's offset index stores 32-bit relative offsets."""
 
 
 class Segments:
@@ -29,8 +29,8 @@ class Segments:
     def __len__(self) -> int:
         return len(self.all)
 
-    def __getitem__(self, at: int) -> Segment:
-        return self.all[at]
+    def __getitem__(self, index: int) -> Segment:
+        return self.all[index]
 
     @property
     def active(self) -> Segment:
@@ -46,13 +46,13 @@ class Segments:
 
     def has(self, run: Sequence[Segment]) -> bool:
         """Returns True if exactly these segment objects are consecutive in the log."""
-        at = self.holding(run[0].base_offset)
-        here = self.all[at : at + len(run)]
-        return len(here) == len(run) and all(one is other for one, other in zip(here, run, strict=True))
+        index = self.holding(run[0].base_offset)
+        current = self.all[index : index + len(run)]
+        return len(current) == len(run) and all(one is other for one, other in zip(current, run, strict=True))
 
     def after(self, segment: Segment) -> Segment | None:
-        at = self.holding(segment.base_offset) + 1
-        return self.all[at] if at < len(self.all) else None
+        index = self.holding(segment.base_offset) + 1
+        return self.all[index] if index < len(self.all) else None
 
     def add(self, base_offset: int, now_ms: int) -> Segment:
         """Rolls a new active segment. The caller fsyncs the directory. Raises `OSError`."""
@@ -87,27 +87,28 @@ class Segments:
         They must have been fsynced. Otherwise a power failure could bring one back torn, and recovery would discard all
         later segments.
         """
-        taken, self.all[:count] = self.all[:count], []
-        for segment in taken:
+        removed = self.all[:count]
+        self.all[:count] = []
+        for segment in removed:
             self._files.rename(segment.file.path, segment.file.path + DELETED)
-        return taken
+        return removed
 
     def replace(self, run: Sequence[Segment], new: Segment) -> None:
         """Replaces several segments with one that spans their offsets, and closes their files."""
-        at = self.holding(run[0].base_offset)
-        self.all[at : at + len(run)] = [new]
+        index = self.holding(run[0].base_offset)
+        self.all[index : index + len(run)] = [new]
         for segment in run:
             segment.file.close()
 
-    def remove_files_behind(self, segment: Segment) -> None:
+    def remove_files_after(self, segment: Segment) -> None:
         """Durably removes the files after `segment`, newest first so that no gap appears. Blocks, and raises `OSError`.
 
         This includes unlisted files, which a damaged log has past the damage.
         """
-        behind = [base for base in base_offsets_in(self._files, self._directory) if base > segment.base_offset]
-        for base in reversed(behind):
+        later_bases = [base for base in base_offsets_in(self._files, self._directory) if base > segment.base_offset]
+        for base in reversed(later_bases):
             self._files.remove(f"{self._directory}/{file_name(base)}")
-        if behind:
+        if later_bases:
             self._files.sync_dir(self._directory)
 
     def end_with(self, segment: Segment) -> None:

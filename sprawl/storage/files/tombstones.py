@@ -40,20 +40,22 @@ class TombstoneTally:
         spans = self._removed if span.is_removed else self._kept
         if spans and span.last_offset <= spans[-1].last_offset:
             return  # the cloud tier reads a segment twice
+
         if spans and (span.is_removed or span.horizon_ms == spans[-1].horizon_ms):
-            span = _joined(spans.pop(), span)
+            span = _merge(spans.pop(), span)
         spans.append(span)
+
         if len(spans) > _MAX_SPANS:
-            at = min(range(_MAX_SPANS), key=lambda at: spans[at + 1].dated_ms - spans[at].horizon_ms)
-            spans[at : at + 2] = [_joined(spans[at], spans[at + 1])]
+            index = min(range(_MAX_SPANS), key=lambda index: spans[index + 1].dated_ms - spans[index].horizon_ms)
+            spans[index : index + 2] = [_merge(spans[index], spans[index + 1])]
 
     def after(self, earlier: Sequence[TombstoneSpan]) -> list[TombstoneSpan]:
         """Returns one span for the removals of all runs, and the spans that this run has kept."""
         removed = [span for span in earlier if span.is_removed] + self._removed
-        return [reduce(_joined, removed), *self._kept] if removed else self._kept
+        return [reduce(_merge, removed), *self._kept] if removed else self._kept
 
 
-def _joined(first: TombstoneSpan, second: TombstoneSpan) -> TombstoneSpan:
+def _merge(first: TombstoneSpan, second: TombstoneSpan) -> TombstoneSpan:
     return TombstoneSpan(
         max(first.last_offset, second.last_offset),
         max(first.dated_ms, second.dated_ms),

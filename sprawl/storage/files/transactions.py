@@ -19,7 +19,7 @@ from sprawl_protocol.records import BatchHeader
 
 _MAX_ENDED: Final = 1000
 _FIRST_OFFSET: Final = attrgetter("first_offset")
-_NUMBERS_OF: Final = attrgetter("producer_id", "first_offset", "last_offset", "last_stable_offset")
+_FIELDS_OF: Final = attrgetter("producer_id", "first_offset", "last_offset", "last_stable_offset")
 _FIELDS: Final = 4
 
 
@@ -30,7 +30,7 @@ class TransactionIndexEntry:
     last_offset: int
     """Offset of the abort marker."""
     last_stable_offset: int
-    """First offset of the earliest transaction that was open behind the marker; the next offset if none was."""
+    """First offset of the earliest transaction still open after the marker, or the next offset if there was none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,14 +46,17 @@ class UnstableTransactions:
     __slots__ = ("_ended", "_open", "first_offset")
 
     def __init__(self, open_: Mapping[int, int] | None = None, ended: Iterable[EndedTransaction] = ()) -> None:
-        """`open_` has the first offsets by producer ID."""
-        self._open = dict(sorted((open_ or {}).items(), key=lambda each: each[1]))
-        """Ascending by first offset, because transactions begin in log order."""
+        """Restores the state. `open_` has the first offsets by producer ID."""
+        self._open = dict(sorted((open_ or {}).items(), key=lambda entry: entry[1]))
+        """First offsets by producer ID. They ascend, because transactions start in log order."""
         self._ended: deque[EndedTransaction] = deque(ended)
-        """Ascending by both offsets. A transaction inside a later one is left out, because it changes no minimum."""
+        """Completed transactions, ascending by both offsets.
+
+        One that is nested in a later one is omitted, because it cannot change the first unstable offset.
+        """
         self.first_offset: int | None = None
         """First offset that a read_committed consumer may not read, whatever the high watermark is."""
-        self._find_first()
+        self._update_first_offset()
 
     @property
     def open(self) -> Mapping[int, int]:
@@ -81,20 +84,21 @@ class UnstableTransactions:
         ended.append(EndedTransaction(first, offset))
         if len(ended) == _MAX_ENDED:
             self._merge_ended()
-        self._find_first()
+
+        self._update_first_offset()
         return next(iter(self._open.values()), offset + 1)
 
     def replicated(self, high_watermark: int) -> None:
         """Drops the transactions whose markers are below `high_watermark`, and therefore on all in-sync replicas."""
         while self._ended and self._ended[0].last_offset < high_watermark:
             self._ended.popleft()
-        self._find_first()
+        self._update_first_offset()
 
     def ended_before(self, offset: int) -> Iterator[EndedTransaction]:
         """Yields the completed transactions that remain if the log is truncated to `offset`."""
-        for each in self._ended:
-            if each.first_offset < offset:
-                yield EndedTransaction(each.first_offset, min(each.last_offset, offset - 1))
+        for entry in self._ended:
+            if entry.first_offset < offset:
+                yield EndedTransaction(entry.first_offset, min(entry.last_offset, offset - 1))
 
     def copy(self) -> UnstableTransactions:
         return UnstableTransactions(self._open, self._ended)
@@ -105,7 +109,7 @@ class UnstableTransactions:
         pairs = zip(ended[::2], ended[1::2], strict=True)
         self._ended = deque(EndedTransaction(one.first_offset, other.last_offset) for one, other in pairs)
 
-    def _find_first(self) -> None:
+    def _update_first_offset(self) -> None:
         first = next(iter(self._open.values()), None)
         if self._ended and (first is None or self._ended[0].first_offset < first):
             first = self._ended[0].first_offset
@@ -115,86 +119,89 @@ class UnstableTransactions:
 class AbortedTransactions:
     """Aborted transactions in marker order. Each takes 32 bytes, because a log may have hundreds of thousands."""
 
-    __slots__ = ("_numbers",)
+    __slots__ = ("_values",)
 
     def __init__(self, transactions: Iterable[TransactionIndexEntry] = ()) -> None:
-        self._numbers = array("q")
+        self._values = array("q")
         for transaction in transactions:
             self.add(transaction)
 
     def __len__(self) -> int:
-        return len(self._numbers) // _FIELDS
+        return len(self._values) // _FIELDS
 
     def __iter__(self) -> Iterator[TransactionIndexEntry]:
-        return map(self._at, range(len(self)))
+        return map(self._entry_at, range(len(self)))
 
     def add(self, transaction: TransactionIndexEntry) -> None:
         assert not self or self._last_offset(len(self) - 1) < transaction.last_offset, "markers come in log order"
-        self._numbers.extend(_NUMBERS_OF(transaction))
+        self._values.extend(_FIELDS_OF(transaction))
 
     def overlapping(self, start: int, end: int) -> list[TransactionIndexEntry]:
-        """Returns those with offsets from `start` up to `end`, exclusive. Their markers may be much later."""
+        """Returns the transactions that overlap `start` up to `end`, exclusive. Their markers may be much later."""
         found: list[TransactionIndexEntry] = []
-        for place in range(self._place(start), len(self)):
-            transaction = self._at(place)
+        for index in range(self._index_of(start), len(self)):
+            transaction = self._entry_at(index)
             if transaction.first_offset < end:
                 found.append(transaction)
             if transaction.last_stable_offset >= end:
-                break  # all later ones began behind that offset
+                break  # all later transactions start at or after `end`
         return found
 
     def ended_at(self, offset: int) -> TransactionIndexEntry | None:
         """Returns the transaction whose abort marker is at `offset`."""
-        place = self._place(offset)
-        found = self._at(place) if place < len(self) else None
+        index = self._index_of(offset)
+        found = self._entry_at(index) if index < len(self) else None
         return found if found is not None and found.last_offset == offset else None
 
     def ended_between(self, start: int, end: int) -> list[TransactionIndexEntry]:
         """Returns the transactions whose abort markers are from `start` up to `end`, exclusive."""
-        return [self._at(place) for place in range(self._place(start), self._place(end))]
+        return [self._entry_at(index) for index in range(self._index_of(start), self._index_of(end))]
 
     def truncate(self, offset: int) -> None:
         """Removes the transactions whose markers are at or after `offset`."""
-        del self._numbers[self._place(offset) * _FIELDS :]
+        del self._values[self._index_of(offset) * _FIELDS :]
 
     def forget_before(self, offset: int) -> bool:
         """Removes the transactions whose markers are before `offset`. Returns False if there are none."""
-        place = self._place(offset)
-        del self._numbers[: place * _FIELDS]
-        return place > 0
+        index = self._index_of(offset)
+        del self._values[: index * _FIELDS]
+        return index > 0
 
     def keep_only(self, start: int, end: int, markers: Collection[int]) -> list[int]:
-        """Removes the transactions that ended from `start` up to `end`, except at `markers`, and returns their
-        offsets.
+        """Removes the transactions that ended from `start` up to `end`, except at `markers`.
+
+        Returns the marker offsets of the removed transactions.
         """
-        ended = [self._last_offset(place) for place in range(self._place(start), self._place(end))]
-        gone = [offset for offset in ended if offset not in markers]
-        self.forget(gone)
-        return gone
+        ended = [self._last_offset(index) for index in range(self._index_of(start), self._index_of(end))]
+        removed = [offset for offset in ended if offset not in markers]
+        self.forget(removed)
+        return removed
 
     def forget(self, markers: Collection[int]) -> None:
         """Removes the transactions whose abort markers are at these ascending offsets."""
         if not markers:
             return
-        kept, begin = array("q"), 0
+
+        kept = array("q")
+        begin = 0
         for offset in markers:
-            place = self._place(offset)
-            kept += self._numbers[begin * _FIELDS : place * _FIELDS]
-            begin = place + 1
-        self._numbers = kept + self._numbers[begin * _FIELDS :]
+            index = self._index_of(offset)
+            kept += self._values[begin * _FIELDS : index * _FIELDS]
+            begin = index + 1
+        self._values = kept + self._values[begin * _FIELDS :]
 
     def clear(self) -> None:
-        del self._numbers[:]
+        del self._values[:]
 
-    def _place(self, offset: int) -> int:
+    def _index_of(self, offset: int) -> int:
         """Returns the index of the first transaction whose marker is at or after `offset`."""
-        return bisect_left(range(len(self)), offset, key=self._last_offset) if self._numbers else 0
+        return bisect_left(range(len(self)), offset, key=self._last_offset) if self._values else 0
 
-    def _last_offset(self, place: int) -> int:
-        return self._numbers[place * _FIELDS + 2]
+    def _last_offset(self, index: int) -> int:
+        return self._values[index * _FIELDS + 2]
 
-    def _at(self, place: int) -> TransactionIndexEntry:
-        return TransactionIndexEntry(*self._numbers[place * _FIELDS : (place + 1) * _FIELDS])
+    def _entry_at(self, index: int) -> TransactionIndexEntry:
+        return TransactionIndexEntry(*self._values[index * _FIELDS : (index + 1) * _FIELDS])
 
 
 class AbortedBatches:
@@ -204,19 +211,19 @@ class AbortedBatches:
     """
 
     def __init__(self, transactions: Iterable[TransactionIndexEntry] = ()) -> None:
-        """A transaction may be listed more than once."""
-        self._of_producer: dict[int, list[TransactionIndexEntry]] = {}
+        """Groups the transactions by producer. A transaction may be listed more than once."""
+        self._by_producer: dict[int, list[TransactionIndexEntry]] = {}
         """Transactions of each producer in the order of their offsets. They do not overlap, because a producer has
         one transaction at a time."""
-        for each in sorted(dict.fromkeys(transactions), key=_FIRST_OFFSET):
-            self._of_producer.setdefault(each.producer_id, []).append(each)
+        for entry in sorted(dict.fromkeys(transactions), key=_FIRST_OFFSET):
+            self._by_producer.setdefault(entry.producer_id, []).append(entry)
 
     def transaction_of(self, header: BatchHeader) -> TransactionIndexEntry | None:
         """Returns the aborted transaction, or None if the batch is committed or not transactional."""
-        if not self._of_producer or not (header.is_transactional or header.is_control):
+        if not self._by_producer or not (header.is_transactional or header.is_control):
             return None
-        transactions = self._of_producer.get(header.producer_id)
+        transactions = self._by_producer.get(header.producer_id)
         if transactions is None:
             return None
-        at = bisect_right(transactions, header.base_offset, key=_FIRST_OFFSET) - 1
-        return transactions[at] if at >= 0 and header.base_offset <= transactions[at].last_offset else None
+        index = bisect_right(transactions, header.base_offset, key=_FIRST_OFFSET) - 1
+        return transactions[index] if index >= 0 and header.base_offset <= transactions[index].last_offset else None

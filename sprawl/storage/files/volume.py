@@ -28,7 +28,7 @@ SLICE_BYTES: Final = 1024 * 1024
 REQUEST_BYTES: Final = 32 * 1024
 """Cost of one disk request, in the bytes that a network volume transfers in the same time."""
 _TARGET_SECONDS: Final = 0.004
-"""A slice that takes longer has met a queue, and gets a pause that is longer than itself."""
+"""Expected duration of a slice. A slower one was queued, so the pause after it is longer than the slice."""
 _MAX_PAUSE_FACTOR: Final = 3.0
 _MAX_PAUSE_SECONDS: Final = 0.05
 _MIN_PAUSE_SECONDS: Final = 0.001
@@ -39,15 +39,15 @@ _BACKGROUND_SHARE: Final = 0.25
 """Share of the producers' bytes that background work may always match, so that an import cannot starve it."""
 _MAX_SLICE_BYTES: Final = 16 * SLICE_BYTES
 _STARTS_PER_ITERATION: Final = 8
-"""Writing and fsyncing one log takes about 0.2 ms of the event loop."""
-_ACTIVE_SECONDS: Final = 5.0
+"""Jobs to start per event loop iteration. Writing and fsyncing one log takes about 0.2 ms of the loop."""
+_PRODUCER_ACTIVE_SECONDS: Final = 5.0
 _SLOW_SYNC_SECONDS: Final = 0.010
 _SLOW_SYNC_FACTOR: Final = 4.0
 """An fsync has queued if it takes this many times as long as the fastest one, and at least `_SLOW_SYNC_SECONDS`."""
 _PRESSURE_SECONDS: Final = 5.0
 _CONGESTED_SECONDS: Final = 0.02
 _CONGESTED_SHARE: Final = 0.15
-"""Reached after producers have waited for a WAL rotation for about one second."""
+"""Share of waiting time that counts as congestion: about one second of waiting for a WAL rotation."""
 
 
 class SlicePolicy:
@@ -63,17 +63,19 @@ class SlicePolicy:
         self._produced_bytes += size
 
     def has_producers(self, now: float) -> bool:
-        return now - self._produced_at < _ACTIVE_SECONDS
+        return now - self._produced_at < _PRODUCER_ACTIVE_SECONDS
 
     def end_slice(self, seconds: float, now: float) -> tuple[float, int]:
         """Returns the pause after a slice that took `seconds`, and the size of the next slice."""
         size = min(max(SLICE_BYTES, int(self._produced_bytes * _BACKGROUND_SHARE)), _MAX_SLICE_BYTES)
         if not self.has_producers(now):
             return 0.0, size
+
         self._pause_owed += seconds * min(max(seconds / _TARGET_SECONDS, 1.0), _MAX_PAUSE_FACTOR)
         if self._pause_owed < _MIN_PAUSE_SECONDS:
             return 0.0, size
-        pause, self._pause_owed = min(self._pause_owed, _MAX_PAUSE_SECONDS), 0.0
+        pause = min(self._pause_owed, _MAX_PAUSE_SECONDS)
+        self._pause_owed = 0.0
         return pause, size
 
     def begin_slice(self) -> None:
@@ -90,17 +92,17 @@ class PressureGauge:
     def value(self, now: float) -> float:
         return self._value and self._value * exp(min(self._updated_at - now, 0.0) / _PRESSURE_SECONDS)
 
-    def record_wait(self, began: float, now: float) -> None:
+    def record_wait(self, started_at: float, now: float) -> None:
         """Records a wait. Time that an earlier wait has covered counts once."""
-        began = max(began, self._updated_at)
-        self._value = 1 - (1 - self.value(began)) * exp(min(began - now, 0.0) / _PRESSURE_SECONDS)
+        started_at = max(started_at, self._updated_at)
+        self._value = 1 - (1 - self.value(started_at)) * exp(min(started_at - now, 0.0) / _PRESSURE_SECONDS)
         self._updated_at = now
 
 
 @dataclass(slots=True, eq=False)
 class _Slice:
-    began: float
-    room: int
+    started_at: float
+    remaining_bytes: int
     deadline: asyncio.TimerHandle
     running: int = 0
 
@@ -127,11 +129,12 @@ class Volume:
         self._started = 0
         """Waiters that have started in this event loop iteration."""
         self._pause: asyncio.TimerHandle | None = None
-        self._gauge = PressureGauge()
-        self._held_gauge = PressureGauge()
-        self._watched: asyncio.Future[None] | None = None
+
+        self._fsync_gauge = PressureGauge()
+        self._rotation_gauge = PressureGauge()
+        self._sample: asyncio.Future[None] | None = None
         """The fsync that serves as a sample."""
-        self._watched_since = 0.0
+        self._sample_started_at = 0.0
         self._has_queued = False
         """True once the sample is known to be slow because of the volume, rather than a busy event loop."""
         self._previous_seconds = 0.0
@@ -152,31 +155,34 @@ class Volume:
         """
         now = self._now()
         if self._has_queued:
-            self.record_wait(self._watched_since)
-        return max(self._gauge.value(now), min(self._held_gauge.value(now), 1 - loop_busy))
+            self.record_wait(self._sample_started_at)
+        return max(self._fsync_gauge.value(now), min(self._rotation_gauge.value(now), 1 - loop_busy))
 
     @property
     def is_congested(self) -> bool:
         """True while commits are slow, because either the volume or the event loop cannot keep up with the writes."""
         is_slow = self._mean_seconds > max(_CONGESTED_SECONDS, _SLOW_SYNC_FACTOR * self._fastest_seconds)
-        return is_slow or self._held_gauge.value(self._now()) > _CONGESTED_SHARE
+        return is_slow or self._rotation_gauge.value(self._now()) > _CONGESTED_SHARE
 
-    def record_wait(self, began: float) -> None:
-        """Records that acknowledgments have waited for an fsync from `began` until now."""
-        self._gauge.record_wait(began, self._now())
+    def record_wait(self, started_at: float) -> None:
+        """Records that acknowledgments have waited for an fsync from `started_at` until now."""
+        self._fsync_gauge.record_wait(started_at, self._now())
 
-    def record_held(self, began: float) -> None:
-        """Records that acknowledgments have waited for a WAL rotation from `began` until now."""
-        self._held_gauge.record_wait(began, self._now())
+    def record_rotation_wait(self, started_at: float) -> None:
+        """Records that acknowledgments have waited for a WAL rotation from `started_at` until now."""
+        self._rotation_gauge.record_wait(started_at, self._now())
 
     def record_sync(self, sync: asyncio.Future[None], size: int) -> None:
         """Records the start of an fsync of `size` bytes that producers wait for."""
         now = self._now()
         self._policy.record_produced(size, now)
-        if self._watched is not None:
+        if self._sample is not None:
             return
-        self._watched, self._watched_since = sync, now
+
+        self._sample = sync
+        self._sample_started_at = now
         sync.add_done_callback(self._end_sample)
+
         limit = max(_SLOW_SYNC_SECONDS, _SLOW_SYNC_FACTOR * self._fastest_seconds)
         if self._previous_seconds > limit:
             # A busy event loop detects completions late. It polls for them between the two timers.
@@ -185,10 +191,10 @@ class Volume:
 
     def record_baseline(self, sync: asyncio.Future[None]) -> None:
         """Times an fsync of the metadata log. Those at startup show the volume's latency before producers load it."""
-        began = self._now()
+        started_at = self._now()
 
         def end(_: asyncio.Future[None]) -> None:
-            self._fastest_seconds = min(self._fastest_seconds, self._now() - began)
+            self._fastest_seconds = min(self._fastest_seconds, self._now() - started_at)
 
         sync.add_done_callback(end)
 
@@ -198,9 +204,10 @@ class Volume:
 
     def _end_sample(self, _: asyncio.Future[None]) -> None:
         if self._has_queued:
-            self.record_wait(self._watched_since)
-        self._watched, self._has_queued = None, False
-        self._previous_seconds = self._now() - self._watched_since
+            self.record_wait(self._sample_started_at)
+        self._sample = None
+        self._has_queued = False
+        self._previous_seconds = self._now() - self._sample_started_at
         self._mean_seconds += (self._previous_seconds - self._mean_seconds) / 16
         self._fastest_seconds = min(self._fastest_seconds, self._previous_seconds)
 
@@ -231,14 +238,14 @@ class Volume:
             yield
         finally:
             if not admitted.cancelled():
-                self._leave(admitted.result())
+                self._release(admitted.result())
 
     def sync_in_background(self, size: int, sync: Callable[[], asyncio.Future[None]]) -> None:
         """Calls `sync` as urgent work in a slice, which lasts until its future is done."""
 
         def start(current: _Slice) -> None:
             current.running += 1
-            sync().add_done_callback(lambda _: self._leave(current))
+            sync().add_done_callback(lambda _: self._release(current))
 
         self._enqueue(_Waiter(size + REQUEST_BYTES, True, start))
 
@@ -251,7 +258,7 @@ class Volume:
                 file.load_end().add_done_callback(partial(end, current))
 
         def end(current: _Slice, load: asyncio.Future[object]) -> None:
-            self._leave(current)
+            self._release(current)
             if not load.cancelled() and (error := load.exception()) is not None:
                 log_.warning("cannot read the end of %s, so the next write to it may fail: %s", file.path, error)
 
@@ -277,6 +284,7 @@ class Volume:
                 return
             self._pause.cancel()
             self._pause = None
+
         while (self._urgent or self._ordinary) and self._started < _STARTS_PER_ITERATION:
             current = self._slice
             served_before = self._serving
@@ -284,13 +292,16 @@ class Volume:
                 other = self._urgent if self._serving is self._ordinary else self._ordinary
                 self._serving = other or self._serving
                 deadline = asyncio.get_running_loop().call_later(_MAX_SLICE_SECONDS, self._end_slice)
-                current = self._slice = _Slice(self._now(), self._next_size, deadline)
+                current = _Slice(self._now(), self._next_size, deadline)
+                self._slice = current
                 self._policy.begin_slice()
+
             queue = self._serving or self._urgent or self._ordinary
-            if current.running and queue[0].cost > current.room:
+            if current.running and queue[0].cost > current.remaining_bytes:
                 return
+
             waiter = queue.popleft()
-            current.room -= waiter.cost
+            current.remaining_bytes -= waiter.cost
             if not self._started:
                 asyncio.get_running_loop().call_soon(self._next_iteration)
             self._started += 1
@@ -305,17 +316,19 @@ class Volume:
         self._started = 0
         self._admit()
 
-    def _leave(self, left: _Slice) -> None:
-        left.running -= 1
-        if left is self._slice and not left.running:
+    def _release(self, released: _Slice) -> None:
+        released.running -= 1
+        if released is self._slice and not released.running:
             self._end_slice()
 
     def _end_slice(self) -> None:
-        ended, self._slice = self._slice, None
+        ended = self._slice
+        self._slice = None
         assert ended is not None, "the deadline of an ended slice is cancelled"
         ended.deadline.cancel()
+
         now = self._now()
-        pause, size = self._policy.end_slice(now - ended.began, now)
+        pause, size = self._policy.end_slice(now - ended.started_at, now)
         self._next_size = size if self._urgent or self._ordinary else SLICE_BYTES
         if pause:
             self._pause = asyncio.get_running_loop().call_later(pause, self._end_pause)

@@ -13,27 +13,27 @@ from sprawl.storage.log.writing import LogWriter
 if TYPE_CHECKING:
     from sprawl.storage.log.log import Log
 
-_PROGRESS_BYTES: Final = 16 * 1024 * 1024
-"""Bytes between two written checkpoints. A start after `kill -9` reads no more of a log: 10 ms."""
-_PROGRESS_BYTES_PER_PRODUCER: Final = 64 * 1024
-"""Added for each producer, because a checkpoint has all of their states."""
-_FEW_PRODUCERS: Final = 1000
-_READ_PER_PRODUCER: Final = 1024
-"""Bytes that a start reads in the time in which a checkpoint notes one producer: 1 µs."""
+_INTERVAL_BYTES: Final = 16 * 1024 * 1024
+"""Bytes between two written checkpoints, and so the most that recovery reads after `kill -9` (10 ms per log)."""
+_INTERVAL_BYTES_PER_PRODUCER: Final = 64 * 1024
+"""Extends the interval for each producer, because a checkpoint contains every producer's state."""
+_DEFERRAL_MIN_PRODUCERS: Final = 1000
+_RECOVERY_BYTES_PER_PRODUCER: Final = 1024
+"""Bytes that recovery reads in the time that it takes to checkpoint one producer (1 µs)."""
 
 
 class LogCheckpoints:
-    __slots__ = ("_is_wanted", "_log", "_place", "_stored_high_watermark", "_sync", "_writer", "is_outdated")
+    __slots__ = ("_is_requested", "_log", "_page_cache_id", "_stored_high_watermark", "_sync", "_writer", "is_outdated")
 
-    def __init__(self, log: Log, sync: LogSync, writer: LogWriter, place: str | None) -> None:
-        """See `LogIndex.mark_written` for `place`, which is None if the system has no boot ID."""
+    def __init__(self, log: Log, sync: LogSync, writer: LogWriter, page_cache_id: str | None) -> None:
+        """Creates the component. `page_cache_id` (see `LogIndex.mark_written`) is None without a boot ID."""
         self.is_outdated = True
-        """False while the last checkpoint is still true."""
+        """True if the log may have changed since its last checkpoint."""
         self._log = log
         self._sync = sync
         self._writer = writer
-        self._place = place
-        self._is_wanted = False
+        self._page_cache_id = page_cache_id
+        self._is_requested = False
         """True if the next sync must store a checkpoint."""
         self._stored_high_watermark = 0
 
@@ -48,11 +48,12 @@ class LogCheckpoints:
 
         See `store` for `may_wait`.
         """
-        self._is_wanted = not (may_wait and self._may_put_off())
+        self._is_requested = not (may_wait and self._may_defer())
         try:
             await self._log.make_stable()
         finally:
-            self._is_wanted = False
+            self._is_requested = False
+
         self.store(may_wait=may_wait)
         await self._log.start.until_stored()
 
@@ -64,19 +65,22 @@ class LogCheckpoints:
         log = self._log
         if not log.is_steady() or not self._sync.is_complete:
             return
+
         self._writer.write_index()
         if log.index.broken:
             return
-        checkpoint = self._newest()
+
+        checkpoint = self._checkpoint_at_end()
         if not log.index.has(checkpoint):
-            if may_wait and self._may_put_off():
+            if may_wait and self._may_defer():
                 return
             log.index.checkpoint(checkpoint, log.producers.as_of(checkpoint.offset).dump(), log.aborted)
-            self._writer.unnoted_bytes = 0
+            self._writer.bytes_since_checkpoint = 0
         self.is_outdated = log.tail.unwritten_bytes > 0
 
-    def _may_put_off(self) -> bool:
-        return self._writer.unnoted_bytes < (len(self._log.producers) - _FEW_PRODUCERS) * _READ_PER_PRODUCER
+    def _may_defer(self) -> bool:
+        excess_producers = len(self._log.producers) - _DEFERRAL_MIN_PRODUCERS
+        return self._writer.bytes_since_checkpoint < excess_producers * _RECOVERY_BYTES_PER_PRODUCER
 
     def due_with_sync(self) -> Callable[[], Awaitable[None]] | None:
         """Returns a callback that writes a checkpoint after the next fsync, if one is due.
@@ -85,14 +89,15 @@ class LogCheckpoints:
         """
         log = self._log
         after_gap = log.segments.active.ends_after_gap
-        if not (after_gap or self._is_wanted or self._is_progress_due()):
+        if not (after_gap or self._is_requested or self._is_interval_reached()):
             return None
         if log.truncation.running is not None and self._sync.stable_offset >= log.segments.active.next_offset:
             return None  # the truncation may have lowered the checkpoint already
+
         self._writer.write_index()
-        self._writer.unnoted_bytes = 0
-        self._is_wanted = False
-        checkpoint = self._newest()
+        self._writer.bytes_since_checkpoint = 0
+        self._is_requested = False
+        checkpoint = self._checkpoint_at_end()
         producers = log.producers.as_of(checkpoint.offset).dump()
 
         async def store() -> None:
@@ -106,18 +111,20 @@ class LogCheckpoints:
     def mark_written_if_due(self) -> None:
         """Records how far the log is written, so that startup after `kill -9` has little to read."""
         log = self._log
-        if self._place is None or log.config.durability is Durability.FSYNC or not self._is_progress_due():
+        if self._page_cache_id is None or log.config.durability is Durability.FSYNC or not self._is_interval_reached():
             return
+
         if log.failed is None and log.damaged is None and not log.segments.active.ends_after_gap:
             self._writer.write_index()
-            checkpoint = self._newest()
-            log.index.mark_written(checkpoint, log.producers.as_of(checkpoint.offset).dump(), self._place)
-            self._writer.unnoted_bytes = 0
+            checkpoint = self._checkpoint_at_end()
+            log.index.mark_written(checkpoint, log.producers.as_of(checkpoint.offset).dump(), self._page_cache_id)
+            self._writer.bytes_since_checkpoint = 0
 
-    def _is_progress_due(self) -> bool:
-        return self._writer.unnoted_bytes >= _PROGRESS_BYTES + len(self._log.producers) * _PROGRESS_BYTES_PER_PRODUCER
+    def _is_interval_reached(self) -> bool:
+        interval = _INTERVAL_BYTES + len(self._log.producers) * _INTERVAL_BYTES_PER_PRODUCER
+        return self._writer.bytes_since_checkpoint >= interval
 
-    def _newest(self) -> Checkpoint:
+    def _checkpoint_at_end(self) -> Checkpoint:
         active = self._log.segments.active
         return Checkpoint(
             active.next_offset,
@@ -133,10 +140,10 @@ class LogCheckpoints:
         """Returns the log end if its files and index entries are complete and on stable storage."""
         log = self._log
         active = log.segments.active
-        unfit = not log.is_steady() or log.flusher.was_full
-        if unfit or log.tail.unwritten_bytes or not self._sync.is_complete or active.synced < active.size:
+        is_unclean = not log.is_steady() or log.flusher.was_full
+        if is_unclean or log.tail.unwritten_bytes or not self._sync.is_complete or active.synced < active.size:
             return None
-        return active.next_offset if log.index.has(self._newest()) else None
+        return active.next_offset if log.index.has(self._checkpoint_at_end()) else None
 
     def restore_high_watermark(self, offset: int, epoch: int) -> None:
         """Restores the stored high watermark, unless the records below it are no longer the committed ones."""

@@ -32,6 +32,7 @@ class LogDamage:
         log = self._log
         log.write_index()
         offset = max(log.index.offset_at(error.segment, error.position), log.log_start_offset)
+
         if log.damaged is None:
             log.damaged = str(error)
             log.damaged_from = offset
@@ -43,23 +44,25 @@ class LogDamage:
                 offset,
                 error,
             )
+
         log.damaged_from = min(log.damaged_from, offset)
         log.damaged_segments.add(error.segment)
         log.owner.log_damaged()
         return ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is damaged: {error}")
 
-    def check_epochs(self, newest: int) -> None:
-        """Marks the log as damaged if a batch's leader epoch exceeds `newest`, the partition's current epoch.
+    def check_epochs(self, current_epoch: int) -> None:
+        """Marks the log as damaged if a batch's leader epoch exceeds `current_epoch`, the partition's current epoch.
 
         Checksums do not cover the epoch. Each batch confirms its predecessor's epoch, but nothing confirms the last
         one. Call this after the log is open and before the replica has a role, because later records may be ahead of
-        `newest`.
+        `current_epoch`.
         """
         log = self._log
-        if log.epochs.latest <= newest or log.damaged is not None:
+        if log.epochs.latest <= current_epoch or log.damaged is not None:
             return
-        epoch, start = next(entry for entry in log.epochs.entries if entry[0] > newest)
-        log.damaged = f"offset {start} has leader epoch {epoch}, but the partition's newest one is {newest}"
+
+        epoch, start = next(entry for entry in log.epochs.entries if entry[0] > current_epoch)
+        log.damaged = f"offset {start} has leader epoch {epoch}, but the partition's newest one is {current_epoch}"
         log.damaged_from = max(start, log.log_start_offset)
         log.is_cut_short = True
         self.update_markers()
@@ -71,9 +74,11 @@ class LogDamage:
         log.damaged_segments.discard(base_offset)
         if log.damaged_segments or log.is_cut_short:
             return
-        # If a power failure brought the note back, a torn write behind the repair would count as damage.
+
+        # If a power failure restored the marker file, a torn write after the repair would count as damage.
         forget_damage(self._state.files, log.directory)
         await self._state.sync_directory()
+
         if log.damaged_segments:
             self.update_markers()  # a reader has found more meanwhile
         else:
@@ -107,6 +112,7 @@ class LogDamage:
         log = self._log
         if log.closed:
             return
+
         files = self._state.files
         try:
             if log.damaged is None:
@@ -117,4 +123,4 @@ class LogDamage:
                     mark_no_other_replica(files, log.directory, only_replica_in)
         except OSError as error:
             log_.error("%s: cannot record the damage state of the log for the next start: %s", log, error)
-        self._sync.names_changed()
+        self._sync.directory_changed()

@@ -38,13 +38,13 @@ log_ = logging.getLogger("sprawl.storage.flusher")
 
 DISK_FULL: Final = "the disk is full: delete records or add disk space; the broker then accepts records again"
 _METADATA_TOPIC: Final = "__cluster_metadata"
-_NOT_BY_SYNC: Final = (Durability.MEMORY, Durability.STORE)
-"""Durabilities for which a sync of the files means nothing."""
-_MEMORY_THRESHOLD: Final = 4 * 1024 * 1024
-"""Bytes that a log of durability `memory` gathers before it writes them."""
+_FSYNC_INDEPENDENT: Final = (Durability.MEMORY, Durability.STORE)
+"""Durability levels at which an fsync does not advance the durable offset."""
+_MEMORY_FLUSH_BYTES: Final = 4 * 1024 * 1024
+"""Bytes that a log with `memory` durability buffers before it writes them."""
 
 
-def _may_log(topic: str, config: TopicConfig) -> bool:
+def _may_use_wal(topic: str, config: TopicConfig) -> bool:
     """Returns True if the log's batches may go to the write-ahead log.
 
     The metadata log fsyncs separately, so that the quorum never waits behind user records. So does a topic whose
@@ -64,31 +64,34 @@ class LogFlusher:
         self.log = log
         self.durability = log.config.durability
         self.unstored: Callable[[], None] = lambda: None
-        """Called when records were written that the object store lacks. It has them when `stored` is called."""
+        """Called after a write of records that still need an upload. `stored` reports its completion."""
         self.was_full = False
-        """True if the log took back records since it was opened. The truncated bytes may return after a power
-        failure."""
+        """True if the disk has been full since the log was opened.
+
+        Bytes that were rolled back then may reappear after a power failure.
+        """
         self.writes_directly = False
         """True if the next batches must go straight to their segment, because earlier ones need its sync."""
         self.is_catching_up = False
         """True if no producer waits for the latest batches, because the replica is outside the ISR. The fetcher sets
         it, and the next write resets it."""
+
         self._tail = log.tail
         self._volume: Volume = write_ahead.volume
-        self._awaits_slice = False
+        self._is_sync_queued = False
         """True while an fsync of the segments is queued as background work."""
         self._writer = writer
         self._sync = sync
         self._write_ahead = write_ahead
         self._budget = budget
-        self._may_log = _may_log(log.topic, log.config)
+        self._may_use_wal = _may_use_wal(log.topic, log.config)
         self._is_scheduled = False
-        self._logged_durable = 0
-        """End of the logged records that are as safe in the write-ahead log as the durability asks."""
+        self._wal_durable_offset = 0
+        """End offset of the records that the write-ahead log has made durable, at the topic's durability level."""
         self._direct_offset = 0
-        """End of the records that only a sync of the segments makes durable. Later logged ones wait for this sync."""
-        self._refused_by_disk = False
-        """True if the last write found no room."""
+        """End offset of the records that need a segment fsync. Later records in the WAL wait for it too."""
+        self._hit_disk_full = False
+        """True if the last write failed because the disk was full."""
 
     @property
     def unlogged_bytes(self) -> int:
@@ -106,7 +109,7 @@ class LogFlusher:
         if self._is_scheduled:
             return
         self._is_scheduled = True
-        if self._may_log and batch_size < LARGE_RUN and self.log.generation.key is not None:
+        if self._may_use_wal and batch_size < LARGE_RUN and self.log.generation.key is not None:
             self._write_ahead.add(self, batch_size)
         else:
             asyncio.get_running_loop().call_soon(self.end_turn)
@@ -115,12 +118,12 @@ class LogFlusher:
         config = self.log.config
         self.writes_directly = self.writes_directly or config.durability is not self.durability
         self.durability = config.durability
-        self._may_log = _may_log(self.log.topic, config)
+        self._may_use_wal = _may_use_wal(self.log.topic, config)
         if self._tail.unwritten_bytes and self.durability is not Durability.MEMORY:
             self.write_pending()
 
     def truncated(self) -> None:
-        self._logged_durable = 0
+        self._wal_durable_offset = 0
         self._direct_offset = 0
 
     # -- through the write-ahead log --------------------------------------------------------------------------
@@ -135,9 +138,12 @@ class LogFlusher:
 
     def entry_written(self) -> None:
         """Marks the batches of `new_entry` as logged."""
-        log, tail = self.log, self._tail
-        self._is_scheduled = self.is_catching_up = False
+        log = self.log
+        tail = self._tail
+        self._is_scheduled = False
+        self.is_catching_up = False
         log.generation.has_entries = True
+
         if not tail.logged_bytes:
             self._volume.prepare_append(log.segments.active.file)
         tail.logged_bytes = tail.unwritten_bytes
@@ -146,33 +152,34 @@ class LogFlusher:
     def announce_entry(self) -> None:
         """Notifies the owner of the logged batches. This is a separate step, so that it does not delay the fsync."""
         if self.durability is Durability.DISK:
-            self._advance_by_logged(self._tail.logged_offset)
+            self._advance_from_wal(self._tail.logged_offset)
         else:
             self.log.owner.log_written()
+
         if self._tail.logged_bytes >= LARGE_RUN:
             self.write_logged()
         if self.unsynced_bytes >= SLICE_BYTES and not self._sync.is_running:
             self._sync_in_background()  # so that the end of the WAL segment needs no long fsync
 
     def _sync_in_background(self) -> None:
-        if not self._awaits_slice:
-            self._awaits_slice = True
+        if not self._is_sync_queued:
+            self._is_sync_queued = True
             self._volume.sync_in_background(self.unsynced_bytes, self._begin_background_sync)
 
     def _begin_background_sync(self) -> asyncio.Future[None]:
-        self._awaits_slice = False
+        self._is_sync_queued = False
         return self._sync.soon()
 
     def entry_synced(self, key: bytes, offset: int) -> None:
-        """Records the end of an entry that is on stable storage.
+        """Advances the durable offset after the fsync of a WAL entry that ends at `offset`.
 
         Entries with a voided key are already in the segments.
         """
         if key is self.log.generation.key:
-            self._advance_by_logged(offset)
+            self._advance_from_wal(offset)
 
-    def _advance_by_logged(self, offset: int) -> None:
-        self._logged_durable = offset
+    def _advance_from_wal(self, offset: int) -> None:
+        self._wal_durable_offset = offset
         log = self.log
         if offset > log.durable_offset and self._sync.stable_offset >= self._direct_offset:
             log.mark_durable(offset)
@@ -183,11 +190,11 @@ class LogFlusher:
         end = self._tail.logged_offset
         self.write_logged()
         while self._sync.stable_offset < min(end, self._tail.logged_offset):
-            self.log.reject_if_beyond_use()
+            self.log.check_usable()
             if self._tail.written_offset < min(end, self._tail.logged_offset):
                 raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.log}: {DISK_FULL}")
             await self._sync.until_synced()
-        self.log.reject_if_beyond_use()
+        self.log.check_usable()
 
     # -- to the segments --------------------------------------------------------------------------------------
 
@@ -197,15 +204,17 @@ class LogFlusher:
         self._is_scheduled = False
         if log.closed:
             return
+
         if self.durability is Durability.MEMORY:
             log.mark_durable(log.log_end_offset)
-            if self._tail.unwritten_bytes >= _MEMORY_THRESHOLD:
+            if self._tail.unwritten_bytes >= _MEMORY_FLUSH_BYTES:
                 self.write_pending()
             self._budget.shrink()
             log.owner.log_advanced()
             return
+
         is_small = 0 < self._tail.unwritten_bytes < LARGE_RUN
-        is_first = is_small and log.generation.key is None and self._may_log and self._write_ahead.is_open
+        is_first = is_small and log.generation.key is None and self._may_use_wal and self._write_ahead.is_open
         self.write_pending(is_first=is_first)
         if is_first:
             log.generation.begin_soon()
@@ -220,12 +229,12 @@ class LogFlusher:
         if not size:
             self.write_logged()
         elif self._write(all_pending=True):
-            self._settle(size, is_first=is_first)
+            self._after_write(size, is_first=is_first)
             self._budget.shrink()
 
     def write_buffered(self) -> None:
         """Like `write_pending`, but leaves batches that are queued for the write-ahead log, and so starts no fsync."""
-        if self._is_scheduled and self._may_log:
+        if self._is_scheduled and self._may_use_wal:
             self.write_logged()
         else:
             self.write_pending()
@@ -240,16 +249,18 @@ class LogFlusher:
 
         It runs inside `MemoryBudget.shrink`, so it must not resume producers as `write_pending` does.
         """
-        if self.durability is not Durability.MEMORY or self._refused_by_disk:
+        if self.durability is not Durability.MEMORY or self._hit_disk_full:
             self.write_logged()
         elif self._write(all_pending=True) and self._sync.records >= self.log.config.flush_messages:
             self._sync.soon()
 
     def _write(self, *, all_pending: bool) -> bool:
         """Writes to the segments. Returns False if the log cannot write now."""
-        log, tail = self.log, self._tail
+        log = self.log
+        tail = self._tail
         if log.closed or log.failed is not None or log.truncation.running is not None:
             return False
+
         try:
             while tail.unwritten_bytes if all_pending else tail.logged_bytes:
                 try:
@@ -258,22 +269,26 @@ class LogFlusher:
                     may_use_reserve = tail.logged_bytes > 0 or log.may_use_reserve()
                     if not is_full(error) or not may_use_reserve or not log.make_room():
                         raise
-            self._refused_by_disk = False
+            self._hit_disk_full = False
             if not tail.unwritten_bytes:
                 log.producers.commit()
         except OSError as error:
-            self._cannot_write(error)
+            self._on_write_error(error)
+
         self._writer.write_index_if_due()
         log.checkpoints.mark_written_if_due()
         return True
 
-    def _settle(self, size: int, *, is_first: bool) -> None:
+    def _after_write(self, size: int, *, is_first: bool) -> None:
         """Updates the durable offset after a write of `size` bytes, and schedules an fsync if necessary."""
         log = self.log
         if log.failed is not None:
             return
-        self.writes_directly = self._refused_by_disk
-        is_catching_up, self.is_catching_up = self.is_catching_up, False
+
+        self.writes_directly = self._hit_disk_full
+        is_catching_up = self.is_catching_up
+        self.is_catching_up = False
+
         if self.durability is Durability.MEMORY:
             log.mark_durable(log.log_end_offset)
         elif self.durability is Durability.DISK and not log.segments.active.ends_after_gap:
@@ -282,7 +297,7 @@ class LogFlusher:
             log.owner.log_written()
             self.unstored()
             return
-        else:  # recovery does not believe a last batch after a gap without the checkpoint that a sync stores
+        else:  # recovery accepts a final batch after a gap only with the checkpoint that an fsync stores
             self._direct_offset = self._tail.written_offset
             if is_first or is_catching_up:
                 self._sync_in_background()
@@ -292,24 +307,23 @@ class LogFlusher:
                 self._volume.record_sync(self._sync.soon(), size)
             log.owner.log_written()
             return
+
         log.owner.log_advanced()
         if self._sync.records >= log.config.flush_messages:
             self._sync.soon()
 
     def sync_if_due(self, now_ms: int) -> None:
-        """Enforces flush.ms, which bounds how long writes stay unsynced where the durability setting requires
-        no fsync.
-        """
+        """Enforces `flush.ms`, which bounds how long writes stay unsynced if the durability requires no fsync."""
         if self.log.truncation.running is None and self._sync.is_due(now_ms, self.log.config.flush_ms):
             self._sync.soon()
 
     def became_stable(self, offset: int) -> None:
         """Records the offset up to which an fsync has made the segments stable."""
         log = self.log
-        if self.durability not in _NOT_BY_SYNC and not log.closed:
+        if self.durability not in _FSYNC_INDEPENDENT and not log.closed:
             log.mark_durable(max(log.durable_offset, min(offset, self._tail.written_offset)))
             log.owner.log_advanced()
-            self._advance_by_logged(self._logged_durable)
+            self._advance_from_wal(self._wal_durable_offset)
 
     def stored(self, offset: int) -> None:
         """Records that the object store has all records below `offset`."""
@@ -332,36 +346,41 @@ class LogFlusher:
         log = self.log
         if log.closed:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} was closed in the meantime")
-        if log.failed is not None or self._refused_by_disk:
+        if log.failed is not None or self._hit_disk_full:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log}: {log.failed or DISK_FULL}")
 
     # -- a full disk ------------------------------------------------------------------------------------------
 
-    def _cannot_write(self, error: OSError) -> None:
+    def _on_write_error(self, error: OSError) -> None:
         """Rolls back the records that did not reach a file. If the cause is not a full disk, the log fails.
 
         Records that are logged, or were acknowledged from memory, stay in memory until the disk has space.
         """
-        log, tail = self.log, self._tail
+        log = self.log
+        tail = self._tail
         if not is_full(error):
             log.fail(f"cannot write: {error}")
             return
-        is_news = not self._refused_by_disk
-        self.was_full = self._refused_by_disk = self.writes_directly = True
-        log.no_room()
-        kept = tail.unwritten_bytes if self.durability is Durability.MEMORY else tail.logged_bytes
-        if kept and is_news:
-            log_.error("%s: %s; %d bytes are kept in memory until there is free space", log, DISK_FULL, kept)
-        if removed := tail.unwritten_bytes - kept:
+
+        is_first_failure = not self._hit_disk_full
+        self.was_full = True
+        self._hit_disk_full = True
+        self.writes_directly = True
+        log.mark_full()
+
+        kept_bytes = tail.unwritten_bytes if self.durability is Durability.MEMORY else tail.logged_bytes
+        if kept_bytes and is_first_failure:
+            log_.error("%s: %s; %d bytes are kept in memory until there is free space", log, DISK_FULL, kept_bytes)
+        if removed := tail.unwritten_bytes - kept_bytes:
             log_.error(
                 "%s: %s; %d bytes are removed from the log, and their producers get an error", log, DISK_FULL, removed
             )
             log.drop_unwritten(-1)
             log.owner.log_rejected(log.log_end_offset, ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log}: {DISK_FULL}"))
 
-    def room_again(self) -> None:
+    def resume_writes(self) -> None:
         """Resumes writing, because the manager has found free disk space."""
-        self._refused_by_disk = False
+        self._hit_disk_full = False
         self.log.full = False
         self.log.owner.log_changed()
         self.write_pending()

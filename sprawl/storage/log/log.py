@@ -52,7 +52,7 @@ from sprawl_protocol.transaction_markers import read_marker
 
 log_ = logging.getLogger("sprawl.storage.log")
 
-_NO_TIME: Final = -1
+_NO_TIMESTAMP: Final = -1
 
 
 def _ignore(*_: object) -> None:
@@ -99,7 +99,7 @@ class AppendInfo:
     base_offset: int
     last_offset: int
     log_append_time_ms: int
-    """-1 where the producer's own times are kept."""
+    """The broker's append time, or -1 if the topic uses CreateTime."""
 
 
 class Log:
@@ -108,7 +108,7 @@ class Log:
     __slots__ = (
         "__weakref__",
         "_clock",
-        "_in_trouble",
+        "_on_full_or_failed",
         "_state",
         "_sync",
         "_writer",
@@ -154,7 +154,7 @@ class Log:
 
     def __init__(
         self,
-        at: PartitionDirectory,
+        directory: PartitionDirectory,
         config: TopicConfig,
         state: LogState,
         *,
@@ -165,74 +165,87 @@ class Log:
         full: bool,
         make_room: Callable[[], bool],
         may_use_reserve: Callable[[], bool],
-        in_trouble: Callable[[Log], None],
-        place: str | None,
+        on_full_or_failed: Callable[[Log], None],
+        page_cache_id: str | None,
         write_ahead: WriteAheadLog,
     ) -> None:
-        """`make_room` releases the disk reserve, and returns False if there is none. `may_use_reserve` returns True if
-        this log may write to a full disk, because some of its records free space. `in_trouble` is called when the log
-        becomes `full` or `failed`. See `LogIndex.mark_written` for `place`, which is None if the system has no boot ID.
+        """Assembles the log's components.
+
+        `make_room` releases the disk reserve, and returns False if there is none. `may_use_reserve` returns True if
+        this log may write to a full disk, because some of its records free space. `on_full_or_failed` is called when
+        the log becomes `full` or `failed`. See `LogIndex.mark_written` for `page_cache_id`, which is None if the system
+        has no boot ID.
         """
-        self.topic_id = at.topic_id
-        self.topic = at.topic
-        self.partition = at.partition
-        self.directory = at.path
+        self.topic_id = directory.topic_id
+        self.topic = directory.topic
+        self.partition = directory.partition
+        self.directory = directory.path
         self.config = config
         self.rules = config.append_rules
-        self.segments = segments = state.segments
+
+        segments = state.segments
+        self.segments = segments
         self.index = state.index
         self.epochs = state.epochs
         self.waits_from: int | None = 0
-        """First offset that a group of `sprawl.retention.wait.groups` has not read; None while the disk fills."""
+        """First offset that a group in `sprawl.retention.wait.groups` has not consumed; None if disk space is low."""
         self.producers = state.producers
         self.aborted = state.aborted
         self.log_start_offset = log_start_offset
         self.stored_start_offset = log_start_offset
-        """The start that a restart would find. It follows `log_start_offset` within a sync."""
+        """The log start offset on stable storage. It trails `log_start_offset` by one fsync."""
+
         self.damaged = damaged
-        """Description of the damage; None for a sound log. A damaged log takes no records."""
+        """Description of the damage, or None if the log is intact. A damaged log rejects appends."""
         self.damaged_from = segments.active.next_offset if damaged is not None else -1
         """First damaged offset; -1 for an undamaged log."""
         self.damaged_segments: set[int] = set()
         """Base offsets of the segments in which damage was found since the log was opened."""
         self.is_cut_short = damaged is not None
-        """True if the log was damaged when it was opened. The segments behind the damage are not open then, or the last
-        batches have an impossible leader epoch."""
+        """True if the log was already damaged when it was opened.
+
+        Either the segments after the damage are not open, or the last batches have an impossible leader epoch.
+        """
         self.failed: str | None = None
-        """Reason for which the log cannot be used until the node restarts; None for a working log."""
+        """Why the log is unusable until the broker restarts, or None if it has not failed."""
         self.full = full
-        """True while the disk has no room. Only a log that `may_use_reserve` takes records then."""
+        """True while the disk is full. The log then rejects appends, unless it `may_use_reserve`."""
         self.closed = False
+
         end = segments.active.next_offset
         self.log_end_offset = end
         self.durable_offset = end
         self.high_watermark = 0
         """End of the records that are known to be committed. The log's replica raises it, and the log stores it."""
+
         self.owner = LogOwner()
-        """The log's one owner sets this."""
+        """Receives the log's events. The log's single owner assigns itself here."""
         self.round = write_ahead.round
         self.volume = write_ahead.volume
         self.may_use_reserve = may_use_reserve
         self.make_room = make_room
-        self._in_trouble = in_trouble
+        self._on_full_or_failed = on_full_or_failed
         self._state = state
         self._clock = state.clock
+
         self.tail = Tail(budget, lambda: self.flusher.write_for_eviction(), end)
-        reading = LogFiles(segments, state.index, state.epochs, state.in_thread)
-        self._sync = sync = LogSync(
+        log_files = LogFiles(segments, state.index, state.epochs, state.in_thread)
+        sync = LogSync(
             state,
             lambda: self.checkpoints.due_with_sync(),
             lambda offset: self.flusher.became_stable(offset),
-            self._cannot_sync,
+            self._on_sync_error,
         )
-        self._writer = writer = LogWriter(state, self.tail, sync, roll_jitter_ms, reading.recent)
+        self._sync = sync
+        writer = LogWriter(state, self.tail, sync, roll_jitter_ms, log_files.recent)
+        self._writer = writer
         self.flusher: LogFlusher = LogFlusher(self, writer, sync, write_ahead, budget)
-        self.generation = write_ahead.generation_of(at, state.disk, self.flusher.sync_logged)
-        self.reader = LogReader(self, state, self.tail, reading)
-        self.start = LogStart(self, state, reading, sync)
-        self.truncation = Truncation(self, state, reading, sync, writer)
-        self.replacement = SegmentReplacement(self, state, reading, self.tail, sync)
-        self.checkpoints: LogCheckpoints = LogCheckpoints(self, sync, writer, place)
+        self.generation = write_ahead.generation_of(directory, state.disk, self.flusher.sync_logged)
+        self.reader = LogReader(self, state, self.tail, log_files)
+        self.start = LogStart(self, state, log_files, sync)
+        self.truncation = Truncation(self, state, log_files, sync, writer)
+        self.replacement = SegmentReplacement(self, state, log_files, self.tail, sync)
+        self.checkpoints: LogCheckpoints = LogCheckpoints(self, sync, writer, page_cache_id)
         self.damage = LogDamage(self, state, sync)
 
     def __str__(self) -> str:
@@ -279,7 +292,7 @@ class Log:
 
     def forget_aborted(self, transactions: Iterable[TransactionIndexEntry]) -> None:
         """Drops aborted transactions whose records compaction has removed. They must be in marker order."""
-        # The log may have been cut since they were found, and have others at these offsets.
+        # The log may have been truncated since the scan, and have other transactions at these offsets.
         markers = [
             transaction.last_offset
             for transaction in transactions
@@ -297,7 +310,7 @@ class Log:
         first = self.log_end_offset
         for pos, header in batches:
             self.append_batch(buffer[pos : pos + header.size], header, leader_epoch, now_ms)
-        return AppendInfo(first, self.log_end_offset - 1, now_ms if self.config.log_append_time else _NO_TIME)
+        return AppendInfo(first, self.log_end_offset - 1, now_ms if self.config.log_append_time else _NO_TIMESTAMP)
 
     def append_batch(
         self, batch: Buffer, header: BatchHeader, leader_epoch: int, now_ms: int, heard_ms: int | None = None
@@ -311,19 +324,21 @@ class Log:
         error is raised if the log has records of a newer epoch, because either they are corrupt or this leader has been
         replaced.
         """
-        self.reject_if_unfit()
+        self.check_appendable()
+
         offset = self.log_end_offset
         if leader_epoch != (latest := self.epochs.latest):
             if leader_epoch < latest:
-                newer = f"{self} has records of leader epoch {latest}, and rejects records of epoch {leader_epoch}"
-                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, newer)
+                message = f"{self} has records of leader epoch {latest}, and rejects records of epoch {leader_epoch}"
+                raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, message)
             self.epochs.assign(leader_epoch, offset)
+
         if self.rules.log_append_time:
             batch = writable(batch)
             stamp_log_append_time(batch, 0, header, now_ms)
         header.base_offset = offset
         header.partition_leader_epoch = leader_epoch
-        self._take(stamped(batch, offset, leader_epoch), header, heard_ms)
+        self._add_to_tail(stamped(batch, offset, leader_epoch), header, heard_ms)
 
     def append_replicated(
         self,
@@ -341,41 +356,46 @@ class Log:
         Raises `ValueError` if the batches do not fit, `ProtocolError` for an unreadable transaction marker, and
         `ApiError` like `append_batch`. The log is then unchanged.
         """
-        self.reject_if_unfit()
-        due, epoch = self.log_end_offset, self.last_epoch
-        gap = after_gap
+        self.check_appendable()
+
+        expected_offset = self.log_end_offset
+        epoch = self.last_epoch
+        allows_gap = after_gap
         for pos, header in batches:
             if header.max_timestamp < header.base_timestamp:
                 header.max_timestamp = newest_timestamp(buffer, pos, header)
             if header.partition_leader_epoch < epoch:
                 reason = f"a batch of leader epoch {header.partition_leader_epoch} cannot follow one of epoch {epoch}"
                 raise ValueError(f"{self}: {reason}")
-            if header.base_offset != due and not (gap and header.base_offset > due):
-                raise ValueError(
-                    f"{self}: a batch at offset {header.base_offset} is out of sequence; the next offset is {due}"
-                )
+            if header.base_offset != expected_offset and not (allows_gap and header.base_offset > expected_offset):
+                reason = f"a batch at offset {header.base_offset} is out of sequence"
+                raise ValueError(f"{self}: {reason}; the next offset is {expected_offset}")
             if header.attributes & CONTROL and header.producer_id >= 0:
                 read_marker(buffer, pos, header)
-            due, epoch = header.next_offset, header.partition_leader_epoch
-            gap = True
+            expected_offset = header.next_offset
+            epoch = header.partition_leader_epoch
+            allows_gap = True
+
         for pos, header in batches:
             if header.base_offset != self.log_end_offset:
                 self.flusher.writes_directly = True  # only a checkpoint confirms a gap (`syncing.py`)
             self.epochs.assign(header.partition_leader_epoch, header.base_offset)
-            self._take(cut(buffer, pos, pos + header.size), header, heard_ms)
+            self._add_to_tail(cut(buffer, pos, pos + header.size), header, heard_ms)
 
-    def _take(self, batch: Buffer, header: BatchHeader, heard_ms: int | None) -> None:
-        end = self.log_end_offset = header.base_offset + header.last_offset_delta + 1
+    def _add_to_tail(self, batch: Buffer, header: BatchHeader, heard_ms: int | None) -> None:
+        end = header.base_offset + header.last_offset_delta + 1
+        self.log_end_offset = end
         self.tail.append(header.base_offset, end, header.max_timestamp, batch)
+
         if header.producer_id >= 0:
             if heard_ms is None:
-                heard_ms = (
-                    self._clock.expiry_ms()
-                )  # a right clock would at once expire a producer that a wrong one dated
+                # A timestamp from a wrong clock would expire the producer as soon as the clock is corrected.
+                heard_ms = self._clock.expiry_ms()
             if not header.attributes & CONTROL:
                 self.producers.update(header, heard_ms)
             elif (aborted := self.producers.observe(header, batch, 0, heard_ms)) is not None:
                 self.aborted.add(aborted)
+
         self.checkpoints.is_outdated = True
         self.flusher.schedule(header.size)
 
@@ -411,7 +431,7 @@ class Log:
         self.rules = config.append_rules
         self.flusher.config_changed()
 
-    # -- taking records back --------------------------------------------------------------------------------
+    # -- rollback and truncation ----------------------------------------------------------------------------
 
     def drop_unwritten(self, offset: int) -> None:
         """Drops the batches that are only in memory, starting with the first that ends after `offset`."""
@@ -429,7 +449,7 @@ class Log:
         self.aborted.truncate(offset)
         self.tail.truncate(offset)
         self._sync.cut(offset)
-        self._ends(offset)
+        self._on_truncated(offset)
 
     def begin_at(self, offset: int, start: int) -> None:
         """Adopts the one remaining empty segment. The log starts at `start`, in the cloud tier."""
@@ -438,12 +458,14 @@ class Log:
         self.aborted.clear()
         self.tail.begin_at(offset)
         self._sync.begin_anew(offset)
-        self.log_start_offset = self.stored_start_offset = start
+
+        self.log_start_offset = start
+        self.stored_start_offset = start
         self.damage.emptied(offset)
-        self._ends(offset)
+        self._on_truncated(offset)
         self.mark_durable(offset)
 
-    def _ends(self, offset: int) -> None:
+    def _on_truncated(self, offset: int) -> None:
         self._move_end(offset)
         self.high_watermark = min(self.high_watermark, offset)
         self.checkpoints.is_outdated = True
@@ -458,16 +480,16 @@ class Log:
         self.owner.log_changed()
         self.owner.log_advanced()
 
-    # -- fitness --------------------------------------------------------------------------------------------
+    # -- health ---------------------------------------------------------------------------------------------
 
     def is_steady(self) -> bool:
         """Returns True if the log has not failed, is not damaged, and is not being truncated."""
         return self.failed is None and self.damaged is None and self.truncation.running is None
 
-    def reject_if_unfit(self) -> None:
-        """Raises `ApiError` if nothing can be appended now."""
+    def check_appendable(self) -> None:
+        """Checks that the log accepts appends now. Raises `ApiError`."""
         if self.failed is not None or self.closed:
-            self.reject_if_beyond_use()
+            self.check_usable()
         if self.damaged is not None:
             raise ApiError(
                 ErrorCode.KAFKA_STORAGE_ERROR,
@@ -478,8 +500,8 @@ class Log:
         if self.full and not self.may_use_reserve():
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {DISK_FULL}")
 
-    def reject_if_beyond_use(self) -> None:
-        """Raises `ApiError` if the log has failed or is closed."""
+    def check_usable(self) -> None:
+        """Checks that the log is open and has not failed. Raises `ApiError`."""
         if self.failed is not None or self.closed:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {self.failed or 'the log is closed'}")
 
@@ -489,10 +511,10 @@ class Log:
             return False
         return self.damaged is None or heals
 
-    def no_room(self) -> None:
+    def mark_full(self) -> None:
         """Marks the log as full."""
         self.full = True
-        self._in_trouble(self)
+        self._on_full_or_failed(self)
         self.owner.log_changed()
 
     def fail(self, reason: str) -> None:
@@ -501,9 +523,9 @@ class Log:
         self.index.forget_written()
         log_.critical("%s: %s", self, reason)
         self.owner.log_advanced()
-        self._in_trouble(self)
+        self._on_full_or_failed(self)
 
-    def _cannot_sync(self, error: BaseException) -> None:
+    def _on_sync_error(self, error: BaseException) -> None:
         if not self.closed:
             self.fail(f"sync failed, so the disk may lack any unsynced record: {error}")
 

@@ -41,22 +41,25 @@ class ClosedPart:
     size: int
     base_offset: int
     end_offset: int
-    """Exclusive."""
+    """End offset of the part, exclusive."""
     epochs: tuple[tuple[int, int], ...]
     """(leader epoch, first offset in this part), ascending."""
     producers: bytes | None
-    """Producer states at its end, as dumped; None if they were not noted."""
+    """Serialized producer states at `end_offset`, or None if they were not stored."""
     aborted: tuple[TransactionIndexEntry, ...]
-    """All aborted transactions that have records in it, wherever their markers are. This is complete if the part is
-    below the last stable offset."""
+    """Aborted transactions with records in the part, wherever their markers are.
+
+    The list is complete if the part is below the last stable offset.
+    """
     volume: Volume
 
-    async def read(self, at: int, size: int) -> Buffer:
-        """Reads from `at`, relative to the part's start.
+    async def read(self, start: int, size: int) -> Buffer:
+        """Reads from `start`, relative to the part's start.
 
         Raises `OSError` or `ValueError` once the segment is removed.
         """
-        position, size = self.position + at, min(size, self.size - at)
+        position = self.position + start
+        size = min(size, self.size - start)
         await self.volume.prefetch(self.segment.file, position, size)
         return await self.segment.file.read(position, size)
 
@@ -72,7 +75,10 @@ class SegmentEnd:
 
 
 class LogReader:
-    """All methods raise `ApiError` with KAFKA_STORAGE_ERROR for corrupt or unreadable records."""
+    """Reads a log from its tail or its segments.
+
+    All methods raise `ApiError` with KAFKA_STORAGE_ERROR for corrupt or unreadable records.
+    """
 
     def __init__(self, log: Log, state: LogState, tail: Tail, files: LogFiles) -> None:
         self._log = log
@@ -94,21 +100,23 @@ class LogReader:
         `ApiError` with OFFSET_OUT_OF_RANGE or OFFSET_MOVED_TO_TIERED_STORAGE.
         """
         self._check_offset(offset)
+
         tail = self._tail
         found = tail.find(offset, until, max_bytes, minimum_one)
         if found is None and offset >= self._log.written_offset and tail.start_offset is not None:
-            # The offset lies in a gap behind the files, and the next record is in memory.
+            # The offset is in a gap after the last segment, and the next record is in memory.
             found = tail.find(tail.start_offset, until, max_bytes, minimum_one)
         if found is not None:
             if not found.size:
                 found.next_offset = offset
             return found
+
         try:
             return self._files.read_now(offset, max_bytes, until, minimum_one)
         except DamagedError as error:
             raise self._log.damage.observe(error) from None
         except (OSError, ValueError) as error:
-            raise self._unreadable(error) from None
+            raise self._read_error(error) from None
 
     def part_now(
         self, offset: int, max_bytes: int, until: int, now_ms: int, *, minimum_one: bool, verify: bool = False
@@ -121,27 +129,32 @@ class LogReader:
         self._check_offset(offset)
         if self._log.damaged is not None:
             return None
+
         try:
             part = self._files.part_now(offset, max_bytes, until, now_ms)
             if part is None and verify:
                 part = self._verified_part_now(offset, max_bytes, until, minimum_one)
         except ValueError as error:
-            raise self._unreadable(error) from None
+            raise self._read_error(error) from None
         if part is not None or verify:
             return part
-        place = self._files.recent.next_after(offset)
-        return None if place is None or place >= until else self.read_now(offset, max_bytes, place, minimum_one)
+
+        boundary = self._files.recent.next_after(offset)
+        if boundary is None or boundary >= until:
+            return None
+        return self.read_now(offset, max_bytes, boundary, minimum_one)
 
     def _verified_part_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogPart | None:
         log = self._log
         if offset >= log.written_offset:
             return None
+
         try:
             found = self._files.read_now(offset, max_bytes, min(until, log.written_offset), minimum_one)
         except DamagedError as error:
             raise log.damage.observe(error) from None
         except OSError as error:
-            raise self._unreadable(error) from None
+            raise self._read_error(error) from None
         return None if found is None else self._files.as_part(found)
 
     def as_part(self, read: LogRead) -> LogPart | None:
@@ -157,7 +170,7 @@ class LogReader:
                 found = await self._files.read(offset, max_bytes, until, minimum_one)
             return found
 
-        return await self._from_files(read)
+        return await self._with_retries(read)
 
     def batches_in_file(self, offset: int, max_bytes: int, until: int) -> BatchesInFile | None:
         """Like `LogFiles.batches_in_file`, but also returns None for records that are no longer on disk."""
@@ -180,8 +193,9 @@ class LogReader:
                     "cloud tier",
                 )
             return
+
         if log.damaged is not None and offset > log.log_end_offset:
-            # Consumers that have read it before would begin anew if it were out of range.
+            # OFFSET_OUT_OF_RANGE would make consumers that have already reached this offset reset their position.
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is damaged before {offset}: {log.damaged}")
         raise ApiError(
             ErrorCode.OFFSET_OUT_OF_RANGE,
@@ -193,12 +207,12 @@ class LogReader:
     async def offset_for_timestamp(self, timestamp: int) -> Located | None:
         """Returns the first record whose timestamp is at least `timestamp`."""
         self._log.write_pending()
-        return await self._from_files(lambda: self._files.first_at_or_after(timestamp, self._log.log_start_offset))
+        return await self._with_retries(lambda: self._files.first_at_or_after(timestamp, self._log.log_start_offset))
 
     async def max_timestamp_offset(self) -> Located | None:
         """Returns the first record with the largest timestamp."""
         self._log.write_pending()
-        return await self._from_files(lambda: self._files.newest(self._log.log_start_offset))
+        return await self._with_retries(lambda: self._files.newest(self._log.log_start_offset))
 
     # -- by segment -----------------------------------------------------------------------------------------
 
@@ -207,16 +221,16 @@ class LogReader:
         segments = self._state.segments
         segment = segments[segments.holding(offset)]
         if segment.next_offset <= offset and segment is not segments.active:
-            following = segments.after(segment)
-            assert following is not None, "behind a closed segment there is another"
-            segment = following
+            next_segment = segments.after(segment)
+            assert next_segment is not None, "behind a closed segment there is another"
+            segment = next_segment
         if segment is segments.active or segment.is_empty or segment.next_offset > until:
             return None
         return segment
 
     async def closed_part(self, offset: int, until: int) -> ClosedPart | None:
         """Returns the segment of `next_closed`, starting at the batch that contains `offset`."""
-        return await self._from_files(lambda: self._closed_part(offset, until))
+        return await self._with_retries(lambda: self._closed_part(offset, until))
 
     async def _closed_part(self, offset: int, until: int) -> ClosedPart | None:
         segment = self.next_closed(offset, until)
@@ -241,10 +255,11 @@ class LogReader:
         async def read() -> ClosedPart | None:
             return await self._part(offset, end) if self._state.segments.has([end.segment]) else None
 
-        return await self._from_files(read)
+        return await self._with_retries(read)
 
     async def _part(self, offset: int, end: SegmentEnd) -> ClosedPart:
-        segment, state = end.segment, self._state
+        segment = end.segment
+        state = self._state
         base = max(offset, segment.base_offset)
         position = 0 if base == segment.base_offset else await self._files.position_of(segment, base)
         return ClosedPart(
@@ -260,23 +275,23 @@ class LogReader:
         )
 
     async def batches_at(
-        self, segment: Segment, position: int, due: int
+        self, segment: Segment, position: int, expected_offset: int
     ) -> tuple[memoryview, list[tuple[int, BatchHeader]]]:
         """Reads batches for a segment scan, like `LogFiles.batches_at`. Also raises `OSError` and `CutError`."""
         try:
-            return await self._files.batches_at(segment, position, due)
+            return await self._files.batches_at(segment, position, expected_offset)
         except DamagedError as error:
             raise self._log.damage.observe(error) from None
 
     async def batches_for_repair(
-        self, segment: Segment, position: int, due: int
+        self, segment: Segment, position: int, expected_offset: int
     ) -> tuple[memoryview, list[tuple[int, BatchHeader]]]:
         """Like `batches_at`, but raises `DamagedError` for damage, which the log has already recorded."""
-        return await self._files.batches_at(segment, position, due)
+        return await self._files.batches_at(segment, position, expected_offset)
 
-    # -- problems -------------------------------------------------------------------------------------------
+    # -- errors ---------------------------------------------------------------------------------------------
 
-    async def _from_files(self, read: Callable[[], Awaitable[T]]) -> T:
+    async def _with_retries(self, read: Callable[[], Awaitable[T]]) -> T:
         while True:
             try:
                 return await read()
@@ -285,7 +300,7 @@ class LogReader:
             except DamagedError as error:
                 raise self._log.damage.observe(error) from None
             except (OSError, ValueError) as error:
-                raise self._unreadable(error) from None
+                raise self._read_error(error) from None
 
-    def _unreadable(self, error: Exception) -> ApiError:
+    def _read_error(self, error: Exception) -> ApiError:
         return ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self._log} cannot be read: {error}")

@@ -23,14 +23,14 @@ log_ = logging.getLogger("sprawl.storage.log_start")
 
 
 class LogStart:
-    __slots__ = ("_log", "_reading", "_state", "_storing", "_sync")
+    __slots__ = ("_log", "_log_files", "_state", "_store_task", "_sync")
 
-    def __init__(self, log: Log, state: LogState, reading: LogFiles, sync: LogSync) -> None:
+    def __init__(self, log: Log, state: LogState, log_files: LogFiles, sync: LogSync) -> None:
         self._log = log
         self._state = state
-        self._reading = reading
+        self._log_files = log_files
         self._sync = sync
-        self._storing: asyncio.Task[OSError | None] | None = None
+        self._store_task: asyncio.Task[OSError | None] | None = None
 
     def advance(self, offset: int) -> None:
         """Deletes the records below `offset`. `until_stored` waits until that is durable. Raises `ApiError`."""
@@ -42,22 +42,23 @@ class LogStart:
             log.epochs.truncate_start(offset)
             log.checkpoints.is_outdated = True
             log.owner.log_changed()
-        last = self._storing
-        if log.stored_start_offset < log.log_start_offset and not log.closed and (last is None or last.done()):
-            is_retry = last is not None and not last.cancelled() and last.result() is not None
-            self._storing = asyncio.create_task(self._store(is_retry=is_retry), name="store a log's start")
+
+        task = self._store_task
+        if log.stored_start_offset < log.log_start_offset and not log.closed and (task is None or task.done()):
+            is_retry = task is not None and not task.cancelled() and task.result() is not None
+            self._store_task = asyncio.create_task(self._store(is_retry=is_retry), name="store a log's start")
 
     async def until_stored(self) -> None:
         """Waits until the current log start offset would survive a restart. Raises `ApiError`."""
         log = self._log
         start = log.log_start_offset
         while log.stored_start_offset < min(start, log.log_start_offset):
-            log.reject_if_beyond_use()
+            log.check_usable()
             self.advance(log.log_start_offset)
-            storing = self._storing
-            assert storing is not None, "it has just begun, or runs"
-            await asyncio.wait({storing})
-            if not storing.cancelled() and (error := storing.result()) is not None:
+            store_task = self._store_task
+            assert store_task is not None, "it has just begun, or runs"
+            await asyncio.wait({store_task})
+            if not store_task.cancelled() and (error := store_task.result()) is not None:
                 raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log}: cannot store its new start offset: {error}")
 
     async def _store(self, *, is_retry: bool) -> OSError | None:
@@ -77,19 +78,20 @@ class LogStart:
                             error,
                         )
                     return error
+
                 log.stored_start_offset = start
             log.owner.log_changed()
         return None
 
-    async def _write(self, note: Callable[[FileSystem, str, int], None], start: int) -> None:
+    async def _write(self, save: Callable[[FileSystem, str, int], None], start: int) -> None:
         """Writes the start offset, using the disk reserve if necessary because it frees space. Raises `OSError`."""
         log = self._log
         try:
-            await self._state.disk.run(note, self._state.files, log.directory, start)
+            await self._state.disk.run(save, self._state.files, log.directory, start)
         except OSError as error:
             if not is_full(error) or not log.make_room():
                 raise
-            await self._state.disk.run(note, self._state.files, log.directory, start)
+            await self._state.disk.run(save, self._state.files, log.directory, start)
 
     async def drop_segments(self, count: int, *, tiered: bool = False) -> list[Segment]:
         """Removes the oldest `count` segments from the log, unless they change meanwhile. The caller deletes the files.
@@ -99,35 +101,40 @@ class LogStart:
         log = self._log
         if count >= len(log.segments):
             log.roll()
-        doomed = log.segments.all[: min(count, len(log.segments) - 1)]
-        if not doomed or log.truncation.running is not None:
+        expired = log.segments.all[: min(count, len(log.segments) - 1)]
+        if not expired or log.truncation.running is not None:
             return []
-        end = doomed[-1].next_offset
-        if not tiered and log.log_start_offset < doomed[0].base_offset:
+
+        end = expired[-1].next_offset
+        if not tiered and log.log_start_offset < expired[0].base_offset:
             self.advance(end)  # records in the tier are older than the segments, so they expire with them
             await self.until_stored()
-        if not self._sync.is_done_with(doomed[-1]):
+        if not self._sync.is_done_with(expired[-1]):
             await self._sync.until_synced()
+
         async with self._state.lock:
             if tiered and not log.closed:
                 await self._write(save_tier_start, log.log_start_offset)
-            is_unchanged = log.segments.has(doomed) and doomed[-1].next_offset == end
-            if not (is_unchanged and log.may_replace(heals=True) and self._sync.is_done_with(doomed[-1])):
+            is_unchanged = log.segments.has(expired) and expired[-1].next_offset == end
+            if not (is_unchanged and log.may_replace(heals=True) and self._sync.is_done_with(expired[-1])):
                 return []
-            log.segments.take_first(len(doomed))
+
+            log.segments.take_first(len(expired))
         log.checkpoints.is_outdated = True
-        for segment in doomed:
+        for segment in expired:
             log.index.forget_segment(segment.base_offset)
-        self._reading.cut()
+        self._log_files.cut()
         log.tail.forget_before(end)
         if log.aborted.forget_before(end):
             log.index.forget_aborted_before(end)
+
         if end > log.log_start_offset and not tiered:
-            log.log_start_offset = log.stored_start_offset = end
+            log.log_start_offset = end
+            log.stored_start_offset = end
             log.epochs.truncate_start(end)
         log.owner.log_changed()
-        return doomed
+        return expired
 
     def close(self) -> None:
-        if self._storing is not None:
-            self._storing.cancel()
+        if self._store_task is not None:
+            self._store_task.cancel()

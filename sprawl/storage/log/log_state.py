@@ -29,8 +29,8 @@ class LogState:
     aborted: AbortedTransactions
     """Aborted transactions whose markers are on this node."""
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Held by changes of the files that wait for the disk: truncation, replacement, retention, a new start offset."""
+    """Serializes file changes that wait for the disk: truncation, replacement, retention, a new start offset."""
 
     async def sync_directory(self) -> None:
-        """Raises `OSError`."""
+        """Fsyncs the log's directory. Raises `OSError`."""
         await self.disk.run(self.files.sync_dir, self.directory)

@@ -28,12 +28,12 @@ from sprawl_protocol.records import HEADER_SIZE, BatchHeader, newest_timestamp
 
 log_ = logging.getLogger("sprawl.storage.reading")
 
-_REMEMBERED_PLACES: Final = 64
-_MIN_READ: Final = 16 * 1024
-_MIN_PART: Final = 64 * 1024
-"""Size from which on to send a part of a file takes less time than to send its bytes from memory."""
+_MAX_CACHED_POSITIONS: Final = 64
+_MIN_READ_BYTES: Final = 16 * 1024
+_MIN_REGION_BYTES: Final = 64 * 1024
+"""Size from which sending a file region is faster than sending its bytes from memory."""
 SCAN_CHUNK: Final = 256 * 1024
-_AT_ONCE: Final = 500
+_BATCHES_PER_ITERATION: Final = 500
 """Number of batches that are verified before other tasks run: 2 ms for the smallest batches."""
 
 
@@ -69,37 +69,38 @@ class LogFiles:
         self._index = index
         self._epochs = epochs
         self._in_thread = in_thread
-        self._cuts = 0
+        self._invalidations = 0
         self.recent = RecentPlaces()
-        self._places: OrderedDict[int, tuple[int, int]] = OrderedDict()
-        """Offset to (segment, position): where readers stopped."""
+        self._cached_positions: OrderedDict[int, tuple[int, int]] = OrderedDict()
+        """The (segment, position) at which recent reads ended, by offset."""
 
     def cut(self) -> None:
         """Invalidates reads in progress, because segments were removed or truncated."""
-        self._cuts += 1
-        self._places.clear()
+        self._invalidations += 1
+        self._cached_positions.clear()
         self.recent.clear()
 
     def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead | None:
         """Reads without blocking, or returns None if the disk is needed. Raises `DamagedError`."""
-        segment, position, due = self._place_of(offset)
-        wanted = 0
+        segment, position, expected_offset = self._locate(offset)
+        needed_bytes = 0
         while True:
-            size = min(max(wanted, max_bytes, _MIN_READ), segment.size - position)
+            size = min(max(needed_bytes, max_bytes, _MIN_READ_BYTES), segment.size - position)
             data: Buffer | None = segment.file.read_now(position, size) if size > 0 else b""
             if data is None or len(data) < size:
                 return None
-            order = Order(segment, self._epochs, due)
+
+            order = Order(segment, self._epochs, expected_offset)
             found = batches_in(order, segment, data, position, offset, until, max_bytes, minimum_one)
-            again = self._next_step(found, segment, position, until, minimum_one)
-            if again is None:
+            next_read = self._next_read(found, segment, position, until, minimum_one)
+            if next_read is None:
                 return self._result(found, offset, segment)
-            segment, position, due, wanted = again
+            segment, position, expected_offset, needed_bytes = next_read
 
     def part_now(self, offset: int, max_bytes: int, until: int, now_ms: int) -> LogPart | None:
         """Returns a file region with recently written batches from `offset` onward, or None if there are none."""
         found = self.recent.part(offset, max_bytes, until, now_ms)
-        if found is None or found.size < _MIN_PART:
+        if found is None or found.size < _MIN_REGION_BYTES:
             return None
         part = found.segment.file.part(found.position, found.size)
         if part is None:
@@ -109,94 +110,100 @@ class LogFiles:
 
     def as_part(self, read: LogRead) -> LogPart | None:
         """Converts batches that were read to a file region, which takes no memory while it waits to be sent."""
-        if read.place is None or read.size < _MIN_PART:
+        if read.place is None or read.size < _MIN_REGION_BYTES:
             return None
         segment, position = read.place
         part = segment.file.part(position, read.size)
         return None if part is None else LogPart([part], read.size, read.next_offset, read.aborted)
 
     async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
-        """Raises `DamagedError`, `OSError`, `CutError`."""
-        segment, position, due = self._place_of(offset)
-        wanted = 0
+        """Like `read_now`, but waits for the disk. Raises `DamagedError`, `OSError`, `CutError`."""
+        segment, position, expected_offset = self._locate(offset)
+        needed_bytes = 0
         while True:
-            size = min(max(wanted, max_bytes, _MIN_READ), segment.size - position)
-            data: Buffer = await self._bytes(segment, position, size) if size > 0 else b""
-            order = Order(segment, self._epochs, due)
+            size = min(max(needed_bytes, max_bytes, _MIN_READ_BYTES), segment.size - position)
+            data: Buffer = await self._read_bytes(segment, position, size) if size > 0 else b""
+
+            order = Order(segment, self._epochs, expected_offset)
             found = batches_in(order, segment, data, position, offset, until, max_bytes, minimum_one)
-            again = self._next_step(found, segment, position, until, minimum_one)
-            if again is None:
+            next_read = self._next_read(found, segment, position, until, minimum_one)
+            if next_read is None:
                 return self._result(found, offset, segment)
-            segment, position, due, wanted = again
+            segment, position, expected_offset, needed_bytes = next_read
 
     def batches_in_file(self, offset: int, max_bytes: int, until: int) -> BatchesInFile | None:
-        """Returns the location of about `max_bytes` from the batch containing `offset`, or None if there is far
-        less.
+        """Locates about `max_bytes` of batches from the one containing `offset`.
+
+        Returns None if there are far fewer bytes.
         """
-        segment, position, begin = self._place_of(offset)
+        segment, position, begin = self._locate(offset)
         if segment.next_offset <= until and segment.size - position <= max_bytes:
-            behind, end = segment.size, segment.next_offset
+            end_position = segment.size
+            end = segment.next_offset
         else:
             records = (segment.next_offset - segment.base_offset) * max_bytes // max(segment.size, 1)
-            behind, end = self._index.place_of(segment.base_offset, min(until, offset + records))
-        epochs, size = self._epochs.within(begin, end), behind - position
+            end_position, end = self._index.place_of(segment.base_offset, min(until, offset + records))
+
+        epochs = self._epochs.within(begin, end)
+        size = end_position - position
         if len(epochs) != 1 or not max_bytes // 32 <= size <= 2 * max_bytes:
             return None
+
         segment.reads += 1
-        self._remember(end, segment, behind)
+        self._cache_position(end, segment, end_position)
         return BatchesInFile(segment.file.path, position, size, begin, end, epochs[0][0])
 
-    async def _bytes(self, segment: Segment, position: int, size: int) -> Buffer:
-        cuts = self._cuts
+    async def _read_bytes(self, segment: Segment, position: int, size: int) -> Buffer:
+        invalidations = self._invalidations
         try:
             data = await segment.file.read(position, size)
         except (OSError, ValueError):
-            if cuts == self._cuts:
+            if invalidations == self._invalidations:
                 raise
             raise CutError from None
-        if cuts != self._cuts:
+        if invalidations != self._invalidations:
             raise CutError
         return data
 
-    def _place_of(self, offset: int) -> tuple[Segment, int, int]:
+    def _locate(self, offset: int) -> tuple[Segment, int, int]:
         """Returns the position at which to start reading, and the offset expected there."""
         segment = self._segments[self._segments.holding(offset)]
-        known = self._places.get(offset)
-        if known is not None and known[0] == segment.base_offset:
-            return segment, known[1], offset
+        cached = self._cached_positions.get(offset)
+        if cached is not None and cached[0] == segment.base_offset:
+            return segment, cached[1], offset
         return segment, *self._index.place_of(segment.base_offset, offset)
 
-    def _next_step(
+    def _next_read(
         self, found: BatchesRead, segment: Segment, position: int, until: int, minimum_one: bool
     ) -> tuple[Segment, int, int, int] | None:
         """Returns the next read's position, expected offset and size, or None if there is enough or nothing is left."""
         if len(found.data):
             return None
-        if found.wanted:
-            return (segment, found.position, found.due, found.wanted) if minimum_one else None
+        if found.needed_bytes:
+            return (segment, found.position, found.expected_offset, found.needed_bytes) if minimum_one else None
         if found.position >= segment.size:
-            following = self._segments.after(segment)
-            if following is None or following.base_offset >= until:
+            next_segment = self._segments.after(segment)
+            if next_segment is None or next_segment.base_offset >= until:
                 return None
-            return following, 0, following.base_offset, 0
+            return next_segment, 0, next_segment.base_offset, 0
         if found.position > position:
-            return segment, found.position, found.due, 0  # these batches lie before the offset
+            return segment, found.position, found.expected_offset, 0  # these batches lie before the offset
         return None
 
     def _result(self, found: BatchesRead, offset: int, segment: Segment) -> LogRead:
         segment.reads += 1
         if not len(found.data):
             return LogRead([], 0, offset)
-        self._remember(found.next_offset, segment, found.position + len(found.data))
+        self._cache_position(found.next_offset, segment, found.position + len(found.data))
         return LogRead([found.data], len(found.data), found.next_offset, place=(segment, found.position))
 
-    def _remember(self, offset: int, segment: Segment, position: int) -> None:
+    def _cache_position(self, offset: int, segment: Segment, position: int) -> None:
         if position >= segment.size and segment is not self._segments.active:
             return
-        self._places[offset] = (segment.base_offset, position)
-        self._places.move_to_end(offset)
-        if len(self._places) > _REMEMBERED_PLACES:
-            self._places.popitem(last=False)
+        self._cached_positions[offset] = (segment.base_offset, position)
+        self._cached_positions.move_to_end(offset)
+        if len(self._cached_positions) > _MAX_CACHED_POSITIONS:
+            self._cached_positions.popitem(last=False)
 
     async def first_at_or_after(self, timestamp: int, from_offset: int) -> Located | None:
         """Returns the first record at or after `from_offset` whose timestamp is at least `timestamp`.
@@ -206,9 +213,10 @@ class LogFiles:
         for segment in list(self._segments):
             if segment.next_offset <= from_offset:
                 continue
-            await self._learn_times(segment)
+            await self._load_max_timestamp(segment)
             if segment.max_timestamp < timestamp:
                 continue
+
             place = self._index.place_before(segment.base_offset, timestamp)
             found = await self._scan(segment, place, timestamp, from_offset)
             if found is not None:
@@ -222,39 +230,42 @@ class LogFiles:
         for segment in list(self._segments):
             if segment.next_offset <= from_offset:
                 continue
-            await self._learn_times(segment)
+            await self._load_max_timestamp(segment)
             if segment.max_timestamp <= largest:
                 continue
             timestamp = segment.max_timestamp
             if segment.max_timestamp_base < from_offset:
-                timestamp = await self._newest_behind(segment, from_offset)
+                timestamp = await self._max_timestamp_from(segment, from_offset)
             if timestamp > largest:
-                best, largest = segment, timestamp
+                best = segment
+                largest = timestamp
+
         if best is None:
             return None
-        behind = max(best.max_timestamp_base, from_offset) if largest == best.max_timestamp else from_offset
-        return await self._scan(best, self._index.place_of(best.base_offset, behind), largest, from_offset)
+        scan_from = max(best.max_timestamp_base, from_offset) if largest == best.max_timestamp else from_offset
+        return await self._scan(best, self._index.place_of(best.base_offset, scan_from), largest, from_offset)
 
-    async def _learn_times(self, segment: Segment) -> None:
+    async def _load_max_timestamp(self, segment: Segment) -> None:
         """Finds the largest timestamp of a segment that appears to have none.
 
         The index may lack it only because the batch headers did (see `newest_timestamp`). For such a log, the last
         batches are a good enough estimate, which avoids reading the whole segment.
         """
-        if segment.max_timestamp > 0 or segment.timeless or segment.is_empty:
+        if segment.max_timestamp > 0 or segment.lacks_timestamps or segment.is_empty:
             return
+
         last = self._index.place_of(segment.base_offset, segment.next_offset - 1)
         async for _, header, _ in self.walk(segment, last):
             if header.max_timestamp > segment.max_timestamp:
-                segment.max_timestamp, segment.max_timestamp_base = header.max_timestamp, header.base_offset
-        segment.timeless = segment.max_timestamp <= 0
-        if not segment.timeless and segment is not self._segments.active:
+                segment.max_timestamp = header.max_timestamp
+                segment.max_timestamp_base = header.base_offset
+
+        segment.lacks_timestamps = segment.max_timestamp <= 0
+        if not segment.lacks_timestamps and segment is not self._segments.active:
             self._index.write(self._index.closed(segment.base_offset, SegmentFacts.of(segment)))
 
-    async def _newest_behind(self, segment: Segment, from_offset: int) -> int:
-        """Returns the largest timestamp from an offset inside a segment onward, since the segment's own may be
-        earlier.
-        """
+    async def _max_timestamp_from(self, segment: Segment, from_offset: int) -> int:
+        """Returns a segment's largest timestamp from `from_offset` onward. Its overall maximum may come earlier."""
         largest = -1
         async for data, header, _ in self.walk(segment, self._index.place_of(segment.base_offset, from_offset)):
             if header.last_offset < from_offset or header.max_timestamp <= largest:
@@ -287,44 +298,49 @@ class LogFiles:
 
         `place` is the first position and the offset expected there.
         """
-        position, due = place
+        position, expected_offset = place
         while position < segment.size:
-            data, batches = await self.batches_at(segment, position, due)
+            data, batches = await self.batches_at(segment, position, expected_offset)
             for pos, header in batches:
                 yield data[pos : pos + header.size], header, position
-                position, due = position + header.size, header.next_offset
+                position = position + header.size
+                expected_offset = header.next_offset
 
     async def batches_at(
-        self, segment: Segment, position: int, due: int
+        self, segment: Segment, position: int, expected_offset: int
     ) -> tuple[memoryview, list[tuple[int, BatchHeader]]]:
         """Reads at least one batch from `position`, which must be before the segment's end.
 
-        No batch may have an offset below `due`. The headers have the correct `max_timestamp`, even if the file does
-        not. Raises like `first_at_or_after`.
+        No batch may have an offset below `expected_offset`. The headers have the correct `max_timestamp`, even if the
+        file does not. Raises like `first_at_or_after`.
         """
-        left = segment.size - position
-        data = memoryview(await self._bytes(segment, position, min(SCAN_CHUNK, left)))
-        found = self._whole(segment, data, position, due)
-        if not found and len(data) < left:
-            # The first batch is large, or the one behind it must be seen to begin.
-            wanted = min(size_at(data, 0) + HEADER_SIZE, left)
-            data = memoryview(await self._bytes(segment, position, wanted))
-            found = self._whole(segment, data, position, due)
+        remaining = segment.size - position
+        data = memoryview(await self._read_bytes(segment, position, min(SCAN_CHUNK, remaining)))
+        found = self._verified_batches(segment, data, position, expected_offset)
+        if not found and len(data) < remaining:
+            # The first batch is large, or verifying it requires the next batch's header.
+            needed_bytes = min(size_at(data, 0) + HEADER_SIZE, remaining)
+            data = memoryview(await self._read_bytes(segment, position, needed_bytes))
+            found = self._verified_batches(segment, data, position, expected_offset)
         if not found:
             raise TornError(segment, position)
-        if wrong := [(pos, header) for pos, header in found if _may_misstate_time(header)]:
-            await self._in_thread(lambda: _correct_times(data, wrong))
-        if len(found) == _AT_ONCE:
+
+        if suspect := [(pos, header) for pos, header in found if _has_suspect_timestamp(header)]:
+            await self._in_thread(lambda: _correct_timestamps(data, suspect))
+        if len(found) == _BATCHES_PER_ITERATION:
             await sleep(0)
         return data, found
 
-    def _whole(self, segment: Segment, data: memoryview, position: int, due: int) -> list[tuple[int, BatchHeader]]:
+    def _verified_batches(
+        self, segment: Segment, data: memoryview, position: int, expected_offset: int
+    ) -> list[tuple[int, BatchHeader]]:
         found: list[tuple[int, BatchHeader]] = []
-        order = Order(segment, self._epochs, due)
-        left = segment.size - position
+        order = Order(segment, self._epochs, expected_offset)
+        remaining = segment.size - position
         pos = 0
-        while len(data) - pos >= HEADER_SIZE and not len(data) - pos < size_at(data, pos) <= left - pos:
-            if len(found) == _AT_ONCE:
+
+        while len(data) - pos >= HEADER_SIZE and not len(data) - pos < size_at(data, pos) <= remaining - pos:
+            if len(found) == _BATCHES_PER_ITERATION:
                 break
             try:
                 header = checked(segment, data, position, pos)
@@ -339,11 +355,11 @@ class LogFiles:
         return found
 
 
-def _may_misstate_time(header: BatchHeader) -> bool:
+def _has_suspect_timestamp(header: BatchHeader) -> bool:
     return header.max_timestamp < header.base_timestamp and not (header.log_append_time or header.has_delete_horizon)
 
 
-def _correct_times(data: memoryview, batches: list[tuple[int, BatchHeader]]) -> None:
+def _correct_timestamps(data: memoryview, batches: list[tuple[int, BatchHeader]]) -> None:
     for pos, header in batches:
         header.max_timestamp = newest_timestamp(data, pos, header)
 
@@ -358,45 +374,50 @@ class Order:
     from compaction are allowed, and each epoch must match the log's epoch cache.
     """
 
-    def __init__(self, segment: Segment, epochs: LeaderEpochs, due: int) -> None:
-        """`due` is the lowest offset at which a batch may start."""
+    def __init__(self, segment: Segment, epochs: LeaderEpochs, expected_offset: int) -> None:
+        """Starts a check. `expected_offset` is the lowest offset at which the first batch may start."""
         self._segment = segment
         self._epochs = epochs
-        self.due = due
+        self.expected_offset = expected_offset
 
     def admit(self, data: memoryview, position: int, pos: int, header: BatchHeader) -> bool:
         """Verifies the next batch, at `pos` in `data`, which was read at `position` in the segment.
 
         Returns False if that needs the start of the following batch, which has not been read. Raises `DamagedError`.
         """
-        if not self.due <= header.base_offset <= header.last_offset < self._segment.next_offset:
-            self._reject(position + pos, f"{_offsets(header)} instead of {self.due}")
+        if not self.expected_offset <= header.base_offset <= header.last_offset < self._segment.next_offset:
+            self._reject(position + pos, f"{_offsets(header)} instead of {self.expected_offset}")
+
         epoch = self._epochs.epoch_of(header.last_offset)
         if epoch >= 0 and header.partition_leader_epoch != epoch:
             self._reject(position + pos, f"leader epoch {header.partition_leader_epoch}, not {epoch}")
-        if header.base_offset > self.due:
-            behind = pos + header.size
-            if position + behind < self._segment.size:
-                if behind + _OFFSET_SIZE > len(data):
+
+        if header.base_offset > self.expected_offset:
+            end_position = pos + header.size
+            if position + end_position < self._segment.size:
+                if end_position + _OFFSET_SIZE > len(data):
                     return False
-                following = int.from_bytes(data[behind : behind + _OFFSET_SIZE], "big")
-                if header.last_offset >= following:
-                    self._reject(position + pos, f"{_offsets(header)} instead of {self.due}, followed by {following}")
-        self.due = header.next_offset
+                next_base_offset = int.from_bytes(data[end_position : end_position + _OFFSET_SIZE], "big")
+                if header.last_offset >= next_base_offset:
+                    reason = f"{_offsets(header)} instead of {self.expected_offset}, followed by {next_base_offset}"
+                    self._reject(position + pos, reason)
+
+        self.expected_offset = header.next_offset
         return True
 
-    def admit_row(self, data: memoryview, pos: int, end: int, until: int) -> int:
+    def admit_contiguous(self, data: memoryview, pos: int, end: int, until: int) -> int:
         """Accepts the batches between `pos` and `end` that are in order and below offset `until`.
 
         Returns their end position. The next batch must go through `admit`.
         """
         until = min(until, self._segment.next_offset)
-        written = self._epochs.within(self.due, until)
-        if not written or written[0][1] != self.due:
+        epochs = self._epochs.within(self.expected_offset, until)
+        if not epochs or epochs[0][1] != self.expected_offset:
             return pos
-        if len(written) > 1:
-            until = written[1][1]
-        end, self.due = in_a_row(data, pos, end, self.due, written[0][0], until)
+        if len(epochs) > 1:
+            until = epochs[1][1]
+
+        end, self.expected_offset = in_a_row(data, pos, end, self.expected_offset, epochs[0][0], until)
         return end
 
     def _reject(self, position: int, reason: str) -> None:
@@ -415,56 +436,72 @@ class BatchesRead:
     position: int
     """Position of `data` in the file."""
     next_offset: int
-    wanted: int
-    """Number of bytes to read for the first batch; 0 if something fitted."""
-    due: int = -1
-    """Without data: the offset expected at `position`."""
+    needed_bytes: int
+    """Bytes to read to get the whole first batch, or 0 if no larger read is needed."""
+    expected_offset: int = -1
+    """The offset expected at `position`. Set only if `data` is empty."""
 
 
 def batches_in(
-    order: Order, segment: Segment, data: Buffer, position: int, offset: int, until: int, room: int, minimum_one: bool
+    order: Order,
+    segment: Segment,
+    data: Buffer,
+    position: int,
+    offset: int,
+    until: int,
+    max_bytes: int,
+    minimum_one: bool,
 ) -> BatchesRead:
-    """Returns up to `room` bytes of batches, from the one containing `offset` up to `until`.
+    """Returns up to `max_bytes` bytes of batches, from the one containing `offset` up to `until`.
 
     `data` was read at `position`. Each returned batch has a valid checksum and follows its predecessor, and the result
     stops before any damage. Raises `DamagedError` if there is no intact batch to return.
     """
     view = memoryview(data)
-    begin = end = wanted = 0
-    pos = order.admit_row(view, 0, len(view), min(offset, until))
-    next_offset, due = offset, order.due
+    begin = 0
+    end = 0
+    needed_bytes = 0
+    pos = order.admit_contiguous(view, 0, len(view), min(offset, until))
+    next_offset = offset
+    expected_offset = order.expected_offset
+
     while len(view) - pos >= HEADER_SIZE:
         size = size_at(view, pos)
         if size > len(view) - pos and HEADER_SIZE <= size <= segment.size - position - pos:
             break  # the rest of it was not read
+
         try:
             header = checked(segment, view, position, pos)
             is_admitted = order.admit(view, position, pos, header)
         except DamagedError:
             if end:
-                break  # the next read meets it
+                break  # the next read reports the damage
             raise
         if not is_admitted:
-            wanted = header.size + HEADER_SIZE
+            needed_bytes = header.size + HEADER_SIZE
             break
+
         if header.base_offset >= until:
             break
         if header.last_offset >= offset:
             if end == 0:
                 begin = pos
-            if pos + header.size - begin > room and (end or not minimum_one):
+            if pos + header.size - begin > max_bytes and (end or not minimum_one):
                 return BatchesRead(view[begin:end], position + begin, next_offset, 0)
-            end = order.admit_row(view, pos + header.size, min(len(view), begin + room), until)
-            pos, next_offset = end, order.due
+            end = order.admit_contiguous(view, pos + header.size, min(len(view), begin + max_bytes), until)
+            pos = end
+            next_offset = order.expected_offset
         else:
             pos += header.size
-        due = order.due
+        expected_offset = order.expected_offset
+
     if end:
         return BatchesRead(view[begin:end], position + begin, next_offset, 0)
-    left = len(view) - pos
-    if left < HEADER_SIZE and position + pos + HEADER_SIZE <= segment.size:
-        wanted = HEADER_SIZE
-    elif left >= HEADER_SIZE and not wanted:
+
+    remaining = len(view) - pos
+    if remaining < HEADER_SIZE and position + pos + HEADER_SIZE <= segment.size:
+        needed_bytes = HEADER_SIZE
+    elif remaining >= HEADER_SIZE and not needed_bytes:
         size = size_at(view, pos)
-        wanted = size if size > left else 0
-    return BatchesRead(view[:0], position + pos, offset, wanted, due)
+        needed_bytes = size if size > remaining else 0
+    return BatchesRead(view[:0], position + pos, offset, needed_bytes, expected_offset)

@@ -53,14 +53,14 @@ from sprawl_protocol.records import HEADER_SIZE, MAGIC, BatchHeader, check_crc, 
 
 log = logging.getLogger("sprawl.storage.recovery")
 
-_CHUNK: Final = 4 * 1024 * 1024
-_DELTA_AT: Final = 23
-"""Position of the last offset's delta in a batch."""
-_CRC_AT: Final = 17
-"""Position of the checksum, which covers everything behind it."""
-_INDEX_BATCH: Final = 4096
-_AT_ONCE: Final = 500
-"""Batches that are read in one turn of the event loop: about 4 ms, however small they are."""
+_CHUNK_BYTES: Final = 4 * 1024 * 1024
+_LAST_OFFSET_DELTA_POSITION: Final = 23
+"""Position of `lastOffsetDelta` in a batch header."""
+_CRC_POSITION: Final = 17
+"""Position of the checksum in a batch header. It covers the rest of the batch."""
+_MAX_PENDING_CHANGES: Final = 4096
+_BATCHES_PER_ITERATION: Final = 500
+"""Batches to read per event loop iteration. They take about 4 ms, however small they are."""
 
 
 @dataclass(slots=True)
@@ -70,13 +70,13 @@ class Recovered:
     producers: ProducerStates
     aborted: AbortedTransactions
     damaged: str | None = None
-    """Description of the damage at which the log ends; None for a sound log."""
+    """Description of the damage at which the log ends, or None if the log is intact."""
     cut_bytes: int = 0
     read_bytes: int = 0
 
 
 @dataclass(slots=True)
-class _Start:
+class _RecoveryPoint:
     """The position from which recovery reads the files."""
 
     segment: int = -1
@@ -85,7 +85,7 @@ class _Start:
     checkpoint: Checkpoint | None = None
     producers: ProducerStates = field(default_factory=ProducerStates)
     stable: tuple[int, int] | None = None
-    """Segment and position of the last checkpoint, if this is a written one behind it."""
+    """Segment and position of the last synced checkpoint, if recovery starts at a later, unsynced one."""
 
     def is_end_of(self, segments: list[Segment], clean_end: int | None) -> bool:
         if not segments or clean_end is None:
@@ -103,18 +103,19 @@ async def recover(
     *,
     power_failed: bool | None,
     clean_end: int | None,
-    place: str | None,
+    page_cache_id: str | None,
 ) -> Recovered:
     """Recovers a log. An empty directory is an empty log without segments. Raises `OSError`.
 
     `power_failed` is None if unknown. `clean_end` is the log's end at a clean shutdown, if there was one. See
-    `LogIndex.mark_written` for `place`, which is None if a written checkpoint must not be used.
+    `LogIndex.mark_written` for `page_cache_id`, which is None if a written checkpoint must not be used.
     """
     for name in files.list(directory):
         if name.endswith((DELETED, CLEANED)):
             files.remove(f"{directory}/{name}")
     if has_reset(files, directory):
         await disk.run(finish_reset, files, directory)
+
     segments: list[Segment] = []
     for base in base_offsets_in(files, directory):
         path = f"{directory}/{base:020d}.log"
@@ -123,115 +124,130 @@ async def recover(
         segments.append(Segment(base, file, file.size, base, created_ms=modified_ms, modified_ms=modified_ms))
     await _complete_swaps(files, directory, index, segments)
     if segments:
-        _forget_gone_segments(directory, index, segments[0].base_offset)
-    start = await _written_point(index, segments, place) or await _starting_point(index, segments)
-    aborted = await _known_aborted(index, start.offset)
+        _unindex_missing_segments(directory, index, segments[0].base_offset)
+
+    start = await _from_written_checkpoint(index, segments, page_cache_id)
+    if start is None:
+        start = await _from_synced_checkpoint(index, segments)
+    aborted = await _load_aborted(index, start.offset)
     clean = start.checkpoint is not None and start.is_end_of(segments, clean_end)
     if start.checkpoint is None:
         index.forget()
     elif clean:
         index.confirm(start.checkpoint)
     else:
-        index.forget_behind(max(start.segment, 0), start.offset)
-        if place is not None and start.stable is not None:
-            index.mark_written(start.checkpoint, start.producers.dump(), place)
-    work = _Recovery(files, index, index_interval, start, aborted, power_failed, clean=clean)
-    found = await work.run(segments)
+        index.truncate_from(max(start.segment, 0), start.offset)
+        if page_cache_id is not None and start.stable is not None:
+            index.mark_written(start.checkpoint, start.producers.dump(), page_cache_id)
+
+    recovery = _Recovery(files, index, index_interval, start, aborted, power_failed, clean=clean)
+    recovered = await recovery.run(segments)
+
     stable_segment, _ = start.stable or (start.segment, 0)
     if segments and segments[-1].base_offset > stable_segment:
         # Segments that were created or removed after the last checkpoint may not have durable names.
         await disk.run(files.sync_dir, directory)
-    if found.cut_bytes:
-        log.warning("%s: removed an incomplete write of %d bytes at the end", directory, found.cut_bytes)
-    if found.damaged:
+
+    if recovered.cut_bytes:
+        log.warning("%s: removed an incomplete write of %d bytes at the end", directory, recovered.cut_bytes)
+    if recovered.damaged:
         log.error(
-            "%s: %s; serving the earlier records, and rejecting new ones until it is repaired", directory, found.damaged
+            "%s: %s; serving the earlier records, and rejecting new ones until it is repaired",
+            directory,
+            recovered.damaged,
         )
-    return found
+    return recovered
 
 
-def _forget_gone_segments(directory: str, index: LogIndex, first: int) -> None:
+def _unindex_missing_segments(directory: str, index: LogIndex, first: int) -> None:
     """Ignores missing oldest segments, because retention may have removed them just before a crash."""
-    if gone := index.closed_before(first):
+    if missing := index.closed_before(first):
         log.warning(
-            "%s: the files with offsets %d to %d are missing; continuing without them", directory, gone[0], first - 1
+            "%s: the files with offsets %d to %d are missing; continuing without them", directory, missing[0], first - 1
         )
-    for base in gone:
+    for base in missing:
         index.forget_segment(base)
 
 
-async def _known_aborted(index: LogIndex, until: int) -> AbortedTransactions:
-    found, start = AbortedTransactions(), 0
-    while some := index.aborted_from(start, until, _AT_ONCE):
-        for each in some:
-            found.add(each)
-        start = some[-1].last_offset + 1
+async def _load_aborted(index: LogIndex, until: int) -> AbortedTransactions:
+    aborted = AbortedTransactions()
+    start = 0
+    while page := index.aborted_from(start, until, _BATCHES_PER_ITERATION):
+        for transaction in page:
+            aborted.add(transaction)
+        start = page[-1].last_offset + 1
         await sleep(0)
-    return found
+    return aborted
 
 
 async def _complete_swaps(files: FileSystem, directory: str, index: LogIndex, segments: list[Segment]) -> None:
-    """Raises `OSError`."""
+    """Finishes the segment replacements that a crash interrupted. Raises `OSError`."""
     for base, facts in index.swaps().items():
         swapped = next((segment for segment in segments if segment.base_offset == base), None)
-        if swapped is None or swapped.file.size != facts.size or await _end_of(swapped) != facts.next_offset:
-            continue  # it never was in place, or has been cut since
+        if swapped is None or swapped.file.size != facts.size or await _end_offset_of(swapped) != facts.next_offset:
+            continue  # the new file was never installed, or has been truncated since
+
         index.write(index.closed(base, facts))
-        for left in [segment for segment in segments if base < segment.base_offset < facts.next_offset]:
+        for leftover in [segment for segment in segments if base < segment.base_offset < facts.next_offset]:
             log.info(
                 "%s: removed duplicate offsets from %d onward, which the previous segment already contains",
                 directory,
-                left.base_offset,
+                leftover.base_offset,
             )
-            left.file.close()
-            files.remove(left.file.path)
-            segments.remove(left)
+            leftover.file.close()
+            files.remove(leftover.file.path)
+            segments.remove(leftover)
 
 
-async def _written_point(index: LogIndex, segments: list[Segment], place: str | None) -> _Start | None:
-    known = None if place is None else index.written_checkpoint(place)
-    if known is None:
+async def _from_written_checkpoint(
+    index: LogIndex, segments: list[Segment], page_cache_id: str | None
+) -> _RecoveryPoint | None:
+    stored = None if page_cache_id is None else index.written_checkpoint(page_cache_id)
+    if stored is None:
         return None
-    start = await _point(index, segments, known)
+
+    start = await _from_checkpoint(index, segments, stored)
     last = index.last_checkpoint()
     start.stable = (0, 0) if last is None else (last[0].segment, last[0].position)
     return start if start.segment >= 0 else None
 
 
-async def _starting_point(index: LogIndex, segments: list[Segment]) -> _Start:
-    known = index.last_checkpoint()
-    return _Start() if known is None else await _point(index, segments, known)
+async def _from_synced_checkpoint(index: LogIndex, segments: list[Segment]) -> _RecoveryPoint:
+    stored = index.last_checkpoint()
+    return _RecoveryPoint() if stored is None else await _from_checkpoint(index, segments, stored)
 
 
-async def _point(index: LogIndex, segments: list[Segment], known: tuple[Checkpoint, bytes]) -> _Start:
-    checkpoint, dumped = known
-    for segment, following in zip_longest(segments, segments[1:]):
+async def _from_checkpoint(
+    index: LogIndex, segments: list[Segment], stored: tuple[Checkpoint, bytes]
+) -> _RecoveryPoint:
+    checkpoint, snapshot = stored
+    for segment, next_segment in zip_longest(segments, segments[1:]):
         if segment.base_offset < checkpoint.segment:
             facts = index.facts(segment.base_offset)
             if facts is None or facts.size != segment.file.size:
-                return _Start()
-            if following is not None and facts.next_offset != following.base_offset:
-                return _Start()
+                return _RecoveryPoint()
+            if next_segment is not None and facts.next_offset != next_segment.base_offset:
+                return _RecoveryPoint()
         elif segment.base_offset == checkpoint.segment:
-            if not await _fits(checkpoint, segment, following):
-                return _Start(checkpoint=checkpoint, segment=-1)  # read everything, and report missing records
+            if not await _matches_segment(checkpoint, segment, next_segment):
+                return _RecoveryPoint(checkpoint=checkpoint, segment=-1)  # read everything, and report missing records
             try:
-                producers = ProducerStates.load(dumped)
+                producers = ProducerStates.load(snapshot)
             except ValueError:
-                return _Start()
-            return _Start(segment.base_offset, checkpoint.position, checkpoint.offset, checkpoint, producers)
-    return _Start(checkpoint=checkpoint, segment=-1)
+                return _RecoveryPoint()
+            return _RecoveryPoint(segment.base_offset, checkpoint.position, checkpoint.offset, checkpoint, producers)
+    return _RecoveryPoint(checkpoint=checkpoint, segment=-1)
 
 
-async def _fits(checkpoint: Checkpoint, segment: Segment, following: Segment | None) -> bool:
+async def _matches_segment(checkpoint: Checkpoint, segment: Segment, next_segment: Segment | None) -> bool:
     """Returns False if the checkpoint's offset may no longer be at its position.
 
     Releases up to 0.2.0 kept a checkpoint when compaction replaced its segment. Only closed segments are replaced.
     """
-    if following is None:
+    if next_segment is None:
         return checkpoint.position <= segment.file.size
     if checkpoint.position >= segment.file.size:
-        return (checkpoint.position, checkpoint.offset) == (segment.file.size, following.base_offset)
+        return (checkpoint.position, checkpoint.offset) == (segment.file.size, next_segment.base_offset)
     base_offset = int.from_bytes(await segment.file.read(checkpoint.position, 8), "big")
     return base_offset == checkpoint.offset and await _is_batch_at(segment, checkpoint.position)
 
@@ -242,7 +258,7 @@ class _Recovery:
         files: FileSystem,
         index: LogIndex,
         interval: int,
-        start: _Start,
+        start: _RecoveryPoint,
         aborted: AbortedTransactions,
         power_failed: bool | None,
         *,
@@ -258,51 +274,54 @@ class _Recovery:
         self._producers = start.producers
         self._aborted = aborted
         self._changes: list[Change] = []
-        self._read = 0
+        self._read_bytes = 0
 
     async def run(self, segments: list[Segment]) -> Recovered:
         kept: list[Segment] = []
-        damaged, cut = None, 0
-        for at, segment in enumerate(segments):
-            due = kept[-1].next_offset if kept else segment.base_offset
-            if segment.base_offset < due:
-                self._remove([segment])  # left of a swap, of which the index knows nothing any more
+        damaged = None
+        truncated_bytes = 0
+        for index, segment in enumerate(segments):
+            expected_offset = kept[-1].next_offset if kept else segment.base_offset
+            if segment.base_offset < expected_offset:
+                self._remove([segment])  # left over from a swap that the index no longer lists
                 continue
-            if segment.base_offset > due:
-                damaged, cut = self._end_before(segments[at:], due)
+            if segment.base_offset > expected_offset:
+                damaged, truncated_bytes = self._end_before(segments[index:], expected_offset)
                 break
+
             kept.append(segment)
-            following = segments[at + 1].base_offset if at + 1 < len(segments) else None
+            next_base = segments[index + 1].base_offset if index + 1 < len(segments) else None
             try:
                 if segment.base_offset < self._start.segment:
-                    self._trust(segment)
+                    self._load_from_index(segment)
                 else:
-                    await self._read_segment(segment, following)
+                    await self._read_segment(segment, next_base)
             except DamagedError as error:
-                damaged, cut = await self._end_within(segment, error, segments[at + 1 :])
+                damaged, truncated_bytes = await self._end_within(segment, error, segments[index + 1 :])
                 break
+
         if damaged is None:
-            damaged = self._missing(kept)
+            damaged = self._describe_missing(kept)
         await self._make_stable(kept)
         self._producers.commit()
         if not self._clean:
             self._index.write(self._changes)
-        return Recovered(kept, self._epochs, self._producers, self._aborted, damaged, cut, self._read)
+        return Recovered(kept, self._epochs, self._producers, self._aborted, damaged, truncated_bytes, self._read_bytes)
 
-    def _end_before(self, segments: list[Segment], due: int) -> tuple[str | None, int]:
-        """Ends the log at `due`, before segments that follow a gap. Returns any damage and the bytes truncated."""
-        if self._may_cut(due):
+    def _end_before(self, segments: list[Segment], expected_offset: int) -> tuple[str | None, int]:
+        """Ends the log at `expected_offset`, where a gap starts. Returns any damage and the bytes truncated."""
+        if self._may_truncate(expected_offset):
             return None, self._remove(segments)
         _close(segments)
-        return f"offsets {due} to {segments[0].base_offset - 1} are missing", 0
+        return f"offsets {expected_offset} to {segments[0].base_offset - 1} are missing", 0
 
-    async def _end_within(self, segment: Segment, error: DamagedError, behind: list[Segment]) -> tuple[str | None, int]:
-        """Ends the log at the error. Returns like `_end_before`."""
-        if self._may_cut(segment.next_offset):
-            return None, self._cut(segment, error.position) + self._remove(behind)
-        if not behind and await self._is_torn_tail(segment, error):
-            return None, self._cut(segment, error.position)
-        _close(behind)
+    async def _end_within(self, segment: Segment, error: DamagedError, later: list[Segment]) -> tuple[str | None, int]:
+        """Ends the log at the error. Returns any damage and the bytes truncated."""
+        if self._may_truncate(segment.next_offset):
+            return None, self._truncate(segment, error.position) + self._remove(later)
+        if not later and await self._is_torn_tail(segment, error):
+            return None, self._truncate(segment, error.position)
+        _close(later)
         return str(error), 0
 
     async def _make_stable(self, kept: list[Segment]) -> None:
@@ -314,6 +333,7 @@ class _Recovery:
         """
         if self._start.stable is not None:
             return
+
         for segment in kept:
             if segment.synced != segment.size:
                 begin = self._start.position if segment.base_offset == self._start.segment else 0
@@ -322,7 +342,7 @@ class _Recovery:
                 await segment.file.sync()
                 segment.synced = segment.size
 
-    def _may_cut(self, offset: int) -> bool:
+    def _may_truncate(self, offset: int) -> bool:
         """Returns whether the power failure may have lost the records from `offset` onward.
 
         A log without a checkpoint is younger than the checkpoint interval.
@@ -332,7 +352,7 @@ class _Recovery:
         checkpoint = self._start.checkpoint
         return checkpoint is None or offset >= checkpoint.offset
 
-    def _cut(self, segment: Segment, position: int) -> int:
+    def _truncate(self, segment: Segment, position: int) -> int:
         size = segment.file.size - position
         segment.file.truncate(position)
         segment.synced = -1
@@ -345,7 +365,7 @@ class _Recovery:
             self._files.remove(segment.file.path)
         return sum(segment.size for segment in segments)
 
-    def _missing(self, kept: list[Segment]) -> str | None:
+    def _describe_missing(self, kept: list[Segment]) -> str | None:
         """Describes any missing records that were on stable storage at the last checkpoint."""
         checkpoint = self._start.checkpoint
         if checkpoint is None:
@@ -359,27 +379,28 @@ class _Recovery:
             )
         return None
 
-    def _trust(self, segment: Segment) -> None:
+    def _load_from_index(self, segment: Segment) -> None:
         facts = self._index.facts(segment.base_offset)
-        assert facts is not None, "checked by _starting_point"
+        assert facts is not None, "checked by _from_checkpoint"
         segment.next_offset = facts.next_offset
         segment.max_timestamp = facts.max_timestamp
         segment.max_timestamp_base = facts.max_timestamp_base
-        segment.synced = self._stable_part(segment)
+        segment.synced = self._synced_bytes(segment)
 
-    def _stable_part(self, segment: Segment) -> int:
+    def _synced_bytes(self, segment: Segment) -> int:
         """Returns the bytes of a trusted segment that were on stable storage at the last checkpoint."""
         stable, position = self._start.stable or (self._start.segment, 0)
         return segment.size if segment.base_offset < stable else position if segment.base_offset == stable else 0
 
-    async def _read_segment(self, segment: Segment, following: int | None) -> None:
+    async def _read_segment(self, segment: Segment, next_base: int | None) -> None:
         """Reads every batch from the starting point. Raises `DamagedError` if they end before the file does.
 
-        `following` is the next segment's base offset.
+        `next_base` is the next segment's base offset.
         """
         position = 0
         if segment.base_offset != self._start.segment or self._start.position == 0:
             self._changes += self._index.began(segment.base_offset, self._producers.dump())
+
         if segment.base_offset == self._start.segment:
             checkpoint = self._start.checkpoint
             assert checkpoint is not None
@@ -390,75 +411,88 @@ class _Recovery:
             segment.first_timestamp = checkpoint.max_timestamp
             segment.last_indexed = position
             if self._start.stable is not None:
-                segment.synced = self._stable_part(segment)
-            else:  # after a mere kill its end may be a cut that only the page cache knows
+                segment.synced = self._synced_bytes(segment)
+            else:  # after `kill -9`, a truncation of the file may exist only in the page cache
                 segment.synced = position if self._power_failed or self._clean else -1
+
         end = segment.file.size
         while position < end:
-            data = memoryview(await segment.file.read(position, _CHUNK))
+            data = memoryview(await segment.file.read(position, _CHUNK_BYTES))
             used = 0
-            while more := self._read_chunk(segment, data[used:], position + used, following, more=True):
-                used += more
+            while size := self._read_chunk(segment, data[used:], position + used, next_base, can_read_more=True):
+                used += size
                 await sleep(0)
             if used == 0:
-                # The first batch is large, or the one behind it must be seen.
-                wanted = size_at(data, 0)
-                if not HEADER_SIZE <= wanted <= end - position:
+                # The first batch is large, or verifying it requires the next one.
+                batch_size = size_at(data, 0)
+                if not HEADER_SIZE <= batch_size <= end - position:
                     segment.size = position
                     raise TornError(segment, position)
-                data = memoryview(await segment.file.read(position, min(wanted + _CHUNK, end - position)))
-                used = self._read_chunk(segment, data, position, following, more=False)
+                data = memoryview(await segment.file.read(position, min(batch_size + _CHUNK_BYTES, end - position)))
+                used = self._read_chunk(segment, data, position, next_base, can_read_more=False)
             position += used
+
         segment.size = position
         facts = SegmentFacts.of(segment)
         self._changes += self._index.closed(segment.base_offset, facts)
 
     def _read_chunk(
-        self, segment: Segment, data: memoryview, position: int, following: int | None, *, more: bool
+        self, segment: Segment, data: memoryview, position: int, next_base: int | None, *, can_read_more: bool
     ) -> int:
-        """Processes up to `_AT_ONCE` whole batches of `data`, and returns their size in bytes.
+        """Processes up to `_BATCHES_PER_ITERATION` whole batches of `data`, and returns their size in bytes.
 
-        `more` is True if more of the file is available immediately.
+        `can_read_more` is True if more of the file is available immediately.
         """
-        pos = batches = 0
-        while len(data) - pos >= HEADER_SIZE and batches < _AT_ONCE:
+        pos = 0
+        batches = 0
+        while len(data) - pos >= HEADER_SIZE and batches < _BATCHES_PER_ITERATION:
             batches += 1
             size = size_at(data, pos)
             if len(data) - pos < size:
                 break
+
             try:
                 header = checked(segment, data, position, pos)
-                behind = position + pos + size
-                if not self._expected(segment, header):
-                    if more and len(data) - pos < size + _CHUNK // 2 and position + len(data) < segment.file.size:
-                        break  # to be seen together with the one behind it
-                    then = following if behind == segment.file.size else None
-                    self._confirm(segment, header, _header_at(data, pos + size), position + pos, then)
+                batch_end = position + pos + size
+                if not self._is_expected(segment, header):
+                    is_near_end = len(data) - pos < size + _CHUNK_BYTES // 2
+                    if can_read_more and is_near_end and position + len(data) < segment.file.size:
+                        break  # verify it together with the next batch
+                    successor = next_base if batch_end == segment.file.size else None
+                    self._verify_discontinuity(segment, header, _header_at(data, pos + size), position + pos, successor)
             except DamagedError as error:
                 segment.size = error.position
                 raise
-            at = position + pos
-            if at - segment.last_indexed >= self._interval:
-                self._changes += self._index.place(segment.base_offset, header.base_offset, at, segment.max_timestamp)
-                segment.last_indexed = at
-                if len(self._changes) > _INDEX_BATCH:
+
+            start = position + pos
+            if start - segment.last_indexed >= self._interval:
+                self._changes += self._index.place(
+                    segment.base_offset, header.base_offset, start, segment.max_timestamp
+                )
+                segment.last_indexed = start
+                if len(self._changes) > _MAX_PENDING_CHANGES:
                     self._index.write(self._changes)
                     self._changes = []
+
             if header.max_timestamp < header.base_timestamp:
                 header.max_timestamp = newest_timestamp(data, pos, header)
             if header.producer_id >= 0:
-                self._record_producer(segment, header, data, pos, at)
+                self._record_producer(segment, header, data, pos, start)
             segment.observe(header)
             self._epochs.assign(header.partition_leader_epoch, header.base_offset)
             pos += size
+
         self._producers.commit()
-        self._read += pos
+        self._read_bytes += pos
         return pos
 
     def _record_producer(
         self, segment: Segment, header: BatchHeader, data: memoryview, pos: int, position: int
     ) -> None:
-        """Raises `DamagedError` for a transaction marker that cannot be read."""
+        """Applies a batch to the producer states.
+
+        Raises `DamagedError` for a transaction marker that cannot be read.
+        """
         try:
             # The clock may have been wrong when the file was written. No batch came before its timestamp.
             aborted = self._producers.observe(header, data, pos, max(segment.modified_ms, header.max_timestamp))
@@ -469,39 +503,48 @@ class _Recovery:
             self._aborted.add(aborted)
             self._changes.append(self._index.aborted(aborted))
 
-    def _expected(self, segment: Segment, header: BatchHeader) -> bool:
+    def _is_expected(self, segment: Segment, header: BatchHeader) -> bool:
         """Returns whether the base offset and leader epoch, which the checksum does not cover, are as expected."""
         return header.base_offset == segment.next_offset and header.partition_leader_epoch == self._epochs.latest
 
-    def _confirm(
-        self, segment: Segment, header: BatchHeader, behind: BatchHeader | None, position: int, following: int | None
+    def _verify_discontinuity(
+        self,
+        segment: Segment,
+        header: BatchHeader,
+        next_header: BatchHeader | None,
+        position: int,
+        next_base: int | None,
     ) -> None:
         """Accepts a gap or a new epoch before a batch only if what follows agrees. Raises `DamagedError`.
 
-        That is the next batch, or the next segment, which starts at `following`.
+        That is the next batch, or the next segment, which starts at `next_base`.
         """
-        epoch, due = header.partition_leader_epoch, segment.next_offset
-        newest = epoch if behind is None else behind.partition_leader_epoch
-        if not self._epochs.latest <= epoch <= newest:
-            reason = f"leader epoch {epoch} between {self._epochs.latest} and {newest}"
+        epoch = header.partition_leader_epoch
+        expected_offset = segment.next_offset
+        max_epoch = epoch if next_header is None else next_header.partition_leader_epoch
+        if not self._epochs.latest <= epoch <= max_epoch:
+            reason = f"leader epoch {epoch} between {self._epochs.latest} and {max_epoch}"
             raise DamagedError(segment, position, reason)
-        if behind is not None:
-            following = behind.base_offset
-        if header.base_offset < due or (header.base_offset > due and not _is_before(header, following)):
-            then = "" if following is None else f", followed by {following}"
-            reason = f"offsets {header.base_offset} to {header.last_offset} instead of {due}{then}"
+
+        if next_header is not None:
+            next_base = next_header.base_offset
+        is_unconfirmed_gap = header.base_offset > expected_offset and not _is_before(header, next_base)
+        if header.base_offset < expected_offset or is_unconfirmed_gap:
+            suffix = "" if next_base is None else f", followed by {next_base}"
+            reason = f"offsets {header.base_offset} to {header.last_offset} instead of {expected_offset}{suffix}"
             raise DamagedError(segment, position, reason)
 
     async def _is_torn_tail(self, segment: Segment, error: DamagedError) -> bool:
         checkpoint = self._start.checkpoint
         if checkpoint is not None and segment.next_offset < checkpoint.offset:
             return False
+
         if isinstance(error, TornError):
-            if await _is_whole_to_the_end(segment, error.position):
-                return False  # it names a wrong length
+            if await _checksum_covers_rest(segment, error.position):
+                return False  # the batch is complete, but its length field is corrupt
         elif self._power_failed is False or await _is_batch_at(segment, error.position):
-            return False  # a process that dies leaves bytes out, it leaves no wrong ones
-        return not await _has_batch_behind(segment, error.position + 1)
+            return False  # a process crash can omit bytes, but cannot corrupt them
+        return not await _has_batch_from(segment, error.position + 1)
 
 
 def _is_before(header: BatchHeader, offset: int | None) -> bool:
@@ -516,15 +559,18 @@ def _close(segments: list[Segment]) -> None:
 # -- whole batches in the unverified tail of a segment file; only checksums are trusted ----------------------------
 
 
-async def _end_of(segment: Segment) -> int:
+async def _end_offset_of(segment: Segment) -> int:
     """Returns the offset after the last batch, according to the batch headers."""
-    position, end = 0, segment.base_offset
+    position = 0
+    end = segment.base_offset
     while position < segment.file.size:
         head = memoryview(await segment.file.read(position, HEADER_SIZE))
         size = size_at(head, 0)
         if len(head) < HEADER_SIZE or size < HEADER_SIZE:
             return -1
-        end = int.from_bytes(head[:8], "big") + int.from_bytes(head[_DELTA_AT : _DELTA_AT + 4], "big") + 1
+        base_offset = int.from_bytes(head[:8], "big")
+        last_offset_delta = int.from_bytes(head[_LAST_OFFSET_DELTA_POSITION : _LAST_OFFSET_DELTA_POSITION + 4], "big")
+        end = base_offset + last_offset_delta + 1
         position += size
     return end
 
@@ -542,28 +588,31 @@ async def _is_batch_at(segment: Segment, position: int) -> bool:
     return _header_at(memoryview(await segment.file.read(position, size_at(head, 0))), 0) is not None
 
 
-async def _is_whole_to_the_end(segment: Segment, position: int) -> bool:
+async def _checksum_covers_rest(segment: Segment, position: int) -> bool:
     """Returns True if the checksum of the batch at `position` covers the rest of the file."""
     end = segment.file.size
     head = bytes(await segment.file.read(position, HEADER_SIZE))
     if len(head) < HEADER_SIZE:
         return False
-    checksum, at = 0, position + _CRC_AT + 4
-    while at < end:
-        data = await segment.file.read(at, _CHUNK)
-        checksum, at = crc32c(data, checksum), at + len(data)
-    return checksum == int.from_bytes(head[_CRC_AT : _CRC_AT + 4], "big")
+
+    checksum = 0
+    cursor = position + _CRC_POSITION + 4
+    while cursor < end:
+        data = await segment.file.read(cursor, _CHUNK_BYTES)
+        checksum = crc32c(data, checksum)
+        cursor = cursor + len(data)
+    return checksum == int.from_bytes(head[_CRC_POSITION : _CRC_POSITION + 4], "big")
 
 
-async def _has_batch_behind(segment: Segment, position: int) -> bool:
+async def _has_batch_from(segment: Segment, position: int) -> bool:
     """Returns True if a whole batch with a valid checksum starts at or after `position`."""
     end = segment.file.size
     magic = bytes((MAGIC,))
     while position + HEADER_SIZE <= end:
-        data = bytes(await segment.file.read(position, _CHUNK))
-        at = data.find(magic, 16)
-        while at >= 0:
-            pos = at - 16
+        data = bytes(await segment.file.read(position, _CHUNK_BYTES))
+        magic_pos = data.find(magic, 16)
+        while magic_pos >= 0:
+            pos = magic_pos - 16
             size = size_at(memoryview(data), pos)
             if HEADER_SIZE <= size <= end - position - pos:
                 batch = data[pos : pos + size]
@@ -571,14 +620,14 @@ async def _has_batch_behind(segment: Segment, position: int) -> bool:
                     batch = bytes(await segment.file.read(position + pos, size))
                 if _is_batch(batch, segment.next_offset):
                     return True
-            at = data.find(magic, at + 1)
+            magic_pos = data.find(magic, magic_pos + 1)
         position += max(len(data) - HEADER_SIZE, 1)
     return False
 
 
-def _is_batch(data: bytes | memoryview, at_least: int) -> bool:
+def _is_batch(data: bytes | memoryview, min_offset: int) -> bool:
     try:
         header = read_header(data)
     except ProtocolError:
         return False
-    return header.base_offset >= at_least and check_crc(data, 0, header)
+    return header.base_offset >= min_offset and check_crc(data, 0, header)

@@ -14,28 +14,29 @@ class Round:
     """A broker's round of changes. It ends with the enclosing `with` block, or with the event loop iteration."""
 
     def __init__(self) -> None:
-        self._due: list[Callable[[], None]] = []
-        self._will_end = False
+        self._callbacks: list[Callable[[], None]] = []
+        self._is_end_scheduled = False
 
     def add(self, resume: Callable[[], None]) -> None:
         """Calls `resume` at the end of the round."""
-        self._due.append(resume)
-        if not self._will_end:
-            self._will_end = True
+        self._callbacks.append(resume)
+        if not self._is_end_scheduled:
+            self._is_end_scheduled = True
             asyncio.get_running_loop().call_soon(self._end)
 
     def __enter__(self) -> None:
-        """Use this only in event loop callbacks, so that no request is resumed inside another."""
-        self._will_end = True
+        """Starts a round. Use it only in event loop callbacks, so that no request is resumed inside another."""
+        self._is_end_scheduled = True
 
     def __exit__(self, *exception: object) -> None:
         self._end()
 
     def _end(self) -> None:
-        due = self._due
-        self._due = []
-        self._will_end = False
-        for resume in due:
+        callbacks = self._callbacks
+        self._callbacks = []
+        self._is_end_scheduled = False
+
+        for resume in callbacks:
             try:
                 resume()
             except Exception as bug:  # noqa: BLE001 - the loop logs it, and the other requests must go on

@@ -49,7 +49,7 @@ class Replacement:
     markers: set[int] = field(default_factory=set)
     """Offsets of the transaction markers in the file."""
 
-    def pass_by(self, header: BatchHeader, index: LogIndex, interval: int) -> None:
+    def record_batch(self, header: BatchHeader, index: LogIndex, interval: int) -> None:
         """Accounts for the next batch in the file, including its size."""
         segment = self.segment
         if segment.size - segment.last_indexed >= interval:
@@ -66,14 +66,14 @@ class Replacement:
 
 
 class SegmentReplacement:
-    def __init__(self, log: Log, state: LogState, reading: LogFiles, tail: Tail, sync: LogSync) -> None:
+    def __init__(self, log: Log, state: LogState, log_files: LogFiles, tail: Tail, sync: LogSync) -> None:
         self._log = log
         self._state = state
         self._files = state.files
         self._segments = state.segments
         self._index = state.index
         self._aborted = state.aborted
-        self._reading = reading
+        self._log_files = log_files
         self._tail = tail
         self._sync = sync
 
@@ -84,6 +84,7 @@ class SegmentReplacement:
         if self._files.exists(path):
             self._files.remove(path)
         file: File = self._files.open(path, create=True)
+
         modified_ms = max(segment.modified_ms for segment in run)
         new = Segment(
             first.base_offset, file, 0, first.base_offset, created_ms=first.created_ms, modified_ms=modified_ms
@@ -100,7 +101,7 @@ class SegmentReplacement:
             segment.synced += unsynced
 
     def drop(self, new: Replacement) -> None:
-        """Raises `OSError`."""
+        """Discards an unused replacement file. Raises `OSError`."""
         new.segment.file.close()
         self._files.remove(new.segment.file.path)
 
@@ -118,15 +119,17 @@ class SegmentReplacement:
             await self._sync.until_synced()
             async with self._state.lock:
                 if await self._prepare(run, new, heals=heals):
-                    await self._put_in_place(run, new, heals=heals)
+                    await self._install(run, new, heals=heals)
                     return True
+
         self.drop(new)
         return False
 
     async def _prepare(self, run: Sequence[Segment], new: Replacement, *, heals: bool) -> bool:
-        """Performs step 1. Returns False if the segments cannot be replaced."""
+        """Durably drops all stored positions in `run` (step 1). Returns False if it cannot be replaced."""
         if not self._may_swap(run, new.segment, heals=heals):
             return False
+
         self._log.write_index()
         base = run[0].base_offset
         self._move_checkpoint_to(run[-1].next_offset)
@@ -135,6 +138,7 @@ class SegmentReplacement:
             self._index.forget_compacted(base)
         self._index.forget_aborted(self._aborted.keep_only(base, new.segment.next_offset, new.markers))
         self._index.swapping(base, new.facts)
+
         await self._index.flush()
         return not self._index.broken and self._may_swap(run, new.segment, heals=heals)
 
@@ -143,6 +147,7 @@ class SegmentReplacement:
         last = self._index.last_checkpoint()
         if last is not None and last[0].segment >= base_offset:
             return
+
         producers = self._index.producers_at(base_offset)
         if producers is None:
             self._index.forget_checkpoints()
@@ -161,29 +166,32 @@ class SegmentReplacement:
 
     def _may_swap(self, run: Sequence[Segment], new: Segment, *, heals: bool) -> bool:
         """Returns whether the log still has exactly these segments, and no fsync of their files is pending."""
-        is_whole = self._segments.has(run) and run[-1].next_offset == new.next_offset
-        return self._log.may_replace(heals=heals) and is_whole and self._sync.is_done_with(run[-1])
+        is_unchanged = self._segments.has(run) and run[-1].next_offset == new.next_offset
+        return self._log.may_replace(heals=heals) and is_unchanged and self._sync.is_done_with(run[-1])
 
-    async def _put_in_place(self, run: Sequence[Segment], new: Replacement, *, heals: bool) -> None:
-        """Performs steps 2 to 4."""
-        segment, path = new.segment, run[0].file.path
+    async def _install(self, run: Sequence[Segment], new: Replacement, *, heals: bool) -> None:
+        """Renames the new file, removes the old segments, and updates the index (steps 2 to 4)."""
+        segment = new.segment
+        path = run[0].file.path
         try:
             self._files.rename(segment.file.path, path)
             segment.file.close()
             segment.file = self._files.open(path)
             segment.synced = segment.size
             self._segments.replace(run, segment)
-            self._reading.cut()
+            self._log_files.cut()
             self._tail.forget_before(segment.next_offset)
             await self._state.sync_directory()
         except OSError as error:
             self._log.fail(f"cannot replace segments by a compacted one: {error}")
             raise
+
         if self._log.closed:
             return  # its directory may have another name by now, and recovery takes the other steps
-        for gone in run[1:]:
-            self._files.remove(gone.file.path)
-            self._index.forget_segment(gone.base_offset)
+
+        for replaced in run[1:]:
+            self._files.remove(replaced.file.path)
+            self._index.forget_segment(replaced.base_offset)
         base = segment.base_offset
         self._index.write([*new.places, *self._index.closed(base, new.facts), *self._index.swapped(base)])
         if heals:
@@ -196,7 +204,8 @@ class SegmentReplacement:
             if segment.base_offset != base or segment is self._segments.active:
                 self._index.write(self._index.swapped(base))
                 continue
-            read = Replacement(Segment(base, segment.file, 0, base))
-            async for _, header, _ in self._reading.walk(segment, (0, base)):
-                read.pass_by(header, self._index, interval)
-            self._index.write([*read.places, *self._index.closed(base, read.facts), *self._index.swapped(base)])
+
+            scanned = Replacement(Segment(base, segment.file, 0, base))
+            async for _, header, _ in self._log_files.walk(segment, (0, base)):
+                scanned.record_batch(header, self._index, interval)
+            self._index.write([*scanned.places, *self._index.closed(base, scanned.facts), *self._index.swapped(base)])

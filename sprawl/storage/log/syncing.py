@@ -30,101 +30,109 @@ class LogSync:
         on_stable: Callable[[int], None],
         on_failure: Callable[[BaseException], None],
     ) -> None:
-        """`on_stable` receives the offset that had been written when a successful fsync started.
+        """Finds the segments that still need an fsync.
+
+        `on_stable` receives the offset that had been written when a successful fsync started.
 
         `checkpoint_if_due` returns None, or a callback that stores a checkpoint of the current end once everything
         before it is fsynced.
         """
         self._state = state
-        self._segments = segments = state.segments
+        segments = state.segments
+        self._segments = segments
         self._checkpoint_if_due = checkpoint_if_due
         self._on_stable = on_stable
         self._on_failure = on_failure
+
         unsynced = [segment for segment in segments if segment.synced < segment.size]
         self.stable_offset = unsynced[0].base_offset if unsynced else segments.active.next_offset
         self.records = 0
-        """Written since the last sync began."""
+        """Number of records written since the last fsync started."""
         self._rolled = [segment for segment in unsynced if segment is not segments.active]
-        """Closed segments, until they and the names of their successors are synced."""
-        self._name_changes = 0
-        """Changes of the directory that are not synced."""
-        self._last_ms = state.clock.wall_ms()
-        self._work: asyncio.Future[None] | None = None
-        """The sync that is under way."""
-        self._next: asyncio.Future[None] | None = None
-        """Ends with the sync that begins after that one; None if no further sync is wanted."""
+        """Closed segments whose data, or whose successor's directory entry, still needs an fsync."""
+        self._directory_changes = 0
+        """Number of directory changes that still need an fsync."""
+        self._last_sync_ms = state.clock.wall_ms()
+        self._current_sync: asyncio.Future[None] | None = None
+        """The fsync in progress."""
+        self._next_sync: asyncio.Future[None] | None = None
+        """Completes with the fsync after the current one; None if none has been requested."""
         self._is_closed = False
 
     @property
     def is_complete(self) -> bool:
         is_stable = self.stable_offset >= self._segments.active.next_offset
-        return is_stable and not self._rolled and not self._name_changes
+        return is_stable and not self._rolled and not self._directory_changes
 
     @property
     def is_running(self) -> bool:
-        return self._work is not None
+        return self._current_sync is not None
 
     def is_due(self, now_ms: int, flush_ms: int) -> bool:
-        return now_ms - self._last_ms >= flush_ms and self.stable_offset < self._segments.active.next_offset
+        return now_ms - self._last_sync_ms >= flush_ms and self.stable_offset < self._segments.active.next_offset
 
     def is_done_with(self, segment: Segment) -> bool:
-        """Returns True if a segment and all earlier ones are closed and stable, so that no fsync uses their files
-        again."""
+        """Returns True if a segment and all earlier ones are closed and stable, so that no fsync needs them."""
         return segment is not self._segments.active and all(segment is not rolled for rolled in self._rolled)
 
     def rolled(self, segment: Segment) -> None:
         """Records that the segment was closed, and the next one created."""
         self._rolled.append(segment)
-        self.names_changed()
+        self.directory_changed()
 
-    def names_changed(self) -> None:
+    def directory_changed(self) -> None:
         """Records that one of the log's files was created or removed."""
-        self._name_changes += 1
+        self._directory_changes += 1
         self.soon()
 
     def soon(self) -> asyncio.Future[None]:
         """Fsyncs everything written so far. The future completes on success, on failure, or when the log is closed."""
-        done = self._next
+        done = self._next_sync
         if done is None:
-            done = self._next = asyncio.get_running_loop().create_future()
-            if self._work is None:
-                self._go_on()
+            done = asyncio.get_running_loop().create_future()
+            self._next_sync = done
+            if self._current_sync is None:
+                self._start_next()
         return done
 
     async def until_synced(self) -> None:
-        """Waits like the future of `soon`. Later writes do not extend the wait."""
+        """Waits for an fsync of everything written so far. Later writes do not extend the wait."""
         await asyncio.shield(self.soon())
 
-    def _go_on(self) -> None:
+    def _start_next(self) -> None:
         """Starts the next fsync, if one is wanted.
 
         The usual single file needs no task, which saves producer latency.
         """
-        done, self._next = self._next, None
+        done = self._next_sync
+        self._next_sync = None
         if done is None:
             return
         if self.is_complete or self._is_closed:
             done.set_result(None)
             return
+
         active = self._segments.active
-        end, size = active.next_offset, active.size
+        end = active.next_offset
+        size = active.size
         self.records = 0
         store_checkpoint = self._checkpoint_if_due()
+
         try:
-            if self._rolled or self._name_changes or store_checkpoint is not None or active.synced >= size:
-                work = self._sync_all(self._rolled.copy(), self._name_changes, active, size, store_checkpoint)
-                self._work = asyncio.ensure_future(work)
+            if self._rolled or self._directory_changes or store_checkpoint is not None or active.synced >= size:
+                sync = self._sync_all(self._rolled.copy(), self._directory_changes, active, size, store_checkpoint)
+                self._current_sync = asyncio.ensure_future(sync)
             else:
-                self._work = asyncio.ensure_future(active.file.sync())
+                self._current_sync = asyncio.ensure_future(active.file.sync())
         except (OSError, ValueError) as error:
             self._fail(done, error)
             return
-        self._work.add_done_callback(partial(self._synced, done, active, end, size))
+        self._current_sync.add_done_callback(partial(self._on_synced, done, active, end, size))
 
     async def _sync_all(
         self,
         rolled: list[Segment],
-        name_changes: int,
+        directory_changes: int,
         active: Segment,
         size: int,
         store_checkpoint: Callable[[], Awaitable[None]] | None,
@@ -134,35 +142,37 @@ class LogSync:
             if segment.synced < segment.size:
                 await segment.file.sync()
                 segment.synced = segment.size
-        if name_changes:
+
+        if directory_changes:
             await self._state.sync_directory()
         if active.synced < size:
             await active.file.sync()
         if store_checkpoint is not None:
             await store_checkpoint()
-        del self._rolled[: len(rolled)]
-        self._name_changes -= name_changes
 
-    def _synced(
-        self, done: asyncio.Future[None], active: Segment, end: int, size: int, work: asyncio.Future[None]
+        del self._rolled[: len(rolled)]
+        self._directory_changes -= directory_changes
+
+    def _on_synced(
+        self, done: asyncio.Future[None], active: Segment, end: int, size: int, sync: asyncio.Future[None]
     ) -> None:
         try:
-            if work.cancelled():
+            if sync.cancelled():
                 if self._is_closed:
                     done.set_result(None)
                 else:
                     done.cancel()
-            elif (error := work.exception()) is not None:
+            elif (error := sync.exception()) is not None:
                 self._fail(done, error)
             else:
                 active.synced = max(active.synced, size)
                 self.stable_offset = max(self.stable_offset, end)
-                self._last_ms = self._state.clock.wall_ms()
+                self._last_sync_ms = self._state.clock.wall_ms()
                 done.set_result(None)
                 self._on_stable(end)
-        finally:  # an error of `on_stable` is not one of the disk: later records must not wait for ever
-            self._work = None
-            self._go_on()
+        finally:  # an error in `on_stable` is not a disk error, and must not block later records forever
+            self._current_sync = None
+            self._start_next()
 
     def _fail(self, done: asyncio.Future[None], error: BaseException) -> None:
         """Stops all syncing, because a later fsync may report success without writing anything."""
@@ -182,5 +192,5 @@ class LogSync:
 
     def close(self) -> None:
         self._is_closed = True
-        if self._work is not None:
-            self._work.cancel()
+        if self._current_sync is not None:
+            self._current_sync.cancel()

@@ -30,10 +30,10 @@ from sprawl_protocol.framing import ReusedMemory
 
 _BASE_OFFSET: Final = attrgetter("base_offset")
 _NEXT_OFFSET: Final = attrgetter("next_offset")
-_OVERHEAD: Final = 600
-"""About what a piece costs beside its bytes: the objects around it."""
-_PIECE: Final = 64 * 1024
-_FIRST_PIECE: Final = 1024
+_PIECE_OVERHEAD_BYTES: Final = 600
+"""Approximate memory that a piece's Python objects take, in addition to its data."""
+_MAX_PIECE_BYTES: Final = 64 * 1024
+_FIRST_PIECE_BYTES: Final = 1024
 
 
 class Stretch:
@@ -59,34 +59,35 @@ class _Piece:
         "_timestamps",
         "base_offset",
         "data",
+        "free_bytes",
         "memory",
         "next_offset",
         "pinned",
-        "room",
         "size",
         "tail",
     )
 
     def __init__(self, tail: Tail, base_offset: int, memory: Buffer) -> None:
-        self.base_offset = self.next_offset = base_offset
+        self.base_offset = base_offset
+        self.next_offset = base_offset
         self.memory = memory
         self.data = memoryview(memory)
         self.size = 0
-        self.room = len(memory)
-        """Bytes that further batches may take."""
-        self.pinned = _kept_by(self.data) + _OVERHEAD
+        self.free_bytes = len(memory)
+        """Capacity left for more batches."""
+        self.pinned = _pinned_bytes(self.data) + _PIECE_OVERHEAD_BYTES
         self.tail: Tail | None = tail
-        """None once the piece is evicted, so that it keeps no deleted log in memory."""
+        """The owning tail. Eviction clears it, so that the piece keeps no deleted log in memory."""
         self._offsets = vec[i64]([base_offset])
         self._positions = vec[i64]([0])
         """Start of each batch, then the end of the last batch: as offsets, and as positions in `data`."""
         self._timestamps = vec[i64]()
-        """Newest timestamp of each batch."""
+        """Largest timestamp of each batch."""
 
     def add(self, next_offset: int, timestamp: int, size: int) -> None:
         """Claims the next `size` bytes of `data` for a batch."""
         self.size += size
-        self.room -= size
+        self.free_bytes -= size
         self.next_offset = next_offset
         self._offsets = append(self._offsets, next_offset)
         self._positions = append(self._positions, self.size)
@@ -94,44 +95,50 @@ class _Piece:
 
     def batches(self, offset: int) -> Iterator[Stretch]:
         """Yields each batch from `offset` onward."""
-        offsets, positions = self._offsets, self._positions
-        for at in range(_count_below(offsets, offset), len(self._timestamps)):
-            data = self.data[positions[at] : positions[at + 1]]
-            yield Stretch(offsets[at], offsets[at + 1], self._timestamps[at], data)
+        offsets = self._offsets
+        positions = self._positions
+        for index in range(_count_below(offsets, offset), len(self._timestamps)):
+            data = self.data[positions[index] : positions[index + 1]]
+            yield Stretch(offsets[index], offsets[index + 1], self._timestamps[index], data)
 
     def stretch(self, offset: int, until: int) -> Stretch:
         """Returns the batches from `offset` up to `until` as one stretch. The piece must contain at least one."""
-        offsets, positions = self._offsets, self._positions
+        offsets = self._offsets
+        positions = self._positions
         first = _count_below(offsets, offset)
         stop = _count_below(offsets, min(until, self.next_offset))
         data = self.data[positions[first] : positions[stop]]
         stretch = Stretch(offsets[first], offsets[stop], self._timestamps[first], data)
+
         stretch.first_timestamp = -1
-        for at in range(first, stop):
-            timestamp: int = self._timestamps[at]
+        for index in range(first, stop):
+            timestamp: int = self._timestamps[index]
             if stretch.first_timestamp < 0 <= timestamp:
                 stretch.first_timestamp = timestamp
             if timestamp > stretch.max_timestamp:
                 stretch.max_timestamp = timestamp
-                stretch.max_timestamp_base = offsets[at]
+                stretch.max_timestamp_base = offsets[index]
         return stretch
 
     def between(self, offset: int, until: int) -> Buffer:
         """Returns the batches with the offsets from `offset` up to `until`. The piece must contain both."""
-        offsets, positions = self._offsets, self._positions
+        offsets = self._offsets
+        positions = self._positions
         first = _count_below(offsets, offset + 1) - 1
         return cut(self.memory, positions[first], positions[_count_below(offsets, until)])
 
     def part(self, offset: int, until: int, max_bytes: int, minimum_one: bool) -> tuple[memoryview, int]:
         """Returns batches starting with the one that contains `offset`, and the next offset."""
-        offsets, positions = self._offsets, self._positions
+        offsets = self._offsets
+        positions = self._positions
         first = _count_below(offsets, offset + 1) - 1
         begin: int = positions[first]
         stop = _count_below(offsets, min(until, self.next_offset))
         if positions[stop] - begin > max_bytes:
             stop = min(stop, max(_count_below(positions, begin + max_bytes + 1) - 1, first + minimum_one))
+
         if stop <= first:
-            return _NOTHING, offset
+            return _EMPTY, offset
         return self.data[begin : positions[stop]], offsets[stop]
 
     def truncate(self, offset: int) -> None:
@@ -142,7 +149,7 @@ class _Piece:
         self._timestamps = self._timestamps[:kept]
         self.next_offset = self._offsets[-1]
         self.size = self._positions[-1]
-        self.room = 0
+        self.free_bytes = 0
 
 
 def _count_below(column: vec[i64], value: i64) -> int:
@@ -152,6 +159,7 @@ def _count_below(column: vec[i64], value: i64) -> int:
     while step <= high and column[high - step] >= value:
         high -= step
         step *= 2
+
     low = max(high - step + 1, 0)
     while low < high:
         middle = (low + high) // 2
@@ -166,33 +174,36 @@ class MemoryBudget:
     """The memory limit for all of a broker's tails, in bytes."""
 
     def __init__(self, limit: int, frames: ReusedMemory | None = None) -> None:
-        """`frames` receives the buffers of evicted batches for reuse. Pooled buffers count toward the budget too."""
+        """Creates an unused budget.
+
+        `frames` receives the buffers of evicted batches for reuse. Pooled buffers count toward the budget too.
+        """
         self.limit = limit
         self.frames = frames or ReusedMemory()
         self.used = 0
-        self._oldest: deque[_Piece] = deque()
+        self._eviction_queue: deque[_Piece] = deque()
         self._prune_at = 0
-        """Length of `_oldest` at which pieces leave it that compaction or a deletion has dropped."""
+        """Queue length at which to prune the pieces that compaction or deletion has already dropped."""
 
     def add(self, piece: _Piece) -> None:
-        if len(self._oldest) > self._prune_at:
-            self._oldest = deque(kept for kept in self._oldest if kept.tail is not None)
-            self._prune_at = 2 * len(self._oldest)
+        if len(self._eviction_queue) > self._prune_at:
+            self._eviction_queue = deque(kept for kept in self._eviction_queue if kept.tail is not None)
+            self._prune_at = 2 * len(self._eviction_queue)
         self.used += piece.pinned
-        self._oldest.append(piece)
+        self._eviction_queue.append(piece)
 
     def shrink(self) -> None:
         """Evicts the oldest written pieces until the budget is met."""
-        oldest = self._oldest
-        while self.used + self.frames.size > self.limit and oldest:
-            piece = oldest[0]
+        queue = self._eviction_queue
+        while self.used + self.frames.size > self.limit and queue:
+            piece = queue[0]
             if (tail := piece.tail) is not None:
                 if piece.next_offset > tail.written_offset:
                     tail.write_for_eviction()
                 if piece.next_offset > tail.written_offset:
                     return
                 tail.evict_through(piece)
-            oldest.popleft()
+            queue.popleft()
 
 
 class Tail:
@@ -200,7 +211,7 @@ class Tail:
 
     __slots__ = (
         "_budget",
-        "_forgotten",
+        "_min_served_offset",
         "_pieces",
         "logged_bytes",
         "logged_offset",
@@ -213,27 +224,27 @@ class Tail:
     def __init__(
         self, budget: MemoryBudget, write_for_eviction: Callable[[], None] = lambda: None, end: int = 0
     ) -> None:
-        """`end` is the end offset of the segments."""
+        """Creates an empty tail. `end` is the end offset of the segments."""
         self.write_for_eviction = write_for_eviction
         self.written_offset = end
-        """Records below it are in their segment, and may be evicted."""
+        """End offset of the records that are in their segment, and may therefore be evicted."""
         self.logged_offset = end
-        """Records below it are in their segment or in the write-ahead log."""
+        """End offset of the records that are in their segment or in the write-ahead log."""
         self.unwritten_bytes = 0
-        """Size of the batches behind `written_offset`."""
+        """Size of the batches after `written_offset`."""
         self.logged_bytes = 0
-        """Size of the batches between the two cursors."""
+        """Size of the batches between `written_offset` and `logged_offset`."""
         self.max_timestamp = -1
-        """No unwritten batch has a newer record."""
+        """Upper bound on the timestamps of the unwritten batches."""
         self._budget = budget
         self._pieces: list[_Piece] = []
-        self._forgotten = 0
+        self._min_served_offset = 0
         """Records below this offset are no longer served."""
 
     @property
     def start_offset(self) -> int | None:
         """The first offset in the tail, or None if it is empty."""
-        return max(self._pieces[0].base_offset, self._forgotten) if self._pieces else None
+        return max(self._pieces[0].base_offset, self._min_served_offset) if self._pieces else None
 
     @property
     def size_bytes(self) -> int:
@@ -246,23 +257,24 @@ class Tail:
         """
         size = len(batch)
         if size >= SMALL_BYTES:
-            if _kept_by(memoryview(batch)) > 2 * size:
+            if _pinned_bytes(memoryview(batch)) > 2 * size:
                 batch = bytes(batch)  # a small part must not keep a large request alive
-            piece = self._begin(base_offset, batch)
+            piece = self._new_piece(base_offset, batch)
         else:
             last = self._pieces[-1] if self._pieces else None
-            if last is not None and last.room >= size and last.next_offset == base_offset:
+            if last is not None and last.free_bytes >= size and last.next_offset == base_offset:
                 piece = last
             else:
-                room = _FIRST_PIECE if last is None else min(2 * len(last.data), _PIECE)
-                piece = self._begin(base_offset, bytearray(max(room, size)))
+                free_bytes = _FIRST_PIECE_BYTES if last is None else min(2 * len(last.data), _MAX_PIECE_BYTES)
+                piece = self._new_piece(base_offset, bytearray(max(free_bytes, size)))
             piece.data[piece.size : piece.size + size] = batch
+
         piece.add(next_offset, timestamp, size)
         self.unwritten_bytes += size
         if timestamp > self.max_timestamp:
             self.max_timestamp = timestamp
 
-    def _begin(self, base_offset: int, memory: Buffer) -> _Piece:
+    def _new_piece(self, base_offset: int, memory: Buffer) -> _Piece:
         piece = _Piece(self, base_offset, memory)
         self._pieces.append(piece)
         self._budget.add(piece)
@@ -270,12 +282,14 @@ class Tail:
 
     def newest(self, offset: int, until: int, max_bytes: int) -> Buffer | None:
         """Returns all batches from the one containing `offset` up to `until`, or None unless they are here and fit."""
-        if not self._pieces or offset < self._forgotten:
+        if not self._pieces or offset < self._min_served_offset:
             return None
+
         piece = self._pieces[-1]
         if piece.base_offset <= offset < until <= piece.next_offset:
             batches = piece.between(offset, until)
             return batches if len(batches) <= max_bytes else None
+
         read = self.find(offset, until, max_bytes, False)
         if read is None or read.next_offset < until or not read.size:
             return None
@@ -284,29 +298,34 @@ class Tail:
     def find(self, offset: int, until: int, max_bytes: int, minimum_one: bool) -> LogRead | None:
         """Returns the batches from the one containing `offset` onward, or None if it is not in the tail."""
         pieces = self._pieces
-        if not pieces or offset < pieces[0].base_offset or offset < self._forgotten:
+        if not pieces or offset < pieces[0].base_offset or offset < self._min_served_offset:
             return None
-        at = len(pieces) - 1
-        if pieces[at].base_offset > offset:  # followers nearly always ask for the last one
-            at = bisect_right(pieces, offset, hi=at, key=_BASE_OFFSET) - 1
+
+        index = len(pieces) - 1
+        if pieces[index].base_offset > offset:  # followers nearly always ask for the last one
+            index = bisect_right(pieces, offset, hi=index, key=_BASE_OFFSET) - 1
+
         buffers: list[Buffer] = []
-        size, next_offset = 0, offset
-        while at < len(pieces) and (piece := pieces[at]).base_offset < until:
-            if piece.next_offset > offset:  # behind a gap the next piece begins later
-                part, following = piece.part(max(offset, piece.base_offset), until, max_bytes - size, minimum_one)
+        size = 0
+        next_offset = offset
+        while index < len(pieces) and (piece := pieces[index]).base_offset < until:
+            if piece.next_offset > offset:  # after a gap, the next piece starts later
+                part, part_end = piece.part(max(offset, piece.base_offset), until, max_bytes - size, minimum_one)
                 if not part:
                     break
                 buffers.append(part)
                 size += part.nbytes
-                next_offset, minimum_one = following, False
-                if following < piece.next_offset:
+                next_offset = part_end
+                minimum_one = False
+                if part_end < piece.next_offset:
                     break
-            at += 1
+            index += 1
         return LogRead(buffers, size, next_offset)
 
     def unlogged(self) -> Buffer:
         """Returns the batches that are not in any file. There must be at least one."""
-        size, last = self.unwritten_bytes - self.logged_bytes, self._pieces[-1]
+        size = self.unwritten_bytes - self.logged_bytes
+        last = self._pieces[-1]
         if size <= last.size:
             return cut(last.memory, last.size - size, last.size)
         return b"".join([stretch.data for stretch in self._stretches(self.logged_offset, last.next_offset)])
@@ -317,15 +336,15 @@ class Tail:
 
     def unwritten(self) -> Iterator[Stretch]:
         """Yields each batch that is not in the segments."""
-        for piece in self._pieces_behind(self.written_offset):
+        for piece in self._pieces_after(self.written_offset):
             yield from piece.batches(self.written_offset)
 
     def _stretches(self, offset: int, until: int) -> list[Stretch]:
         if offset >= until:
             return []
-        return [piece.stretch(offset, until) for piece in self._pieces_behind(offset) if piece.base_offset < until]
+        return [piece.stretch(offset, until) for piece in self._pieces_after(offset) if piece.base_offset < until]
 
-    def _pieces_behind(self, offset: int) -> list[_Piece]:
+    def _pieces_after(self, offset: int) -> list[_Piece]:
         first = len(self._pieces)
         while first and self._pieces[first - 1].next_offset > offset:
             first -= 1
@@ -334,7 +353,8 @@ class Tail:
     def mark_written(self, offset: int, size: int) -> None:
         """Records that `size` more bytes are in the segments, which end at `offset` and include all logged batches."""
         assert offset >= self.logged_offset, "logged batches are written together"
-        self.written_offset = self.logged_offset = offset
+        self.written_offset = offset
+        self.logged_offset = offset
         self.logged_bytes = 0
         self.unwritten_bytes -= size
         if not self.unwritten_bytes:
@@ -358,7 +378,7 @@ class Tail:
 
     def forget_before(self, offset: int) -> None:
         """Stops serving the records below `offset`, because their file has been rewritten."""
-        self._forgotten = max(self._forgotten, offset)
+        self._min_served_offset = max(self._min_served_offset, offset)
         self._drop_first(bisect_right(self._pieces, offset, key=_NEXT_OFFSET))
 
     def truncate(self, offset: int) -> None:
@@ -366,39 +386,45 @@ class Tail:
         assert offset >= self.logged_offset or not self.logged_bytes, "a log voids its entries before a truncation"
         self.written_offset = min(self.written_offset, offset)
         self.logged_offset = min(self.logged_offset, offset)
-        self._forgotten = min(self._forgotten, offset)
+        self._min_served_offset = min(self._min_served_offset, offset)
+
         while self._pieces and self._pieces[-1].next_offset > offset:
             piece = self._pieces[-1]
             piece.truncate(offset)
             if piece.next_offset > piece.base_offset:
                 break
             self._drop(self._pieces.pop())
+
         self.unwritten_bytes = sum(len(stretch.data) for stretch in self._stretches(self.written_offset, offset))
 
     def begin_at(self, offset: int) -> None:
         """Drops all batches, because the log is empty and ends at `offset`."""
         self.clear()
-        self.written_offset = self.logged_offset = offset
+        self.written_offset = offset
+        self.logged_offset = offset
 
     def clear(self) -> None:
         while self._pieces:
             self._drop(self._pieces.pop())
         self.logged_offset = self.written_offset
-        self.unwritten_bytes = self.logged_bytes = self._forgotten = 0
+        self.unwritten_bytes = 0
+        self.logged_bytes = 0
+        self._min_served_offset = 0
         self.max_timestamp = -1
 
     def _drop(self, piece: _Piece) -> None:
         piece.tail = None
         owner = piece.data.obj
-        piece.memory = piece.data = _NOTHING
+        piece.memory = _EMPTY
+        piece.data = _EMPTY
         self._budget.used -= piece.pinned
         if isinstance(owner, bytearray):
             self._budget.frames.give_back(owner)
 
 
-_NOTHING: Final = memoryview(b"")
+_EMPTY: Final = memoryview(b"")
 
 
-def _kept_by(view: memoryview) -> int:
+def _pinned_bytes(view: memoryview) -> int:
     """Returns the size of the whole buffer that the view keeps alive."""
     return len(view.obj) if isinstance(view.obj, (bytes, bytearray)) else view.nbytes

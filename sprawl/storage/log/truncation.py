@@ -44,19 +44,19 @@ from sprawl_protocol.records import BatchHeader, read_header
 if TYPE_CHECKING:
     from sprawl.storage.log.log import Log
 
-_ASIDE_BYTES: Final = 4 * 1024 * 1024
+_COPY_CHUNK_BYTES: Final = 4 * 1024 * 1024
 
 
 class Truncation:
-    __slots__ = ("_index", "_log", "_reading", "_segments", "_state", "_sync", "_writer", "running")
+    __slots__ = ("_index", "_log", "_log_files", "_segments", "_state", "_sync", "_writer", "running")
 
-    def __init__(self, log: Log, state: LogState, reading: LogFiles, sync: LogSync, writer: LogWriter) -> None:
+    def __init__(self, log: Log, state: LogState, log_files: LogFiles, sync: LogSync, writer: LogWriter) -> None:
         self.running: asyncio.Task[None] | None = None
         self._log = log
         self._state = state
         self._segments = state.segments
         self._index = state.index
-        self._reading = reading
+        self._log_files = log_files
         self._sync = sync
         self._writer = writer
 
@@ -67,14 +67,15 @@ class Truncation:
         `log_start_offset`. A damaged log is intact again if the damage was truncated (`damaged_from`). After `ApiError`
         or `OSError`, the log is either unchanged or `failed`.
         """
-        await self._others_done()
+        await self._prepare()
         log = self._log
         target = max(offset, log.log_start_offset)
         log.drop_unwritten(target)
-        mends = log.damaged is not None and target <= log.damaged_from
+
+        removes_damage = log.damaged is not None and target <= log.damaged_from
         if target < self._segments[0].base_offset:
             await self._run(lambda: self._reset(target, log.log_start_offset))  # earlier records are in the cloud tier
-        elif target < log.written_offset or mends:
+        elif target < log.written_offset or removes_damage:
             await self._run(lambda: self._truncate(target))
         elif log.log_end_offset < log.log_start_offset:
             await self._run(lambda: self._reset(log.log_start_offset))
@@ -87,29 +88,33 @@ class Truncation:
 
         Raises `ApiError`, `OSError`.
         """
-        log, files, disk = self._log, self._state.files, self._state.disk
-        offset, end = max(offset, log.local_start_offset), log.log_end_offset
+        log = self._log
+        files = self._state.files
+        disk = self._state.disk
+        offset = max(offset, log.local_start_offset)
+        end = log.log_end_offset
         root, name = posixpath.split(self._state.directory)
-        aside = f"{root}/cut.{log.topic_id.hex}.{log.partition}.{offset}.{self._state.clock.wall_ms()}{STRAY}"
-        path = f"{aside}/{name}"
+        stray_directory = f"{root}/cut.{log.topic_id.hex}.{log.partition}.{offset}.{self._state.clock.wall_ms()}{STRAY}"
+        path = f"{stray_directory}/{name}"
+
         await disk.run(files.make_dirs, path)
         try:
             while offset < end:
-                read = await log.reader.read(offset, _ASIDE_BYTES, end)
+                read = await log.reader.read(offset, _COPY_CHUNK_BYTES, end)
                 if read.size:
                     batches = b"".join(read.buffers)
                     await disk.run(files.write_atomic, f"{path}/{file_name(read_header(batches).base_offset)}", batches)
                 offset = max(read.next_offset, offset + 1)
-            for parent in (aside, root):
+            for parent in (stray_directory, root):
                 await disk.run(files.sync_dir, parent)
         except (ApiError, OSError):
-            await disk.run(files.remove_tree, aside)
+            await disk.run(files.remove_tree, stray_directory)
             raise
         return path
 
     async def reset_to(self, offset: int) -> None:
         """Drops everything, leaving an intact, empty log at `offset`. Raises like `truncate_to`."""
-        await self._others_done()
+        await self._prepare()
         self._log.drop_unwritten(-1)
         await self._run(lambda: self._reset(offset))
         self._log.truncated()
@@ -121,10 +126,11 @@ class Truncation:
 
         `epochs` and `producers` are the state at `offset`. Raises like `truncate_to`.
         """
-        await self._others_done()
+        await self._prepare()
         self._log.drop_unwritten(-1)
         await self._run(lambda: self._reset(offset, start))
         self._log.truncated()
+
         self._state.epochs.precede(entry for entry in epochs if entry[1] < offset)
         self._state.epochs.truncate_start(self._log.log_start_offset)
         self._state.producers.restore(producers)
@@ -134,29 +140,29 @@ class Truncation:
         if self.running is not None:
             self.running.cancel()
 
-    async def _others_done(self) -> None:
+    async def _prepare(self) -> None:
         """Waits for other truncations, and voids the log's entries in the write-ahead log."""
         while self.running is not None or self._log.generation.has_entries:
             if self.running is not None:
                 await asyncio.wait({self.running})
             else:
                 await self._log.generation.void()
-        self._log.reject_if_beyond_use()
+        self._log.check_usable()
 
     async def _run(self, work: Callable[[], Awaitable[None]]) -> None:
         """Runs work to completion, even if the caller is cancelled."""
         self.running = asyncio.create_task(self._between_syncs(work), name=f"truncate {self._log}")
-        self.running.add_done_callback(self._ended)
+        self.running.add_done_callback(self._on_done)
         await asyncio.shield(self.running)
 
     async def _between_syncs(self, work: Callable[[], Awaitable[None]]) -> None:
         async with self._state.lock:
             await self._sync.until_synced()
-            self._log.reject_if_beyond_use()
+            self._log.check_usable()
             await work()
-            await self._sync.until_synced()  # the notes of a damage may be gone
+            await self._sync.until_synced()  # damage markers may have been removed
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_done(self, task: asyncio.Task[None]) -> None:
         self.running = None
         if not task.cancelled():
             task.exception()  # the caller has it too, unless it was cancelled meanwhile
@@ -164,111 +170,122 @@ class Truncation:
     async def _truncate(self, target: int) -> None:
         log = self._log
         try:
-            place = await self._find(target, None if log.damaged is None else log.damaged_from)
+            boundary = await self._find_boundary(target, None if log.damaged is None else log.damaged_from)
         except DamagedError as error:
             raise log.damage.observe(error) from None
-        if target == log.log_start_offset or place.offset < log.log_start_offset:
+
+        if target == log.log_start_offset or boundary.offset < log.log_start_offset:
             await self._reset(log.log_start_offset)
             return
-        self._writer.write_index()
-        self._lower_index(place)
-        await self._flush_index()
-        try:
-            await self._state.disk.run(self._segments.remove_files_behind, place.segment)
-            await self._sync.until_synced()  # a reader may have found damage meanwhile
-            self._cut_last_file(place)
-            log.end_at(place.offset, place.producers)
-            await place.segment.file.sync()
-            await self._sync.until_synced()  # notes of damage are gone for good before new records come
-        except (OSError, ValueError) as error:
-            log.reject_if_beyond_use()
-            raise self._half_done(error) from None
 
-    async def _find(self, target: int, damaged_from: int | None) -> LogPlace:
+        self._writer.write_index()
+        self._truncate_index(boundary)
+        await self._flush_index()
+
+        try:
+            await self._state.disk.run(self._segments.remove_files_after, boundary.segment)
+            await self._sync.until_synced()  # a reader may have found damage meanwhile
+            self._truncate_last_file(boundary)
+            log.end_at(boundary.offset, boundary.producers)
+            await boundary.segment.file.sync()
+            await self._sync.until_synced()  # the removal of damage markers must be durable before any append
+        except (OSError, ValueError) as error:
+            log.check_usable()
+            raise self._fail_log(error) from None
+
+    async def _find_boundary(self, target: int, damaged_from: int | None) -> BatchBoundary:
         """Returns the last batch boundary at or before `target`. Raises `DamagedError`, `OSError`.
 
         The log is known to be damaged from `damaged_from` onward. Damage after `target` raises nothing.
         """
-        last, now_ms = self._segments.holding(target), self._state.clock.expiry_ms()
-        place, first = self._known_before(last, target)
-        for at in range(first, last + 1):
-            segment = self._segments[at]
-            if at > first:
-                place.enter(segment)
-            while place.position < segment.size and place.offset < target:
+        last = self._segments.holding(target)
+        now_ms = self._state.clock.expiry_ms()
+        boundary, first = self._snapshot_before(last, target)
+        for index in range(first, last + 1):
+            segment = self._segments[index]
+            if index > first:
+                boundary.enter(segment)
+            while boundary.position < segment.size and boundary.offset < target:
                 try:
-                    data, batches = await self._reading.batches_at(segment, place.position, place.offset)
+                    data, batches = await self._log_files.batches_at(segment, boundary.position, boundary.offset)
                 except DamagedError:
                     if damaged_from is not None and target <= damaged_from:
-                        return place
+                        return boundary
                     raise
                 for pos, header in batches:
                     if header.next_offset > target:
-                        return place
-                    place.pass_by(header, data, pos, now_ms)
-                place.producers.commit()
-        return place
+                        return boundary
+                    boundary.record_batch(header, data, pos, now_ms)
+                boundary.producers.commit()
+        return boundary
 
-    def _known_before(self, last: int, target: int) -> tuple[LogPlace, int]:
+    def _snapshot_before(self, last: int, target: int) -> tuple[BatchBoundary, int]:
         """Returns the nearest position before `target` with stored producer states, and its segment's index."""
-        known = self._index.last_checkpoint()
-        for at in range(last, -1, -1):
-            segment = self._segments[at]
+        stored = self._index.last_checkpoint()
+        for index in range(last, -1, -1):
+            segment = self._segments[index]
             try:
-                if known is not None:
-                    mark, dumped = known
-                    if mark.segment == segment.base_offset and mark.offset <= target and mark.position <= segment.size:
-                        producers = ProducerStates.load(dumped)
-                        times = mark.max_timestamp, mark.max_timestamp_base
-                        return LogPlace(segment, mark.position, mark.offset, *times, producers), at
+                if stored is not None:
+                    checkpoint, snapshot = stored
+                    is_in_segment = checkpoint.segment == segment.base_offset
+                    if is_in_segment and checkpoint.offset <= target and checkpoint.position <= segment.size:
+                        producers = ProducerStates.load(snapshot)
+                        timestamps = checkpoint.max_timestamp, checkpoint.max_timestamp_base
+                        found = BatchBoundary(segment, checkpoint.position, checkpoint.offset, *timestamps, producers)
+                        return found, index
                 recorded = self._index.producers_at(segment.base_offset)
                 if recorded is not None:
-                    return LogPlace(segment, 0, segment.base_offset, -1, -1, ProducerStates.load(recorded)), at
+                    return BatchBoundary(segment, 0, segment.base_offset, -1, -1, ProducerStates.load(recorded)), index
             except ValueError:
                 continue  # another version wrote this state: try the one before
-        oldest = self._segments[0]
-        return LogPlace(oldest, 0, oldest.base_offset, -1, -1, ProducerStates()), 0
 
-    def _lower_index(self, place: LogPlace) -> None:
-        """Truncates the index to `place`."""
-        segment = place.segment.base_offset
+        oldest = self._segments[0]
+        return BatchBoundary(oldest, 0, oldest.base_offset, -1, -1, ProducerStates()), 0
+
+    def _truncate_index(self, boundary: BatchBoundary) -> None:
+        """Truncates the index to `boundary`."""
+        segment = boundary.segment.base_offset
         checkpoint = Checkpoint(
-            place.offset,
+            boundary.offset,
             segment,
-            place.position,
-            place.max_timestamp,
-            place.max_timestamp_base,
-            self._state.epochs.before(place.offset),
+            boundary.position,
+            boundary.max_timestamp,
+            boundary.max_timestamp_base,
+            self._state.epochs.before(boundary.offset),
         )
-        aborted = [each for each in self._state.aborted if each.last_offset < place.offset]
-        # First, because the node may be killed between two changes. The next start forgets everything behind it.
-        self._index.checkpoint(checkpoint, place.producers.dump(), aborted)
-        self._index.forget_behind(segment, place.offset)
-        self._index.forget_compacted(place.offset)
+        aborted = [transaction for transaction in self._state.aborted if transaction.last_offset < boundary.offset]
+
+        # Checkpoint first, because the broker may be killed between two changes. Recovery drops all later entries.
+        self._index.checkpoint(checkpoint, boundary.producers.dump(), aborted)
+        self._index.truncate_from(segment, boundary.offset)
+        self._index.forget_compacted(boundary.offset)
         if not self._index.broken:
             self._index.confirm(checkpoint)
 
-    def _cut_last_file(self, place: LogPlace) -> None:
-        """Truncates the files to `place`. The caller fsyncs the segment that ends there. Raises `OSError`."""
-        segment = place.segment
+    def _truncate_last_file(self, boundary: BatchBoundary) -> None:
+        """Truncates the files to `boundary`. The caller fsyncs the segment that ends there. Raises `OSError`."""
+        segment = boundary.segment
         self._segments.end_with(segment)
-        if segment.file.size > place.position:
-            segment.file.truncate(place.position)
-        segment.size = place.position
-        segment.next_offset = place.offset
-        segment.max_timestamp = place.max_timestamp
-        segment.max_timestamp_base = place.max_timestamp_base
-        segment.last_indexed = min(segment.last_indexed, place.position)
-        segment.synced = min(segment.synced, place.position)
+        if segment.file.size > boundary.position:
+            segment.file.truncate(boundary.position)
+
+        segment.size = boundary.position
+        segment.next_offset = boundary.offset
+        segment.max_timestamp = boundary.max_timestamp
+        segment.max_timestamp_base = boundary.max_timestamp_base
+        segment.last_indexed = min(segment.last_indexed, boundary.position)
+        segment.synced = min(segment.synced, boundary.position)
         if segment.is_empty:
             segment.first_timestamp = -1
-        self._reading.cut()
+        self._log_files.cut()
 
     async def _reset(self, offset: int, start: int | None = None) -> None:
         """Makes the log start and end at `offset`. With `start`, it starts there instead, in the cloud tier."""
-        files, directory = self._state.files, self._state.directory
+        files = self._state.files
+        directory = self._state.directory
         if start is not None:
             await self._state.disk.run(save_tier_start, files, directory, start)
+
         self._writer.begin_anew()
         self._index.forget()
         await self._flush_index()
@@ -283,9 +300,10 @@ class Truncation:
             await self._state.disk.run(reset_files)
             await self._sync.until_synced()  # a reader may have found damage meanwhile
             self._segments.begin_anew(offset, self._state.clock.wall_ms())
-            self._reading.cut()
+            self._log_files.cut()
         except OSError as error:
-            raise self._half_done(error) from None
+            raise self._fail_log(error) from None
+
         self._log.begin_at(offset, offset if start is None else start)
 
     async def _flush_index(self) -> None:
@@ -295,9 +313,9 @@ class Truncation:
             raise ApiError(
                 ErrorCode.KAFKA_STORAGE_ERROR, f"{self._log} cannot be truncated, because writing the log index failed"
             )
-        self._log.reject_if_beyond_use()
+        self._log.check_usable()
 
-    def _half_done(self, error: Exception) -> ApiError:
+    def _fail_log(self, error: Exception) -> ApiError:
         """Fails the log, because only the next startup can complete the truncation."""
         reason = f"cannot be truncated: {error}"
         self._log.fail(reason)
@@ -305,7 +323,7 @@ class Truncation:
 
 
 @dataclass(slots=True)
-class LogPlace:
+class BatchBoundary:
     """A batch boundary, with the log's state at that point."""
 
     segment: Segment
@@ -319,9 +337,10 @@ class LogPlace:
         self.segment = segment
         self.position = 0
         self.offset = segment.base_offset
-        self.max_timestamp = self.max_timestamp_base = -1
+        self.max_timestamp = -1
+        self.max_timestamp_base = -1
 
-    def pass_by(self, header: BatchHeader, data: memoryview, pos: int, now_ms: int) -> None:
+    def record_batch(self, header: BatchHeader, data: memoryview, pos: int, now_ms: int) -> None:
         if header.max_timestamp > self.max_timestamp:
             self.max_timestamp = header.max_timestamp
             self.max_timestamp_base = header.base_offset

@@ -52,29 +52,32 @@ from sprawl_protocol.errors import ApiError
 log_ = logging.getLogger("sprawl.storage.write_ahead")
 
 WAL_SEGMENT_BYTES: Final = 64 * 1024 * 1024
-"""Size at which the next WAL segment begins. A start after a crash reads up to three times as much."""
+"""Size at which the WAL rotates. Replay after a crash reads up to three times as much."""
 GUARD_FILE: Final = "needs-sprawl-0.2-or-later.do-not" + DELETED
-"""Exists while the write-ahead log does. Earlier releases take it for a deleted partition, fail to remove it as a
-directory, and so do not start without the newest records."""
-SYNCS_AT_STOP: Final = 64
-"""Logs that a stopping node syncs side by side, so that one flush of the disk serves many."""
-_WAL_SEGMENT_SECONDS: Final = 30.0
-"""Age at which the next WAL segment begins, so that the files of a quiet node stay small."""
-_WRITE_SECONDS: Final = 1.0
-"""Time between two writes of the batches that only the write-ahead log has."""
-_LOGS_OF_A_WRITE: Final = 128
-"""More logs take turns. With 1,000 partitions, a write to each of them in each second took a tenth of a core."""
-_ROOM_SECONDS: Final = 0.05
-"""Time for which free space counts once it was found. Asking for each frame took 3% of a lone record's time."""
-_LOGS_AT_ONCE: Final = 16
-"""Segments that are written in one turn of the event loop: about a millisecond."""
-_WAL_SEGMENTS_TO_OVERWRITE: Final = 4
-"""A record is gone when its own WAL segment has ended, and the next WAL segment in each file.
+"""A file that blocks downgrades while the write-ahead log exists.
 
-An end may be under way already.
+Earlier releases mistake it for a deleted partition and fail to remove it as a directory, so they cannot start without
+the latest records.
 """
-_SYNCS_IN_BACKGROUND: Final = SLICE_BYTES // REQUEST_BYTES
-"""Logs that a rotation offers to the volume at a time, so that one commit of the file system's journal serves many."""
+SYNCS_AT_STOP: Final = 64
+"""Logs to fsync concurrently at shutdown, so that one disk flush serves many."""
+_WAL_SEGMENT_SECONDS: Final = 30.0
+"""Age at which the WAL rotates, so that an idle broker's files stay small."""
+_WRITEBACK_SECONDS: Final = 1.0
+"""Interval at which logged batches are written to their log segments."""
+_LOGS_PER_WRITEBACK: Final = 128
+"""Maximum logs per writeback; the rest wait for a later one. Writing 1,000 logs per second took 10% of a core."""
+_FREE_SPACE_TTL_SECONDS: Final = 0.05
+"""How long a successful free-space check is cached. A check per frame took 3% of a single record's latency."""
+_LOGS_PER_ITERATION: Final = 16
+"""Logs to write per event loop iteration, which takes about a millisecond."""
+_WAL_SEGMENTS_TO_OVERWRITE: Final = 4
+"""Rotations after which a record is certain to be overwritten.
+
+Its own WAL segment must end, and then the next one in each file. One more rotation may already be in progress.
+"""
+_ROTATION_CONCURRENCY: Final = SLICE_BYTES // REQUEST_BYTES
+"""Logs that a rotation fsyncs concurrently, so that one commit of the file system's journal serves many."""
 
 
 class RotationProgress:
@@ -86,7 +89,8 @@ class RotationProgress:
         self._done = 0
 
     def begin(self, cost: int) -> None:
-        self._total, self._done = cost, 0
+        self._total = cost
+        self._done = 0
 
     def advance(self, cost: int) -> None:
         self._done = min(self._done + cost, self._total)
@@ -106,14 +110,14 @@ class _WalSegment:
     name: WalSegmentName
     file: File
     receipts: File | None
-    """None once the WAL segment is not needed any more."""
+    """The receipts file, or None once the WAL segment is no longer needed."""
     stale_end: int = 0
-    """Behind this WAL segment's frames, the file has other records up to this position, and then only zeros."""
+    """End position of the stale records from the file's earlier use. Only zeros follow them."""
     synced_receipts: int = 0
     size: int = 0
     """Bytes of this WAL segment's frames. The file may be longer."""
     logs: dict[LogFlusher, None] = field(default_factory=dict)
-    """Logs that have entries in it."""
+    """Logs with entries in this WAL segment."""
     has_ended: bool = False
     """True if the WAL segment takes no more frames."""
 
@@ -138,8 +142,10 @@ class WriteAheadLog:
     def __init__(
         self, runtime: Runtime, directory: str, wal_segment_bytes: int, budget: MemoryBudget, volume: Volume
     ) -> None:
-        """If `wal_segment_bytes` is 0, the WAL only replays a previous process's files, and removes them when
-        it is closed.
+        """Creates the WAL without opening its files.
+
+        If `wal_segment_bytes` is 0, the WAL only replays a previous process's files, and removes them when it is
+        closed.
         """
         self._runtime = runtime
         self._files = runtime.files
@@ -150,28 +156,31 @@ class WriteAheadLog:
         self._budget = budget
         self.volume = volume
         self.round = Round()
+
         self._gathering = Gathering(volume, runtime.clock.monotonic, self._enqueue)
         self._rotation = RotationProgress(wal_segment_bytes)
         self._rotation_fails = False
         self._held_since: float | None = None
-        """Time since which `_due_for_sync` has waited for the rotation; None if it does not."""
+        """When `_sync_queue` started to wait for the rotation, or None if it is not waiting."""
         self.replay = Replay(runtime, directory)
         self._has_replayed = False
+
         self._wal_segment: _WalSegment | None = None
-        """The WAL segment that takes frames; None until the files are made."""
-        self._other: _WalSegment | None = None
-        """The next WAL segment, or the last one until its file is free."""
+        """The active WAL segment, or None until the files are created."""
+        self._standby: _WalSegment | None = None
+        """The next WAL segment, or the previous one until its file is recycled."""
         self._wal_segment_number = 0
-        self._wal_segment_is_due = asyncio.Event()
-        self._ended_wal_segments = 0
-        self._wal_segment_has_ended = asyncio.Event()
+        self._rotation_requested = asyncio.Event()
+        self._rotation_count = 0
+        self._rotation_completed = asyncio.Event()
         self._synced = Synced(0, 0)
         self._failed = False
-        self._has_room_until = -inf
-        self._due_for_sync: list[LogFlusher] = []
-        """Logs of the durability `fsync` with batches for the next frame."""
-        self._due_for_write: list[LogFlusher] = []
-        """Those of the durability `disk`. They get frames of their own, and never wait for a sync."""
+        self._next_space_check = -inf
+
+        self._sync_queue: list[LogFlusher] = []
+        """Logs with `fsync` durability that have batches for the next frame."""
+        self._write_queue: list[LogFlusher] = []
+        """Queued logs with `disk` durability. They get separate frames, and never wait for an fsync."""
         self._syncing: asyncio.Future[None] | None = None
         self._task: asyncio.Task[None] | None = None
         self._disk = DiskWork(runtime)
@@ -205,14 +214,15 @@ class WriteAheadLog:
             return False
         if self._rotation_fails and self._is_ahead_of_rotation:
             return False
+
         now = self._runtime.clock.monotonic()
-        if now >= self._has_room_until:
+        if now >= self._next_space_check:
             try:
                 if self._files.free_bytes(self._directory) <= 4 * self._wal_segment_bytes:
                     return False
             except OSError:
                 return False  # the logs report what their own writes find
-            self._has_room_until = now + _ROOM_SECONDS
+            self._next_space_check = now + _FREE_SPACE_TTL_SECONDS
         return True
 
     @property
@@ -225,10 +235,10 @@ class WriteAheadLog:
             self._enqueue(flusher)
 
     def _enqueue(self, flusher: LogFlusher) -> None:
-        due = self._due_for_sync if flusher.durability is Durability.FSYNC else self._due_for_write
-        if not due and (self._syncing is None or due is self._due_for_write):
-            asyncio.get_running_loop().call_soon(self._write, due, flusher.durability)
-        due.append(flusher)
+        queue = self._sync_queue if flusher.durability is Durability.FSYNC else self._write_queue
+        if not queue and (self._syncing is None or queue is self._write_queue):
+            asyncio.get_running_loop().call_soon(self._write, queue, flusher.durability)
+        queue.append(flusher)
 
     def _write(self, waiting: list[LogFlusher], durability: Durability) -> None:
         """Writes one frame for all waiting logs. A log that gets no entry writes to its segment instead."""
@@ -236,6 +246,7 @@ class WriteAheadLog:
         if is_ahead and durability is Durability.FSYNC and self.is_open:
             self._held_since = self._runtime.clock.monotonic()
             return
+
         entries: list[_FrameEntry] = []
         direct: list[LogFlusher] = []
         for flusher in waiting:
@@ -244,6 +255,7 @@ class WriteAheadLog:
             else:
                 entries.append(_FrameEntry(flusher, batches))
         waiting.clear()
+
         with self.round:
             if entries and self._log_entries(entries, needs_sync=durability is Durability.FSYNC):
                 for entry in entries:
@@ -257,18 +269,21 @@ class WriteAheadLog:
     def _resume_frames(self) -> None:
         """Retries the frame that waits for the rotation, if there is one."""
         if self._held_since is not None:
-            self.volume.record_held(self._held_since)
+            self.volume.record_rotation_wait(self._held_since)
             self._held_since = None
-            asyncio.get_running_loop().call_soon(self._write, self._due_for_sync, Durability.FSYNC)
+            asyncio.get_running_loop().call_soon(self._write, self._sync_queue, Durability.FSYNC)
 
     def _log_entries(self, entries: list[_FrameEntry], *, needs_sync: bool) -> bool:
         """Writes a frame and starts its fsync. Returns False if it was not written."""
-        frame, wal_segment = self._write_frame(entries), self._wal_segment
+        frame = self._write_frame(entries)
+        wal_segment = self._wal_segment
         if frame is None or wal_segment is None:
             return False
+
         for entry in entries:
             entry.flusher.entry_written()
             wal_segment.logs[entry.flusher] = None
+
         receipt = pack_receipt(frame, wal_segment.size - len(frame), is_synced=needs_sync)
         if needs_sync:
             self.volume.record_sync(self._sync(wal_segment, receipt, entries), len(frame))
@@ -283,17 +298,19 @@ class WriteAheadLog:
             return None
         if not self.is_open:
             if wal_segment.logs:
-                self._wal_segment_is_due.set()  # so that the segments get their batches while there is room
+                self._rotation_requested.set()  # so that the segments get their batches while there is room
             return None
+
         frame = pack_frame(wal_segment.name.salt, self._synced, [entry.batches for entry in entries])
         try:
             wal_segment.file.write_at(wal_segment.size, frame)
         except OSError as error:
-            self._cannot_write(wal_segment, _logs_of(entries), error)
+            self._on_write_error(wal_segment, _logs_of(entries), error)
             return None
+
         wal_segment.size += len(frame)
         if wal_segment.size >= self._wal_segment_bytes:
-            self._wal_segment_is_due.set()
+            self._rotation_requested.set()
         return frame
 
     def _write_receipt(self, wal_segment: _WalSegment, receipt: list[bytes]) -> None:
@@ -301,12 +318,12 @@ class WriteAheadLog:
             if wal_segment.receipts is not None:
                 wal_segment.receipts.append(receipt)
         except OSError as error:
-            self._cannot_write(wal_segment, list(wal_segment.logs), error)
+            self._on_write_error(wal_segment, list(wal_segment.logs), error)
 
-    def _cannot_write(self, wal_segment: _WalSegment, logs: list[LogFlusher], error: OSError) -> None:
+    def _on_write_error(self, wal_segment: _WalSegment, logs: list[LogFlusher], error: OSError) -> None:
         """Ends the WAL segment, because a power failure could splice a partial frame with the end of the next one."""
         wal_segment.has_ended = True
-        self._wal_segment_is_due.set()
+        self._rotation_requested.set()
         wal_segment.stale_end = wal_segment.file.size
         if not is_full(error):
             self._fail(logs, f"cannot write to the write-ahead log: {error}")
@@ -314,15 +331,17 @@ class WriteAheadLog:
     def _sync(self, wal_segment: _WalSegment, receipt: list[bytes], entries: list[_FrameEntry]) -> asyncio.Future[None]:
         synced = Synced(wal_segment.name.number, wal_segment.size)
 
-        def ended(sync: asyncio.Future[None]) -> None:
+        def on_synced(sync: asyncio.Future[None]) -> None:
             if sync.cancelled():
                 return
+
             self._syncing = None
-            if self._due_for_sync:
-                asyncio.get_running_loop().call_soon(self._write, self._due_for_sync, Durability.FSYNC)
+            if self._sync_queue:
+                asyncio.get_running_loop().call_soon(self._write, self._sync_queue, Durability.FSYNC)
             if (error := sync.exception()) is not None:
                 self._fail(_logs_of(entries), f"sync of the write-ahead log failed: {error}")
                 return
+
             self._synced = synced
             self._write_receipt(wal_segment, receipt)
             with self.round:
@@ -331,7 +350,7 @@ class WriteAheadLog:
 
         started = wal_segment.file.sync()
         self._syncing = started if isinstance(started, asyncio.Future) else asyncio.ensure_future(started)
-        self._syncing.add_done_callback(ended)
+        self._syncing.add_done_callback(on_synced)
         return self._syncing
 
     def _fail(self, logs: list[LogFlusher], reason: str) -> None:
@@ -343,42 +362,42 @@ class WriteAheadLog:
 
     async def _run(self) -> None:
         clock = self._runtime.clock
-        wal_segment_began = clock.monotonic()
+        rotated_at = clock.monotonic()
         while True:
             try:
                 if self._wal_segment is None:
-                    await self._make_files()
+                    await self._create_files()
                 else:
                     await _write_segments(self._wal_segment)
                     if (
-                        self._wal_segment_is_due.is_set()
+                        self._rotation_requested.is_set()
                         or self._rotation_fails
-                        or clock.monotonic() - wal_segment_began >= _WAL_SEGMENT_SECONDS
+                        or clock.monotonic() - rotated_at >= _WAL_SEGMENT_SECONDS
                     ):
-                        await self._next_wal_segment()
-                        self._ended_wal_segments += 1
-                        self._wal_segment_has_ended.set()
-                        wal_segment_began = clock.monotonic()
+                        await self._rotate()
+                        self._rotation_count += 1
+                        self._rotation_completed.set()
+                        rotated_at = clock.monotonic()
                     await self._sync_receipts(self._wal_segment)
                 self._rotation_fails = False
-                await set_within(self._wal_segment_is_due, _WRITE_SECONDS)
+                await set_within(self._rotation_requested, _WRITEBACK_SECONDS)
             except (ApiError, OSError) as error:
                 if not self._rotation_fails:
                     log_.error("cannot rotate the write-ahead log, so produce latency may rise; retrying: %s", error)
                 self._rotation_fails = True
                 self._resume_frames()
             if self._rotation_fails:
-                await sleep(_WRITE_SECONDS)
+                await sleep(_WRITEBACK_SECONDS)
 
     async def overwrite(self) -> None:
-        """Returns once the files contain none of their current records. The caller sets the timeout."""
-        goal = self._ended_wal_segments + _WAL_SEGMENTS_TO_OVERWRITE
-        while self._wal_segment_bytes and self._ended_wal_segments < goal:
-            self._wal_segment_has_ended.clear()
-            self._wal_segment_is_due.set()
-            await self._wal_segment_has_ended.wait()
+        """Rotates the WAL until all its current records are overwritten. The caller sets the timeout."""
+        target_count = self._rotation_count + _WAL_SEGMENTS_TO_OVERWRITE
+        while self._wal_segment_bytes and self._rotation_count < target_count:
+            self._rotation_completed.clear()
+            self._rotation_requested.set()
+            await self._rotation_completed.wait()
 
-    async def _make_files(self) -> None:
+    async def _create_files(self) -> None:
         """Replaces the previous process's files, once all their entries are replayed. Raises `OSError`."""
         if not self.replay.is_complete:
             return
@@ -387,15 +406,15 @@ class WriteAheadLog:
         def make() -> None:
             self._remove_files()
             self._files.open(f"{self._directory}/{GUARD_FILE}", create=True).close()
-            draft = self._wal_directory + DELETED
-            self._create(draft, names)
-            self._files.rename(draft, self._wal_directory)  # in one step, because a single file counts as damage
+            staging = self._wal_directory + DELETED
+            self._create(staging, names)
+            self._files.rename(staging, self._wal_directory)  # in one step, because a single file counts as damage
             self._files.sync_dir(self._directory)
             self._create(self._receipts_directory, names)
             self._files.sync_dir(self._directory)
 
         await self._disk.run(make)
-        self._wal_segment, self._other = [self._open(name) for name in names]
+        self._wal_segment, self._standby = [self._open(name) for name in names]
 
     def _create(self, directory: str, names: list[WalSegmentName]) -> None:
         self._files.make_dirs(directory)
@@ -407,17 +426,18 @@ class WriteAheadLog:
         file = self._files.open(f"{self._wal_directory}/{name}")
         return _WalSegment(name, file, self._files.open(f"{self._receipts_directory}/{name}"), stale_end)
 
-    async def _next_wal_segment(self) -> None:
+    async def _rotate(self) -> None:
         """Switches to the other file, and frees the current one. Raises `ApiError`, `OSError`."""
-        assert self._wal_segment is not None and self._other is not None, "the files are made"
-        if not self._other.has_ended:
-            self._wal_segment_is_due.clear()
-            has_records = self._wal_segment.size or self._wal_segment.stale_end or self._other.stale_end
+        assert self._wal_segment is not None and self._standby is not None, "the files are made"
+        if not self._standby.has_ended:
+            self._rotation_requested.clear()
+            has_records = self._wal_segment.size or self._wal_segment.stale_end or self._standby.stale_end
             if not has_records and not self._wal_segment.has_ended:
                 return
             self._wal_segment.has_ended = True
-            self._wal_segment, self._other = self._other, self._wal_segment
-        ended = self._other
+            self._wal_segment, self._standby = self._standby, self._wal_segment
+
+        ended = self._standby
         costs = {flusher: flusher.unsynced_bytes + REQUEST_BYTES for flusher in ended.logs}
         self._rotation.begin(sum(costs.values()) + max(ended.stale_end - ended.size, 0) + SLICE_BYTES)
 
@@ -426,12 +446,14 @@ class WriteAheadLog:
                 await _sync_logged(flusher)
             self._advance_rotation(costs[flusher])
 
-        await side_by_side(costs, sync, min(len(costs), _SYNCS_IN_BACKGROUND))
+        await side_by_side(costs, sync, min(len(costs), _ROTATION_CONCURRENCY))
+
         ended.close_receipts()
-        await self._disk.run(self._free, ended, self._new_name())
-        await self._wipe(ended)
-        self._other = self._open(ended.name, stale_end=ended.size)
+        await self._disk.run(self._recycle, ended, self._new_name())
+        await self._zero_stale_bytes(ended)
+        self._standby = self._open(ended.name, stale_end=ended.size)
         ended.file.close()
+
         self._rotation.begin(0)
         self._resume_frames()
 
@@ -443,7 +465,7 @@ class WriteAheadLog:
         self._rotation.advance(cost)
         self._resume_frames()
 
-    async def _wipe(self, wal_segment: _WalSegment) -> None:
+    async def _zero_stale_bytes(self, wal_segment: _WalSegment) -> None:
         """Zeroes the records that a freed WAL segment did not overwrite. Raises `OSError`.
 
         A steady load leaves almost nothing to wipe. Truncating the file instead would make later fsyncs change its
@@ -457,7 +479,7 @@ class WriteAheadLog:
                 await wal_segment.file.sync()
             self._advance_rotation(size)
 
-    def _free(self, wal_segment: _WalSegment, name: WalSegmentName) -> None:
+    def _recycle(self, wal_segment: _WalSegment, name: WalSegmentName) -> None:
         """Renames the file of a finished WAL segment.
 
         Receipts without their segment count as damage. Raises `OSError`.
@@ -480,15 +502,14 @@ class WriteAheadLog:
 
     def _new_name(self) -> WalSegmentName:
         self._wal_segment_number += 1
-        return WalSegmentName(
-            self._wal_segment_number, self._runtime.token_bytes(SALT_BYTES), boot_of(self._runtime) or 0
-        )
+        salt = self._runtime.token_bytes(SALT_BYTES)
+        return WalSegmentName(self._wal_segment_number, salt, boot_of(self._runtime) or 0)
 
-    def give_up_free_file(self) -> bool:
+    def release_standby_file(self) -> bool:
         """Releases the disk space of the next WAL segment. Returns False if there is none. Raises `OSError`."""
-        if self._other is None or self._other.has_ended or not self._other.file.size:
+        if self._standby is None or self._standby.has_ended or not self._standby.file.size:
             return False
-        self._other.file.truncate(0)
+        self._standby.file.truncate(0)
         return True
 
     async def close(self) -> None:
@@ -497,9 +518,12 @@ class WriteAheadLog:
         await self._disk.ended()
         if self._syncing is not None:
             await asyncio.wait({self._syncing})
-        wal_segments = [wal_segment for wal_segment in (self._wal_segment, self._other) if wal_segment is not None]
-        self._wal_segment = self._other = None
+
+        wal_segments = [wal_segment for wal_segment in (self._wal_segment, self._standby) if wal_segment is not None]
+        self._wal_segment = None
+        self._standby = None
         self._resume_frames()
+
         try:
             for wal_segment in wal_segments:
                 await side_by_side(list(wal_segment.logs), _sync_logged, SYNCS_AT_STOP)
@@ -516,16 +540,19 @@ class WriteAheadLog:
                 wal_segment.close_receipts()
 
     def _remove_files(self) -> None:
-        """Raises `OSError`."""
-        files, doomed = self._files, self._wal_directory + DELETED
-        for directory in (self._receipts_directory, doomed):
+        """Removes the receipts, the WAL segments and the guard file. Raises `OSError`."""
+        files = self._files
+        trash = self._wal_directory + DELETED
+        for directory in (self._receipts_directory, trash):
             if files.exists(directory):
                 files.remove_tree(directory)
                 files.sync_dir(self._directory)
+
         if files.exists(self._wal_directory):
-            files.rename(self._wal_directory, doomed)  # in one step, because a single file counts as damage
+            files.rename(self._wal_directory, trash)  # in one step, because a single file counts as damage
             files.sync_dir(self._directory)
-            files.remove_tree(doomed)
+            files.remove_tree(trash)
+
         if files.exists(guard := f"{self._directory}/{GUARD_FILE}"):
             files.remove(guard)
             files.sync_dir(self._directory)
@@ -538,13 +565,13 @@ def _logs_of(entries: list[_FrameEntry]) -> list[LogFlusher]:
 async def _write_segments(wal_segment: _WalSegment) -> None:
     """Writes the logged batches of the logs that have waited longest. The end of a WAL segment writes all of them."""
     waiting = [flusher for flusher in wal_segment.logs if flusher.log.tail.logged_bytes]
-    async for flusher in cooperatively(waiting[:_LOGS_OF_A_WRITE], _LOGS_AT_ONCE):
+    async for flusher in cooperatively(waiting[:_LOGS_PER_WRITEBACK], _LOGS_PER_ITERATION):
         wal_segment.logs[flusher] = wal_segment.logs.pop(flusher)  # to the end of the line
         flusher.write_logged()
 
 
 async def _sync_logged(flusher: LogFlusher) -> None:
-    """Raises `ApiError`."""
+    """Fsyncs a log's logged batches in its segments, unless the log was deleted. Raises `ApiError`."""
     try:
         await flusher.sync_logged()
     except ApiError:

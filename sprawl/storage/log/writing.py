@@ -22,8 +22,8 @@ from sprawl.storage.log.tail import Stretch, Tail
 from sprawl.storage.wal.write_ahead_frames import LoggedBatches
 
 LARGE_RUN: Final = 64 * 1024
-"""Bytes that are worth a write and a sync of their own. Fewer go to the write-ahead log, and gather to this size."""
-_MAX_CHANGES: Final = 64
+"""Size from which batches get their own write and fsync. Smaller runs go to the WAL, and accumulate to this size."""
+_MAX_PENDING_CHANGES: Final = 64
 
 
 class LogWriter:
@@ -44,13 +44,14 @@ class LogWriter:
         self._sync = sync
         self._roll_jitter_ms = roll_jitter_ms
         self._recent = recent
+
         active = state.segments.active
         if active.is_empty:
             recent.observe(active, active.next_offset, 0, state.clock.wall_ms())
-        self.unnoted_bytes = 0
+        self.bytes_since_checkpoint = 0
         """Bytes written since the last checkpoint."""
         self._changes: list[Change] = []
-        """Changes that the index has not got yet."""
+        """Index changes that have not been written yet."""
         self._index_is_due = False
 
     def new_entry(self, key: bytes, rules: AppendRules, end_offset: int) -> LoggedBatches | None:
@@ -58,7 +59,8 @@ class LogWriter:
 
         It also returns None for a segment's first batches, because they determine when it is rolled.
         """
-        tail, active = self._tail, self._segments.all[-1]
+        tail = self._tail
+        active = self._segments.all[-1]
         if not 0 < tail.unwritten_bytes - tail.logged_bytes < LARGE_RUN or not active.size:
             return None
         if self._segments.is_full(
@@ -72,43 +74,47 @@ class LogWriter:
 
         Logged batches share index entries, because a reader skips small batches quickly.
         """
-        run = self._tail.logged() if self._tail.logged_bytes else self._fitting(config.append_rules)
+        run = self._tail.logged() if self._tail.logged_bytes else self._batches_that_fit(config.append_rules)
         active = self._segments.active
         written = active.file.append([stretch.data for stretch in run])
         active.modified_ms = self._clock.wall_ms()
+
         for stretch in run:
             if active.size - active.last_indexed >= config.index_interval_bytes:
-                self._place(active, stretch.base_offset)
+                self._index_position(active, stretch.base_offset)
             active.observe_times(stretch.first_timestamp, stretch.max_timestamp, stretch.max_timestamp_base)
             active.observe_offsets(stretch.base_offset, stretch.next_offset)
             active.size += len(stretch.data)
+
         aborted = self._aborted.ended_between(run[0].base_offset, active.next_offset)
         self._changes += map(self._index.aborted, aborted)
+
         self._tail.mark_written(active.next_offset, written)
-        self.unnoted_bytes += written
+        self.bytes_since_checkpoint += written
         self._index_is_due = self._index_is_due or written >= LARGE_RUN or bool(aborted)
         self._sync.records += active.next_offset - run[0].base_offset
 
-    def _fitting(self, rules: AppendRules) -> list[Stretch]:
+    def _batches_that_fit(self, rules: AppendRules) -> list[Stretch]:
         """Returns the waiting batches that fit into the segment, rolling first if the first one does not fit."""
         batches = self._tail.unwritten()
         first = next(batches)
         jitter_ms = self._roll_jitter_ms
         if self._segments.is_full(rules, jitter_ms, len(first.data), first.next_offset - 1, first.max_timestamp):
             self.roll()
+
         active = self._segments.active
         run = [first]
         size = active.size + len(first.data)
-        began = active.first_timestamp if active.first_timestamp >= 0 else first.max_timestamp
-        latest = began + rules.roll_ms - jitter_ms
+        first_timestamp = active.first_timestamp if active.first_timestamp >= 0 else first.max_timestamp
+        roll_timestamp = first_timestamp + rules.roll_ms - jitter_ms
         for batch in batches:
             size += len(batch.data)
-            if size > rules.max_segment_bytes or batch.max_timestamp > latest:
+            if size > rules.max_segment_bytes or batch.max_timestamp > roll_timestamp:
                 break
             run.append(batch)
         return run
 
-    def _place(self, segment: Segment, offset: int) -> None:
+    def _index_position(self, segment: Segment, offset: int) -> None:
         self._changes += self._index.place(segment.base_offset, offset, segment.size, segment.max_timestamp)
         segment.last_indexed = segment.size
         self._recent.observe(segment, offset, segment.size, segment.modified_ms)
@@ -123,6 +129,7 @@ class LogWriter:
         facts = SegmentFacts.of(old)
         now_ms = self._clock.wall_ms()
         self._recent.observe(self._segments.add(old.next_offset, now_ms), old.next_offset, 0, now_ms)
+
         self._changes += self._index.closed(old.base_offset, facts)
         self._changes += self._index.began(old.next_offset, self._producers.as_of(old.next_offset).dump())
         self._index_is_due = True
@@ -130,14 +137,15 @@ class LogWriter:
 
     def write_index_if_due(self) -> None:
         """Batches the index updates for small batches, because each index write takes 20 µs."""
-        if self._index_is_due or len(self._changes) >= _MAX_CHANGES:
+        if self._index_is_due or len(self._changes) >= _MAX_PENDING_CHANGES:
             self.write_index()
 
     def write_index(self) -> None:
         """Writes the pending index updates."""
         self._index_is_due = False
         if self._changes:
-            changes, self._changes = self._changes, []
+            changes = self._changes
+            self._changes = []
             self._index.write(changes)
 
     def begin_anew(self) -> None:

@@ -25,7 +25,7 @@ log_ = logging.getLogger("sprawl.storage.generation")
 
 GENERATION_BYTES: Final = 8
 GENERATION_PREFIX: Final = "generation-"
-_NAME: Final = re.compile(GENERATION_PREFIX + "([0-9a-f]{16})")
+_FILE_NAME: Final = re.compile(GENERATION_PREFIX + "([0-9a-f]{16})")
 _RETRY_SECONDS: Final = 5.0
 
 
@@ -39,7 +39,10 @@ class LogGeneration:
         log_id: bytes,
         sync_entries: Callable[[], Awaitable[None]],
     ) -> None:
-        """`sync_entries` returns once all the log's entries are in fsynced segments, and raises `ApiError`."""
+        """Starts without a generation.
+
+        `sync_entries` returns once all the log's entries are in fsynced segments, and raises `ApiError`.
+        """
         self._runtime = runtime
         self._volume = volume
         self._disk = disk
@@ -47,15 +50,15 @@ class LogGeneration:
         self._log_id = log_id
         self._sync_entries = sync_entries
         self.key: bytes | None = None
-        """Log id and generation, as new entries name them; None while the log must not make any."""
+        """Log ID and generation for new WAL entries, or None while the log must not use the WAL."""
         self.has_entries = False
         """True if a replay could write to the log's files."""
         self._lock = asyncio.Lock()
-        self._beginning: asyncio.Task[None] | None = None
+        self._begin_task: asyncio.Task[None] | None = None
 
     def begin_soon(self) -> None:
-        if self._beginning is None or self._beginning.done():
-            self._beginning = asyncio.create_task(self._begin(), name="begin a generation")
+        if self._begin_task is None or self._begin_task.done():
+            self._begin_task = asyncio.create_task(self._begin(), name="begin a generation")
 
     async def _begin(self) -> None:
         try:
@@ -78,6 +81,7 @@ class LogGeneration:
     async def _void(self) -> None:
         if not self.has_entries:
             return
+
         self.key = None
         await self._sync_entries()
         remove_generations(self._runtime.files, self._directory)
@@ -89,13 +93,13 @@ class LogGeneration:
 
     def close(self) -> None:
         self.key = None
-        if self._beginning is not None:
-            self._beginning.cancel()
+        if self._begin_task is not None:
+            self._begin_task.cancel()
 
 
 def stored_generations(files: FileSystem, directory: str) -> list[bytes]:
     """Returns the stored generations: at most one, unless power failed while a new one started. Raises `OSError`."""
-    return [bytes.fromhex(match[1]) for name in files.list(directory) if (match := _NAME.fullmatch(name))]
+    return [bytes.fromhex(match[1]) for name in files.list(directory) if (match := _FILE_NAME.fullmatch(name))]
 
 
 def remove_generations(files: FileSystem, directory: str) -> None:
@@ -105,7 +109,7 @@ def remove_generations(files: FileSystem, directory: str) -> None:
 
 
 def _replace_generation(files: FileSystem, directory: str, generation: bytes) -> None:
-    """Raises `OSError`."""
+    """Durably replaces the directory's generation file. Raises `OSError`."""
     remove_generations(files, directory)
     files.open(_path(directory, generation), create=True).close()
     files.sync_dir(directory)

@@ -38,13 +38,13 @@ from sprawl.base.runtime import Buffer
 SALT_BYTES: Final = 8
 _CHECKSUM: Final = struct.Struct(">I")
 _COUNTS: Final = struct.Struct(">IQQ")
-_COUNTS_AT: Final = SALT_BYTES + _CHECKSUM.size
-_HEAD_BYTES: Final = _COUNTS_AT + _COUNTS.size
+_COUNTS_POSITION: Final = SALT_BYTES + _CHECKSUM.size
+_HEADER_BYTES: Final = _COUNTS_POSITION + _COUNTS.size
 _KEY_BYTES: Final = 28
 _ROW: Final = struct.Struct(f">{_KEY_BYTES}sqqII")
 _ROW_BYTES: Final = _ROW.size
 _RECEIPT_END: Final = struct.Struct(">Q?")
-_NAME: Final = re.compile(r"(\d{10,})-([0-9a-f]{16})-([0-9a-f]{8})\.wal")
+_FILE_NAME: Final = re.compile(r"(\d{10,})-([0-9a-f]{16})-([0-9a-f]{8})\.wal")
 
 
 @mypyc_attr(acyclic=True)
@@ -66,19 +66,19 @@ class WalSegmentName(NamedTuple):
     number: int
     salt: bytes
     boot: int
-    """Checksum of the boot id of the machine that writes the WAL segment."""
+    """Checksum of the boot ID of the host that wrote the WAL segment."""
 
     def __str__(self) -> str:
         return f"{self.number:010d}-{self.salt.hex()}-{self.boot:08x}.wal"
 
     @classmethod
     def parse(cls, name: str) -> WalSegmentName | None:
-        match = _NAME.fullmatch(name)
+        match = _FILE_NAME.fullmatch(name)
         return None if match is None else cls(int(match[1]), bytes.fromhex(match[2]), int(match[3], 16))
 
 
 class Synced(NamedTuple):
-    """The first `size` bytes of a WAL segment are on stable storage."""
+    """A sync point: the first `size` bytes of a WAL segment are on stable storage."""
 
     wal_segment: int
     size: int
@@ -89,6 +89,7 @@ def pack_frame(salt: bytes, synced: Synced, entries: list[LoggedBatches]) -> byt
     write_u32_be(out, len(entries))
     write_i64_be(out, synced.wal_segment)
     write_i64_be(out, synced.size)
+
     for entry in entries:
         assert len(entry.key) == _KEY_BYTES, "all rows have the same size"
         out.write(entry.key)
@@ -96,18 +97,19 @@ def pack_frame(salt: bytes, synced: Synced, entries: list[LoggedBatches]) -> byt
         write_i64_be(out, entry.position)
         write_u32_be(out, len(entry.data))
         write_u32_be(out, crc32c(entry.data))
+
     table = out.getvalue()
     return b"".join([salt, _checksum_of(table), table, *[entry.data for entry in entries], salt])
 
 
 def pack_receipt(frame: bytes, start: int, *, is_synced: bool) -> list[bytes]:
     """Returns the buffers of the receipt for a frame at position `start` in its WAL segment."""
-    count: int = read_u32_be(frame, _COUNTS_AT)
+    count: int = read_u32_be(frame, _COUNTS_POSITION)
     out = BytesWriter()
     write_i64_be(out, start)
     out.append(int(is_synced))
     end = out.getvalue()
-    return [frame[: _HEAD_BYTES + count * _ROW_BYTES], end, _checksum_of(end)]
+    return [frame[: _HEADER_BYTES + count * _ROW_BYTES], end, _checksum_of(end)]
 
 
 def _checksum_of(data: Buffer) -> bytes:
@@ -132,7 +134,7 @@ class WalSegmentContents:
     entries: dict[bytes, list[StoredEntry]] = field(default_factory=dict)
     """Entries by key, oldest first. Torn ones are left out."""
     unreadable: str | None = None
-    """Description of damage that hides which logs had entries there; None if there is none."""
+    """Description of any damage that makes it impossible to tell which logs are affected."""
     incomplete: list[str] = field(default_factory=list)
     """Descriptions of files that are missing or shortened."""
     has_all_writes: bool = True
@@ -157,9 +159,9 @@ class _WalSegmentFrames:
     """The frames listed in a WAL segment's file or in its receipts."""
 
     tables: dict[int, _Table]
-    """By the position of the frame."""
+    """Each frame's header and rows, by its position."""
     proven: int
-    """Bytes that the WAL segment's own files prove to have been whole."""
+    """Length of the prefix that was once intact, as proven by the WAL segment's own files."""
 
 
 def read_wal_segments(
@@ -168,18 +170,21 @@ def read_wal_segments(
     receipts: Sequence[tuple[WalSegmentName, bytes]] = (),
 ) -> WalSegmentContents:
     """Reads the files of all WAL segments. `boot` identifies the current boot, and is None if unknown."""
-    files, receipt_files = dict(wal_segments), dict(receipts)
+    files = dict(wal_segments)
+    receipt_files = dict(receipts)
     frames = {
         name: _frames(name, files.get(name, b""), receipt_files.get(name, b""), boot)
         for name in sorted(files | receipt_files)
     }
-    marks = [table.synced for wal_segment in frames.values() for table in wal_segment.tables.values()]
+    sync_points = [table.synced for wal_segment in frames.values() for table in wal_segment.tables.values()]
+
     contents = WalSegmentContents(has_all_writes=all(name.boot == boot for name in frames))
     if len(frames) == 1:
         contents.unreadable = f"the WAL segment adjacent to {next(iter(frames))} is missing"
+
     for name, wal_segment in frames.items():
         data = memoryview(files.get(name, b""))
-        proven = max([wal_segment.proven, *(mark.size for mark in marks if mark.wal_segment == name.number)])
+        proven = max([wal_segment.proven, *(point.size for point in sync_points if point.wal_segment == name.number)])
         expected = 0
         for start, table in sorted(wal_segment.tables.items()):
             if expected < min(start, proven):
@@ -189,6 +194,7 @@ def read_wal_segments(
                 for key, entry in _entries(data, start, table):
                     if not entry.damaged or start < proven:
                         contents.entries.setdefault(key, []).append(entry)
+
         if expected < proven:
             contents.unreadable = f"{name} is damaged at byte {expected}"
         if name not in files or len(data) < proven:
@@ -203,12 +209,14 @@ def _frames(name: WalSegmentName, data: bytes, receipts: bytes, boot: int | None
     """Finds the frames whose header and rows are intact, either in the WAL segment or in a receipt."""
     is_same_boot = name.boot == boot
     frames = _WalSegmentFrames({}, max(data.rfind(name.salt), 0) if is_same_boot else 0)
+
     start = data.find(name.salt)
     while start >= 0:
         table = _table_at(memoryview(data), start)
         if table is not None:
             frames.tables[start] = table
         start = data.find(name.salt, start + (1 if table is None else table.frame_size))
+
     for start, table, is_synced in _receipts(memoryview(receipts)):
         frames.tables[start] = table
         if is_synced or is_same_boot:
@@ -229,18 +237,19 @@ def _receipts(view: memoryview) -> Iterator[tuple[int, _Table, bool]]:
 
 
 def _table_at(view: memoryview, start: int) -> _Table | None:
-    rows_start = start + _HEAD_BYTES
+    rows_start = start + _HEADER_BYTES
     if rows_start > len(view):
         return None
+
     counts_start = rows_start - _COUNTS.size
     (checksum,) = _CHECKSUM.unpack_from(view, start + SALT_BYTES)
     count, synced_wal_segment, synced_size = _COUNTS.unpack_from(view, counts_start)
     rows_end = rows_start + count * _ROW_BYTES
     if rows_end > len(view) or crc32c(view[counts_start:rows_end]) != checksum:
         return None
-    return _Table(
-        rows_end - start, Synced(synced_wal_segment, synced_size), list(_ROW.iter_unpack(view[rows_start:rows_end]))
-    )
+
+    rows = list(_ROW.iter_unpack(view[rows_start:rows_end]))
+    return _Table(rows_end - start, Synced(synced_wal_segment, synced_size), rows)
 
 
 def _entries(view: memoryview, start: int, table: _Table) -> Iterator[tuple[bytes, StoredEntry]]:

@@ -31,11 +31,13 @@ log_ = logging.getLogger("sprawl.storage.write_ahead_replay")
 
 WAL_DIRECTORY: Final = "write-ahead"
 RECEIPTS_DIRECTORY: Final = "write-ahead-receipts.do-not" + DELETED
-"""Release 0.2.0 removes a directory with this ending, as it must: it replaces the WAL segments and writes no
-receipts.
+"""Directory of the receipt files.
+
+Its suffix makes release 0.2.0 remove it, which is necessary because that release replaces the WAL segments without
+writing receipts.
 """
-_AT_ONCE: Final = 8
-"""Logs that are replayed side by side, because a disk syncs several files as fast as one."""
+_MAX_CONCURRENCY: Final = 8
+"""Logs to replay concurrently, because a disk fsyncs several files as fast as one."""
 
 
 def boot_of(runtime: Runtime) -> int | None:
@@ -49,30 +51,33 @@ class Replay:
         self._files = runtime.files
         self._directory = directory
         self._contents = WalSegmentContents()
-        self._left: dict[str, PartitionDirectory] = {}
+        self._pending: dict[str, PartitionDirectory] = {}
         """Logs that are not replayed yet, by path."""
 
     @property
     def is_complete(self) -> bool:
         """Returns True if the previous process's files are no longer needed."""
-        return not self._left
+        return not self._pending
 
     async def run(self) -> None:
         """Replays all writable logs; `finish` retries the others. Raises `OSError`."""
-        self._contents = contents = await self._runtime.in_disk_thread(self._read)
+        contents = await self._runtime.in_disk_thread(self._read)
+        self._contents = contents
         for problem in contents.incomplete:
             log_.warning("write-ahead log: %s; looking for its records in the segments", problem)
         if not contents.entries and contents.unreadable is None:
             return
-        named = {key[:-GENERATION_BYTES] for key in contents.entries}
+
+        log_ids = {key[:-GENERATION_BYTES] for key in contents.entries}
         directories = await self._runtime.in_disk_thread(lambda: partition_directories(self._files, self._directory))
-        self._left = {
+        self._pending = {
             directory.path: directory
             for directory in directories
-            if contents.unreadable is not None or log_id(directory.topic_id, directory.partition) in named
+            if contents.unreadable is not None or log_id(directory.topic_id, directory.partition) in log_ids
         }
-        log_.info("replaying the write-ahead log into %d partitions", len(self._left))
-        await side_by_side(list(self._left), self._try_to_finish, _AT_ONCE)
+
+        log_.info("replaying the write-ahead log into %d partitions", len(self._pending))
+        await side_by_side(list(self._pending), self._try_to_finish, _MAX_CONCURRENCY)
 
     def _read(self) -> WalSegmentContents:
         return read_wal_segments(
@@ -98,9 +103,10 @@ class Replay:
 
     async def finish(self, path: str) -> None:
         """Replays the log in a directory, unless that is already done. Raises `OSError`."""
-        directory = self._left.get(path)
+        directory = self._pending.get(path)
         if directory is None:
             return
+
         for generation in stored_generations(self._files, path):
             entries = self._contents.entries.get(log_id(directory.topic_id, directory.partition) + generation, [])
             damage = await self._write(path, entries) or self._contents.unreadable
@@ -109,14 +115,15 @@ class Replay:
                     f"acknowledged records may be missing, because the write-ahead log cannot be replayed: {damage}"
                 )
                 await self._runtime.in_disk_thread(partial(mark_lost_records, self._files, path, reason))
+
         remove_generations(self._files, path)
         await self._runtime.in_disk_thread(lambda: self._files.sync_dir(path))
         self.forget(path)
 
     def forget(self, path: str) -> None:
         """Drops the entries of a log that has been replayed, or whose replica has left this broker."""
-        self._left.pop(path, None)
-        if not self._left:
+        self._pending.pop(path, None)
+        if not self._pending:
             self._contents = WalSegmentContents()
 
     async def _write(self, path: str, entries: Sequence[StoredEntry]) -> str | None:
@@ -131,7 +138,7 @@ class Replay:
         return damage
 
     async def _write_segment(self, path: str, segment: int, entries: list[StoredEntry]) -> str | None:
-        """Writes one segment's entries, and returns like `_write`."""
+        """Writes one segment's entries. Returns a description of any unrecoverable damage."""
         damage = None
         with closing(self._files.open(f"{path}/{file_name(segment)}", create=True)) as file:
             for number, entry in enumerate(entries):
@@ -139,8 +146,9 @@ class Replay:
                     # After a power failure: earlier batches were not synced, so these were never acknowledged.
                     if self._contents.has_all_writes:
                         damage = f"{file_name(segment)} has {file.size} of {entry.position} bytes"
-                        await self._keep_behind_gap(path, entries[number:])
+                        await self._save_after_gap(path, entries[number:])
                     break
+
                 data = await _intact_data(file, entry)
                 if data is None:
                     damage = f"{entry.size} bytes for position {entry.position} of {file_name(segment)} are damaged"
@@ -148,19 +156,20 @@ class Replay:
             await file.sync()
         return damage
 
-    async def _keep_behind_gap(self, path: str, entries: list[StoredEntry]) -> None:
+    async def _save_after_gap(self, path: str, entries: list[StoredEntry]) -> None:
         """Writes each run of intact entries to its own segment, so that an operator can salvage it (`salvage.py`)."""
-        rows: list[bytearray] = []
-        due = -1
+        runs: list[bytearray] = []
+        expected_position = -1
         for entry in entries:
             if not entry.damaged:
-                if entry.position != due:
-                    rows.append(bytearray())
-                rows[-1] += entry.data
-                due = entry.position + entry.size
-        for row in rows:
-            name = f"{path}/{file_name(read_header(row).base_offset)}"
-            await self._runtime.in_disk_thread(partial(self._files.write_atomic, name, row))
+                if entry.position != expected_position:
+                    runs.append(bytearray())
+                runs[-1] += entry.data
+                expected_position = entry.position + entry.size
+
+        for run in runs:
+            name = f"{path}/{file_name(read_header(run).base_offset)}"
+            await self._runtime.in_disk_thread(partial(self._files.write_atomic, name, run))
 
 
 async def _intact_data(file: File, entry: StoredEntry) -> Buffer | None:

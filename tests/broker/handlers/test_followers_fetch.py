@@ -230,7 +230,7 @@ def lead(epoch: int = 3, replicas: tuple[int, ...] = (1, 2), isr: tuple[int, ...
         lead(replicas=(1, 3), isr=(1,)),
         lambda led: led.delete_records(-1),
         lambda led: led.log.damage.observe(DamagedError(led.log.segments.active, 0, "a wrong checksum")),
-        lambda led: led.log.no_room(),
+        lambda led: led.log.mark_full(),
         lambda led: led.close(ApiError(ErrorCode.UNKNOWN_TOPIC_ID, "deleted")),
         send,
     ],

@@ -23,7 +23,7 @@ SCHEMA = json.dumps({"type": "record", "name": "Order", "fields": [{"name": "id"
 @pytest.fixture(autouse=True)
 def small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each part is one batch."""
-    monkeypatch.setattr(batches_in_file, "_AT_ONCE", 80)
+    monkeypatch.setattr(batches_in_file, "_CHUNK_BYTES", 80)
 
 
 def stored(path: Path, batches: list[bytearray]) -> BatchesInFile:

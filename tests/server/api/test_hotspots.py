@@ -128,7 +128,7 @@ async def test_hotspots_doctor_and_alert_give_one_explanation(
         request = ProduceRequest(acks=-1, topic_data=[TopicProduceData(name="orders", partition_data=batches)])
         await world.client.request(request, version=9, expect=ProduceResponse)
         volume = world.built[0].logs.volume
-        volume._gauge = PressureGauge()  # without the real waits of the test's host
+        volume._fsync_gauge = PressureGauge()  # without the real waits of the test's host
         volume.record_wait(world.runtime.clock.monotonic() - disk_wait)
         await world.watch.measure()
         answer, [alert] = await api.get("/v1/hotspots"), await api.get("/v1/alerts?of=cluster")

@@ -63,7 +63,7 @@ async def test_places_end_where_the_reader_may_see_no_more(disk: Disk) -> None:
 @pytest.mark.parametrize("at_once", [100, 300, 10_000])
 async def test_reading_ends_before_damaged_batches(disk: Disk, at_once: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also if some are larger than what is read at once."""
-    monkeypatch.setattr(batches_in_file, "_AT_ONCE", at_once)
+    monkeypatch.setattr(batches_in_file, "_CHUNK_BYTES", at_once)
     async with old_log(disk) as log:
         place = found_by(log, 0)
         assert place is not None

@@ -115,7 +115,7 @@ def test_segments_taken_out_leave_their_files_marked(tmp_path: Path) -> None:
 def test_removing_later_segments_deletes_unlisted_files_too(tmp_path: Path) -> None:
     segments = segments_at(tmp_path, 0, 10, 20)
     (tmp_path / file_name(30)).write_bytes(b"behind the damage")
-    segments.remove_files_behind(segments[0])
+    segments.remove_files_after(segments[0])
     segments.end_with(segments[0])
     assert [one.base_offset for one in segments] == [0]
     assert [path.name for path in tmp_path.iterdir()] == [file_name(0)]
@@ -156,15 +156,15 @@ def test_whole_batches_from_the_one_that_holds_the_offset(
 
 
 def test_a_batch_that_was_not_read_whole_tells_its_size(tmp_path: Path) -> None:
-    assert in_bytes(tmp_path, ALL[: SIZE + 30], 2).wanted == 61, "not even a header was read"
+    assert in_bytes(tmp_path, ALL[: SIZE + 30], 2).needed_bytes == 61, "not even a header was read"
     found = in_bytes(tmp_path, ALL[: SIZE + 70], 2)
-    assert (found.position, found.wanted, len(found.data)) == (SIZE, SIZE, 0)
+    assert (found.position, found.needed_bytes, len(found.data)) == (SIZE, SIZE, 0)
     assert bytes(in_bytes(tmp_path, ALL[: SIZE + 70], 0).data) == FIRST
 
 
 def test_read_at_end_of_segment_requests_no_bytes(tmp_path: Path) -> None:
     found = in_bytes(tmp_path, THIRD, 6, 9, position=2 * SIZE)
-    assert (found.position, found.wanted, len(found.data)) == (3 * SIZE, 0, 0)
+    assert (found.position, found.needed_bytes, len(found.data)) == (3 * SIZE, 0, 0)
 
 
 @pytest.mark.parametrize(
@@ -196,7 +196,7 @@ def test_a_gap_is_shown_once_the_batch_behind_it_is_seen(tmp_path: Path) -> None
     assert bytes(in_bytes(tmp_path, of, 2, of=of).data) == of[SIZE:]
     unseen = in_bytes(tmp_path, data, 2, of=of)
     assert (len(unseen.data), unseen.position) == (0, SIZE)
-    assert unseen.wanted > SIZE
+    assert unseen.needed_bytes > SIZE
     wrong = a_batch(0) + a_batch(4) + a_batch(5, 1)
     with pytest.raises(DamagedError, match="offsets 4 to 5 instead of 2, followed by 5"):
         in_bytes(tmp_path, wrong, 2, of=wrong)

@@ -107,6 +107,6 @@ def test_pressure_counts_only_queues_of_the_volume(machine, first_sync, sync, bu
 
 def test_rotation_that_lacks_cpu_is_not_blamed_on_the_volume():
     volume = Volume(lambda: 60.0)
-    volume.record_held(began=0)
+    volume.record_rotation_wait(started_at=0)
     assert volume.pressure(loop_busy=0.2) == pytest.approx(0.8)
     assert volume.pressure(loop_busy=0.9) == pytest.approx(0.1)

@@ -189,7 +189,7 @@ async def test_a_full_disk_refuses_takes_back_and_resumes(disk: Disk) -> None:
             append(log)
         assert await offsets(log) == [0], "reads go on"
         file.appending = lambda: None
-        log.flusher.room_again()
+        log.flusher.resume_writes()
         append(log, producer_id=9, producer_epoch=0, base_sequence=1)
         await written(log)
         assert await offsets(log) == [0, 1]
@@ -205,7 +205,7 @@ async def test_records_acknowledged_from_memory_are_written_once_disk_has_space(
         assert log.full
         assert (log.log_end_offset, log.durable_offset) == (1, 1)
         file.appending = lambda: None
-        log.flusher.room_again()
+        log.flusher.resume_writes()
         assert log.written_offset == 1
 
 
@@ -276,7 +276,7 @@ async def test_a_producer_outlives_a_restart_after_its_file_was_dated_by_a_wrong
 async def test_a_log_of_many_producers_writes_a_checkpoint_once_a_restart_would_take_as_long(
     disk: Disk, checkpoints: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sprawl.storage.log.checkpoints._FEW_PRODUCERS", 1)
+    monkeypatch.setattr("sprawl.storage.log.checkpoints._DEFERRAL_MIN_PRODUCERS", 1)
     async with disk.log() as log:
         for producer_id, size in ((1, 100), (2, 100), (3, 5000)):
             append(log, size=size, producer_id=producer_id, producer_epoch=0, base_sequence=0)

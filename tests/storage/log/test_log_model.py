@@ -458,7 +458,7 @@ async def lives(world: Simulation, node: SimulatedNode, durability: str) -> None
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_log_matches_list_model(seed: int, durability: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if seed % 2:  # half of the logs have written checkpoints in all places
-        monkeypatch.setattr("sprawl.storage.log.checkpoints._PROGRESS_BYTES", 1 + seed * 100)
-        monkeypatch.setattr("sprawl.storage.log.checkpoints._PROGRESS_BYTES_PER_PRODUCER", 0)
+        monkeypatch.setattr("sprawl.storage.log.checkpoints._INTERVAL_BYTES", 1 + seed * 100)
+        monkeypatch.setattr("sprawl.storage.log.checkpoints._INTERVAL_BYTES_PER_PRODUCER", 0)
     with Simulation(seed) as world:
         world.run(lives(world, world.node("broker"), durability))

@@ -84,7 +84,7 @@ async def test_log_reader_remembers_limited_number_of_positions(disk: Disk) -> N
         files = await filled(log, 100)
         for offset in range(0, 200, 2):
             await files.read(offset, 1, 200, True)
-        assert len(files._places) == 64
+        assert len(files._cached_positions) == 64
 
 
 async def test_a_read_ends_with_its_segment_and_the_next_goes_on_behind(disk: Disk) -> None:

@@ -91,4 +91,4 @@ def test_a_slow_log_does_not_gather_places_that_are_too_old_to_be_used() -> None
     recent, segment = RecentPlaces(), Segment(0, None, size=1000 << 20, next_offset=1000)
     for minute in range(1000):
         recent.observe(segment, minute, minute << 20, minute * 60_000)
-    assert [place.offset for place in recent._places] == list(range(994, 1000))
+    assert [place.offset for place in recent._entries] == list(range(994, 1000))

@@ -292,7 +292,7 @@ async def test_a_bit_that_turned_over_while_the_node_was_down_is_damage_and_noth
 async def test_a_log_is_the_same_however_few_batches_are_read_in_a_turn(
     disk: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sprawl.storage.log.recovery._AT_ONCE", 3)
+    monkeypatch.setattr("sprawl.storage.log.recovery._BATCHES_PER_ITERATION", 3)
     async with disk.log(internal_segment_bytes="2000") as log:
         for n in range(40):
             append(log, epoch=n // 4, producer_id=3, producer_epoch=0, base_sequence=n)
@@ -368,8 +368,8 @@ async def test_an_epoch_of_the_last_batch_that_has_not_begun_is_damage(disk: Dis
 
 @pytest.fixture
 def noted_often(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("sprawl.storage.log.checkpoints._PROGRESS_BYTES", 2_000)
-    monkeypatch.setattr("sprawl.storage.log.checkpoints._PROGRESS_BYTES_PER_PRODUCER", 0)
+    monkeypatch.setattr("sprawl.storage.log.checkpoints._INTERVAL_BYTES", 2_000)
+    monkeypatch.setattr("sprawl.storage.log.checkpoints._INTERVAL_BYTES_PER_PRODUCER", 0)
 
 
 @pytest.fixture
@@ -392,7 +392,7 @@ def counted(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 async def test_a_start_after_a_kill_reads_only_the_end_of_the_log(
     disk: Disk, counted: list[int], monkeypatch: pytest.MonkeyPatch, durability: str
 ) -> None:
-    monkeypatch.setattr("sprawl.storage.log.flusher._MEMORY_THRESHOLD", 1)
+    monkeypatch.setattr("sprawl.storage.log.flusher._MEMORY_FLUSH_BYTES", 1)
     monkeypatch.setattr(RealFileSystem, "identity", lambda *_: "the same directory")
     async with disk.log(internal_segment_bytes="20000", sprawl_durability=durability) as log:
         for n in range(50):

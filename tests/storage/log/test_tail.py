@@ -239,7 +239,7 @@ def test_pieces_that_compaction_has_dropped_do_not_pile_up_within_the_budget() -
     for offset in range(1000):
         append(tail, offset, size=LARGE)
         tail.forget_before(offset)
-    assert len(budget._oldest) < 10
+    assert len(budget._eviction_queue) < 10
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -128,7 +128,7 @@ def test_segment_has_logged_batches_within_a_second(machine):
 
 
 def test_many_busy_logs_take_turns_to_write_their_segments(machine, monkeypatch):
-    monkeypatch.setattr("sprawl.storage.log.write_ahead._LOGS_OF_A_WRITE", 2)
+    monkeypatch.setattr("sprawl.storage.log.write_ahead._LOGS_PER_WRITEBACK", 2)
 
     async def story():
         logs = await machine.start_warm(6)
@@ -336,7 +336,7 @@ def test_frame_that_a_quota_cut_short_is_never_replayed(machine, monkeypatch, po
         assert [log.log_end_offset for log in logs] == [1, 1]
         await machine.node.runtime.files.open(first_lap(machine)).sync()
         for log in logs:
-            log.flusher.room_again()
+            log.flusher.resume_writes()
             await machine.append_one_by_one(log, 2)
 
     async def read():

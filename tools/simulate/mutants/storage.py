@@ -48,14 +48,14 @@ MUTANTS: Final = (
     Mutant(
         "no-dedup",
         "sprawl.storage.files.producers:ProducerStates.check",
-        "if known is None:",
+        "if current is None:",
         "if True:",
         kinds=(FaultKind.SPLIT,),
         world=FAILOVERS,
     ),
     Mutant(
         "no-sync",
-        "sprawl.storage.log.syncing:LogSync._go_on",
+        "sprawl.storage.log.syncing:LogSync._start_next",
         "active.file.sync()",
         "asyncio.sleep(0)",
         kinds=(FaultKind.SPLIT,),
@@ -64,7 +64,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "durable-before-the-sync",
-        "sprawl.storage.log.flusher:LogFlusher._settle",
+        "sprawl.storage.log.flusher:LogFlusher._after_write",
         "self._direct_offset = self._tail.written_offset",
         "log.mark_durable(log.written_offset); log.owner.log_advanced()",
         kinds=(FaultKind.BLACKOUT, FaultKind.SLOW_DISK),
@@ -72,9 +72,9 @@ MUTANTS: Final = (
     ),
     Mutant(
         "failed-sync-believed",
-        "sprawl.storage.log.syncing:LogSync._synced",
-        "work.exception()) is not None:",
-        "work.exception()) is not None and not isinstance(error, OSError):",
+        "sprawl.storage.log.syncing:LogSync._on_synced",
+        "sync.exception()) is not None:",
+        "sync.exception()) is not None and not isinstance(error, OSError):",
         kinds=(FaultKind.FAILING_SYNC,),
         world=_BUSY_LOGS,
     ),

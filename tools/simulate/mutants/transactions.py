@@ -49,7 +49,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "stable-offset-before-the-marker-is-replicated",
-        "sprawl.storage.files.transactions:UnstableTransactions._find_first",
+        "sprawl.storage.files.transactions:UnstableTransactions._update_first_offset",
         "if self._ended and (",
         "if False and (",
         kinds=OF_COORDINATORS,
@@ -66,7 +66,7 @@ MUTANTS: Final = (
     Mutant(
         "repeated-marker-refused",
         "sprawl.storage.files.producers:ProducerStates.check_marker",
-        "stale = known.transaction_start >= 0 and producer_epoch != _LARGEST_EPOCH",
+        "stale = current.transaction_start >= 0 and producer_epoch != _MAX_EPOCH",
         "stale = True",
         kinds=(FaultKind.RESET,),
         world=_SLOW_MARKERS,
