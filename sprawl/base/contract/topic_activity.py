@@ -24,6 +24,13 @@ class TopicSums(Struct, array_like=True):
     bytes_in: float = 0.0
     records_in: float = 0.0
 
+    def add(self, other: TopicSums) -> None:
+        self.bytes += other.bytes
+        self.records += other.records
+        self.newest = max(self.newest, other.newest)
+        self.bytes_in += other.bytes_in
+        self.records_in += other.records_in
+
 
 class TierSums(Struct, array_like=True):
     memory: int = 0
@@ -51,6 +58,10 @@ class NodeActivity(Struct):
     """Topics of the groups that the node coordinates."""
     tiers: dict[str, TierSums] | None = None
     """Bytes of the same partitions, by topic. None from nodes before 0.5.0."""
+    partitions: dict[str, int] | None = None
+    """The number of these partitions, by topic. None from nodes before 0.8.0."""
+    unknown_rates: tuple[str, ...] = ()
+    """Topics whose rates are not measured yet. Their sums have 0, because nodes before 0.8.0 require numbers."""
 
 
 class RecentWriter(Struct):

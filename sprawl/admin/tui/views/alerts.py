@@ -12,6 +12,7 @@ from sprawl.admin.operations.cluster.events import events
 from sprawl.admin.operations.doctor.checks import diagnose
 from sprawl.admin.operations.doctor.incidents import incidents_of
 from sprawl.admin.operations.doctor.summary import summarize
+from sprawl.admin.operations.plans.fixed import silence_plan
 from sprawl.admin.session import Session
 from sprawl.admin.times import local
 from sprawl.admin.tui.cells import Tone, marked, seconds_cell, seconds_text
@@ -27,11 +28,15 @@ _LIMIT: Final = 500
 
 
 def diagnosis_notes(diagnosis: Diagnosis) -> list[Note]:
-    """Returns the headline, the evidence and the fix, as the command line and the console show them."""
+    """Returns the headline, the fix and the evidence. The evidence is last, because it can fill a small pane."""
     headline = marked(diagnosis.level, diagnosis.title_line)
-    fields = {"Evidence": diagnosis.headline and diagnosis.evidence, "Fix": diagnosis.step}
-    notes = [Note("", headline.text, headline.tone), *(Note(name, text) for name, text in fields.items() if text)]
-    return [*notes, Note("Run", diagnosis.command, Tone.PRIMARY)] if diagnosis.command else notes
+    notes = [
+        Note("", headline.text, headline.tone),
+        Note("Fix", diagnosis.step or "", is_fix=True),
+        Note("Run", diagnosis.command or "", Tone.PRIMARY, is_fix=True),
+        Note("Evidence", diagnosis.evidence if diagnosis.headline else ""),
+    ]
+    return [note for note in notes if note.text]
 
 
 def alert_view(alert: Alert) -> View:
@@ -87,8 +92,8 @@ async def _silence(access: ClusterAccess, row: Row, answer: str) -> Plan:
         raise ValueError("Enter a whole number of minutes.")
     name, subject, minutes = row.source.kind, row.source.subject, int(answer)
     return Plan(
-        f"Silence {name}?" if minutes else f"End the silence of {name}?",
-        [f"Subject: {subject}", *([f"The webhook is not notified for {minutes} minutes."] if minutes else [])],
+        f"Silence {name} for {subject}?" if minutes else f"End the silence of {name}?",
+        silence_plan(name, minutes),
         f"alert silence {name} --subject {shlex.quote(subject)} --minutes {minutes}",
         lambda access: silence_alert(access.session, name, subject, minutes),
         f"Silenced {name}." if minutes else f"{name} is no longer silenced.",
