@@ -84,7 +84,7 @@ async def _read_immediately(scheduler: ReadScheduler) -> None:
 
 def _start_immediately(volume: Volume, waiter: _Waiter) -> None:
     """Starts background I/O in a slice of its own, which the volume does not track."""
-    waiter.start(_Slice(began=0.0, room=_UNLIMITED, deadline=None))
+    waiter.start(_Slice(started_at=0.0, remaining_bytes=_UNLIMITED, deadline=None))
 
 
 def _unlimited_slots(total: int, per_user: int) -> FairSlots[object]:
