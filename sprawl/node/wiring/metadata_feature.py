@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Coroutine, Iterable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.contract.client_facts import ClientFactKind
@@ -39,18 +39,7 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.cluster.metadata.latest_limits import LatestLimits
 from sprawl.node.feature import NodeFeature, NodeParts
 
-if TYPE_CHECKING:
-    from sprawl.node.wiring.groups_feature import GroupsFeature
-    from sprawl.node.wiring.records_feature import RecordsFeature
-
 log = logging.getLogger("sprawl.node.metadata_feature")
-
-
-class LaterFeatures(Protocol):
-    """Features that are built later than the one that holds this reference. Constructors must not access them."""
-
-    records: RecordsFeature
-    groups: GroupsFeature
 
 
 class MetadataFeature(NodeFeature):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 from uuid import UUID
 
 from sprawl.base.config.definitions import ConfigError
@@ -43,16 +43,25 @@ from sprawl.cluster.metadata.kept_settings import brokers_without_tier, differin
 from sprawl.cluster.metadata.records import FeatureLevelRecord
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.wiring.feature_hooks import UnwrittenRecords
-from sprawl.node.wiring.metadata_feature import LaterFeatures, MetadataFeature
+from sprawl.node.wiring.metadata_feature import MetadataFeature
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.broker.tiers.bucket_admin import BucketAdmin
     from sprawl.broker.tiers.catalog.catalog import Entry
     from sprawl.broker.tiers.service import TierService
+    from sprawl.node.wiring.groups_feature import GroupsFeature
+    from sprawl.node.wiring.records_feature import RecordsFeature
 
 
 log = logging.getLogger("sprawl.node.tiers_feature")
+
+
+class LaterFeatures(Protocol):
+    """Features that are built later than the one that holds this reference. Constructors must not access them."""
+
+    records: RecordsFeature
+    groups: GroupsFeature
 
 
 class TiersFeature(NodeFeature):
