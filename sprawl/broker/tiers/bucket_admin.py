@@ -141,6 +141,11 @@ class BucketAdmin:
 
     async def _check_bucket_is_lost(self, fence: BucketFence) -> None:
         answers = await self._calls.ask(BUCKET_STATUS, BucketStatusQuery())
+        if any(row.region is fence.region and row.usable for row in answers.rows()):
+            # The probe makes brokers detect a recent loss. Its own result would also count an outage as a loss.
+            await self._calls.ask(BUCKET_STATUS, BucketStatusQuery(probe=True))
+            answers = await self._calls.ask(BUCKET_STATUS, BucketStatusQuery())
+
         if answers.silent:
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"broker {answers.silent[0]} does not respond: retry")
         if intact := [row for row in answers.rows() if row.region is fence.region and row.usable]:

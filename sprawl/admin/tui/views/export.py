@@ -7,8 +7,10 @@ Keys and values are not decoded, because encoding them again need not give the s
 from __future__ import annotations
 
 import asyncio
+import os
 import shlex
 from collections.abc import Callable, Sequence
+from itertools import chain, count
 from pathlib import Path
 from time import monotonic
 
@@ -32,9 +34,14 @@ def export_key(key: str, label: str, selection_of: Callable[[Row | None], Record
         label,
         lambda row, name: ExportView(selection_of(row), name),
         "Name of a new file. It gets one JSON object per record.",
-        default=lambda row: f"{selection_of(row).name}.jsonl",
+        default=lambda row: _unused_file_name(selection_of(row).name),
         writes_file=True,
     )
+
+
+def _unused_file_name(stem: str) -> str:
+    names = chain([f"{stem}.jsonl"], (f"{stem}-{number}.jsonl" for number in count(2)))
+    return next(name for name in names if not os.path.lexists(name))
 
 
 class ExportView(View):
@@ -43,6 +50,9 @@ class ExportView(View):
 
     def __init__(self, selection: RecordSelection, file_name: str) -> None:
         """Creates the partial file. Raises `ValueError` if that fails, or would replace a file."""
+        if not file_name.strip():
+            raise ValueError("Cannot export: the file name is empty.")
+
         try:
             self._path = Path(file_name).expanduser().absolute()
             self._partial_path = Path(f"{self._path}.partial")

@@ -278,3 +278,14 @@ def test_bucket_is_not_reclaimed_once_the_restored_cluster_has_started(has_backu
             await order(world, "reclaim_bucket", execute=True)
 
     tell(9, story, settings=SOON)
+
+
+def test_reset_is_planned_immediately_after_the_loss():
+    async def story(world):
+        await world.start()
+        await write(world, 0, 20)
+        await asyncio.sleep(6)
+        world.bucket.objects.clear()
+        assert (await order(world, "reset_bucket", execute=False)).partitions
+
+    tell(3, story)
