@@ -263,6 +263,8 @@ class ProduceHandlers(ApiHandlers):
                             partition.tally.add(context, header.size, writes=True)
                 except ApiError as error:
                     answer.reject_batch(error)
+                    if isinstance(error, NotYetServed):
+                        self._router.record_early_batch(topic_data.name, topic_data.topic_id, data, error)
                     name = topic_data.name or self._router.topic_name("", topic_data.topic_id)
                     self._harm.refused(context, name, error, context.software_name)
                     if request.transactional_id is not None and not is_import:

@@ -27,6 +27,7 @@ from sprawl.broker.partitions.handover import LeaderHandover
 from sprawl.broker.partitions.leader_moves import LeaderMoves
 from sprawl.broker.partitions.open_partitions import OpenPartitions
 from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.rejected_batches import RejectedBatches
 from sprawl.broker.partitions.replica import Replica, ReplicaEvents
 from sprawl.broker.partitions.unified_log import RemoteLog
 from sprawl.cluster.metadata.deleted_topics import find_kept
@@ -37,6 +38,7 @@ from sprawl.storage.files.directories import PartitionDirectory
 from sprawl.storage.log.log import Log
 from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.records import BatchHeader
 
 log_ = logging.getLogger("sprawl.partitions.manager")
 T = TypeVar("T")
@@ -116,6 +118,8 @@ class PartitionManager:
         self._unopenable: dict[tuple[UUID, int], ApiError] = {}
         self._awaited: dict[TopicIdPartition, asyncio.Future[None]] = {}
         """Partitions with requests that wait until this node leads them."""
+        self._rejected_early: dict[TopicIdPartition, RejectedBatches] = {}
+        """Batches that were rejected because their partitions were not open yet."""
         self._deleted: dict[str | UUID, None] = {}
         """Names and ids of the latest deleted topics."""
         self._applied: MetadataImage | None = None
@@ -171,7 +175,15 @@ class PartitionManager:
     def opened(self, partition: Partition) -> None:
         """Makes the partition visible to requests."""
         self.open_partitions.add(partition)
+        if (early := self._rejected_early.pop((partition.topic_id, partition.index), None)) is not None:
+            partition.rejected.refused.update(early.refused)
         self._handover.role_changed(partition.replica)
+
+    def record_rejection(self, key: TopicIdPartition, header: BatchHeader, reason: ApiError) -> None:
+        """Adds a batch to a partition's `RejectedBatches`, even if the partition is not open yet."""
+        partition = self.find_by_id(*key)
+        rejected = self._rejected_early.setdefault(key, RejectedBatches()) if partition is None else partition.rejected
+        rejected.observe(header, reason, self._clock.monotonic())
 
     def closed(self, partition: Partition) -> None:
         self.open_partitions.remove(partition)
@@ -490,6 +502,7 @@ class PartitionManager:
         """Stops serving a partition, and returns it if it was open. Its log stays open."""
         partition = self.find_by_id(topic.id, index)
         self._unopenable.pop((topic.id, index), None)
+        self._rejected_early.pop((topic.id, index), None)
         if partition is not None:
             self.closed(partition)
             if self._fetchers is not None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Final
 from uuid import UUID
 
@@ -17,7 +18,9 @@ from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.gossip.digest import Digest
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
+from sprawl_protocol.messages import PartitionProduceData
+from sprawl_protocol.records import read_header
 
 _METADATA_SECONDS: Final = 0.2
 """Longest time for which a request waits for metadata that its client may have got from another node."""
@@ -105,6 +108,13 @@ class Router:
         if not self._partitions.moves.may_have_stale_clients(partition_key(topic, topic_id, index), now):
             await self._partitions.until_told(topic_if_leader, began + min(seconds, _METADATA_SECONDS) - now)
         return await self.find_once_open(topic, topic_id, index, began, seconds)
+
+    def record_early_batch(self, topic: str, topic_id: UUID, data: PartitionProduceData, error: NotYetServed) -> None:
+        """Records a batch that was rejected while its partition was opening, so that later ones cannot overtake it."""
+        known = self._topic_with(topic, topic_id, data.index)
+        if known is not None and data.index >= 0:
+            with suppress(ProtocolError):  # a corrupt batch has no sequence number
+                self._partitions.record_rejection((known.id, data.index), read_header(data.records or b""), error)
 
     def _topic_with(self, topic: str, topic_id: UUID, index: int) -> TopicImage | None:
         image = self._image()

@@ -58,8 +58,10 @@ class Node:
         self.image = CREATED
         self.partitions.image_changed(EMPTY, CREATED)
 
-    def produce(self, connection: RequestContext, *indices: int, timeout_ms: int = 30_000) -> asyncio.Task[Any]:
-        records = build_batch([Record(0, NOW, None, b"v")])
+    def produce(
+        self, connection: RequestContext, *indices: int, timeout_ms: int = 30_000, **producer: int
+    ) -> asyncio.Task[Any]:
+        records = build_batch([Record(0, NOW, None, b"v")], **producer)
         data = [PartitionProduceData(index=index, records=records) for index in indices]
         request = ProduceRequest(
             acks=1, timeout_ms=timeout_ms, topic_data=[TopicProduceData(name="orders", partition_data=data)]
@@ -205,3 +207,19 @@ async def test_a_request_learns_why_the_partition_did_not_open(tmp_path: Path, m
         for _ in range(PARTITIONS):
             node.free.release()
         assert await sent == (ErrorCode.KAFKA_STORAGE_ERROR, -1)
+
+
+async def test_second_batch_cannot_overtake_a_first_one_that_timed_out(tmp_path, monkeypatch):
+    async with new_topic(tmp_path, monkeypatch) as node:
+        client = connection()
+
+        def send(sequence, timeout_ms=30_000):
+            return node.produce(
+                client, 0, timeout_ms=timeout_ms, producer_id=1, producer_epoch=0, base_sequence=sequence
+            )
+
+        assert await send(0, timeout_ms=10) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)
+        for _ in range(PARTITIONS):
+            node.free.release()
+        assert await send(1) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)
+        assert [await send(0), await send(1)] == [(0, 0), (0, 1)]
