@@ -69,6 +69,8 @@ _DELETION_PAUSE: Final = 60.0
 _PAGES_AT_ONCE: Final = 4
 _PAGES_A_ROUND: Final = 8
 _GAP_SEGMENTS_PER_ROUND: Final = 32
+_COMPACTION_STEPS_PER_ROUND: Final = 4
+"""A round uploads one segment, which takes two steps to compact. Compaction must be faster than that to catch up."""
 _DELETING_AT_ONCE: Final = 4
 """Partitions at a time, so that uploads have most of the store's request slots."""
 _DELETED_PER_ITERATION: Final = 100
@@ -229,7 +231,9 @@ class Archiver:
         if self._dependencies.repair.due(self._key) and self._leads(epoch):
             async with self._dependencies.slots, asyncio.timeout(self._dependencies.upload_seconds):
                 await self._dependencies.repair.repair(self.partition, self._catalog, epoch)
-        if self._may_compact() and self._leads(epoch):
+        for _ in range(_COMPACTION_STEPS_PER_ROUND):
+            if not (self._may_compact() and self._leads(epoch)):
+                break
             await self._compact(epoch)
         if self._may_join() and self._leads(epoch):
             await self._join(epoch)
