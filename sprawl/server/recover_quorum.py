@@ -138,7 +138,7 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
         yield "Warning: new records reuse the offsets of lost ones. Groups and share groups that are past these offsets"
         yield "  would skip the new records: rewind such groups with `sprawl-admin group seek` before producers start."
     yield f"Partitions with a replica that was in sync: {len(plan.with_fate(PartitionFate.COMPLETE))}"
-    heard = moment_text(plan.heard_ms) if plan.heard_ms else "an unknown time"
+    heard = moment_text(plan.caught_up_ms) if plan.caught_up_ms else "an unknown time"
     yield f"  They have all records that were acknowledged with acks=all before {heard}."
     yield f"This host last had contact with a controller at {heard}. Later changes are unknown."
     yield "  If the other hosts kept running, their later records, offsets, schemas, topics and settings may be lost,"

@@ -29,7 +29,7 @@ from sprawl.base.runtime import FileSystem, KeyValueStore, Runtime
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.runtime.interface import is_full, is_out_of_files
 from sprawl.base.runtime.pauses import set_within
-from sprawl.base.runtime.tasks import cancel_all, restarting, side_by_side
+from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently, restarting
 from sprawl.storage.cleanup.log_retention import LogRetention, RetentionLimits
 from sprawl.storage.files.damage_markers import lost_records, was_damage_found
 from sprawl.storage.files.directories import (
@@ -682,11 +682,11 @@ class LogManager:
         if in_background:
             cheap = [log for log in due if len(log.producers) <= _CHEAP_CHECKPOINT_PRODUCERS]
             costly = [log for log in due if len(log.producers) > _CHEAP_CHECKPOINT_PRODUCERS]
-            await side_by_side(cheap, store_in_background, min(len(cheap), _CHECKPOINT_CONCURRENCY))
+            await for_each_concurrently(cheap, store_in_background, min(len(cheap), _CHECKPOINT_CONCURRENCY))
             async for log in self._iterate_logs(costly):
                 await store_in_background(log)
         else:
-            await side_by_side(due, store, SYNCS_AT_STOP)
+            await for_each_concurrently(due, store, SYNCS_AT_STOP)
 
         await self._store_high_watermarks()
         await self._store.flush()

@@ -53,12 +53,12 @@ def cluster() -> Iterator[Cluster]:
 @pytest.fixture(autouse=True)
 def broker_without(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever Sprawl serves by now: it is told not to."""
-    ask = KafkaClient._ask_versions
+    ask = KafkaClient._request_versions
 
     async def fewer(client: KafkaClient) -> dict[int, VersionRange]:
         return {key: versions for key, versions in (await ask(client)).items() if key not in LATER}
 
-    monkeypatch.setattr(KafkaClient, "_ask_versions", fewer)
+    monkeypatch.setattr(KafkaClient, "_request_versions", fewer)
 
 
 @pytest.mark.parametrize("command", COMMANDS)

@@ -362,7 +362,7 @@ def test_plan_tells_the_last_contact_of_an_idle_survivor_and_the_logs_that_it_ha
         disk = disaster.survivor.machine.disk.copy()
         plan = await disaster.command()
         assert plan is not None
-        assert killed_ms - 8000 < plan.heard_ms <= killed_ms
+        assert killed_ms - 8000 < plan.caught_up_ms <= killed_ms
         assert not plan.with_fate(PartitionFate.MAY_LACK_RECORDS)
         disaster.survivor.crash()
         disaster.survivor.machine.disk = disk

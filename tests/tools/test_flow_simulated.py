@@ -95,7 +95,7 @@ def test_progress_check_reports_each_mechanism_that_stays_in_use() -> None:
         turns = broker.listeners.turns
         turns.window._used += 1
         turns.wait(lambda: None)
-        turns.pacer._last_turn = inf
+        turns.pacer._last_slot = inf
         broker.records.read_scheduler.producer_waits()
         for _ in range(100):  # each one blocks the volume for a second
             broker.logs.volume.sync_in_background(1 << 30, asyncio.get_running_loop().create_future)

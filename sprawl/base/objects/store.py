@@ -48,8 +48,8 @@ from sprawl.base.objects.errors import (
 )
 from sprawl.base.objects.uploading import send_parts, take
 from sprawl.base.runtime import Buffer, Runtime
-from sprawl.base.runtime.pauses import pause_after
-from sprawl.base.runtime.tasks import side_by_side
+from sprawl.base.runtime.pauses import backoff_delay
+from sprawl.base.runtime.tasks import for_each_concurrently
 
 log = logging.getLogger("sprawl.objects.store")
 R = TypeVar("R")
@@ -280,7 +280,7 @@ class ObjectStore:
                     f"deleting {len(some)} objects", partial(self._backend.delete_many, some), price=PriceClass.FREE
                 )
             except Unsupported:  # each deletion has its own retries, and other work keeps half of the requests
-                await side_by_side(some, self.delete, (self.policy.requests_at_once + 1) // 2)
+                await for_each_concurrently(some, self.delete, (self.policy.requests_at_once + 1) // 2)
 
     async def old_versions(self, prefix: str, after: str | None = None) -> VersionPage:
         check_prefix(prefix)
@@ -376,7 +376,7 @@ class ObjectStore:
                     raise
                 return done
             tries += 1
-            pause = self._runtime.rng.random() * pause_after(tries, policy.min_pause, policy.max_pause)
+            pause = self._runtime.rng.random() * backoff_delay(tries, policy.min_pause, policy.max_pause)
             if clock.monotonic() + pause >= end:
                 if isinstance(error, Corrupt):
                     raise error

@@ -7,7 +7,7 @@ from contextlib import suppress
 from random import Random
 
 
-def pause_after(failures: int, minimum: float, maximum: float, rng: Random | None = None) -> float:
+def backoff_delay(failures: int, minimum: float, maximum: float, rng: Random | None = None) -> float:
     """Returns the backoff delay, which starts at `minimum` and doubles with each failure, up to `maximum`.
 
     `rng` shortens it by a random amount of up to 50%, so that brokers do not retry together. Any unit of time works.
@@ -38,4 +38,4 @@ class Backoff:
         if uptime >= self._healthy_uptime:
             self._restarts = 0
         self._restarts += 1
-        return pause_after(self._restarts - 1, self._min_delay, self._max_delay)
+        return backoff_delay(self._restarts - 1, self._min_delay, self._max_delay)

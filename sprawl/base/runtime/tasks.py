@@ -44,15 +44,15 @@ async def cancel_all(tasks: Iterable[asyncio.Future[Any] | None]) -> None:
         await asyncio.gather(*started, return_exceptions=True)
 
 
-async def side_by_side(items: Iterable[T], work: Callable[[T], Awaitable[None]], at_once: int) -> None:
-    """Runs `work` for each item, with a concurrency of `at_once`. The first error cancels the rest, and is raised."""
+async def for_each_concurrently(items: Iterable[T], work: Callable[[T], Awaitable[None]], max_concurrency: int) -> None:
+    """Runs `work` for each item, `max_concurrency` at a time. The first error cancels the rest, and is raised."""
     remaining = iter(items)
 
     async def take_items() -> None:
         async for item in cooperatively(remaining, 8):
             await work(item)
 
-    workers = [asyncio.create_task(take_items()) for _ in range(at_once)]
+    workers = [asyncio.create_task(take_items()) for _ in range(max_concurrency)]
     try:
         await asyncio.gather(*workers)
     finally:

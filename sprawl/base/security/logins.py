@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final, Protocol
 
-from sprawl.base.runtime.pauses import pause_after
+from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.base.security.access import Principal
 from sprawl.base.security.peers import PeerSession
 from sprawl_protocol.api import ApiKey
@@ -93,7 +93,7 @@ class LoginDelays:
         self._failures[address] = times + 1, now
         if len(self._failures) > _MAX_ADDRESSES:
             self._failures.popitem(last=False)
-        return pause_after(max(times + 1 - FREE_FAILURES, 0), self._first, max(self._first, LONGEST_DELAY))
+        return backoff_delay(max(times + 1 - FREE_FAILURES, 0), self._first, max(self._first, LONGEST_DELAY))
 
 
 class LoginPhase(Enum):

@@ -31,14 +31,18 @@ if TYPE_CHECKING:
 log = logging.getLogger("sprawl.wire.admission")
 
 _MAX_WAITING: Final = 50
-"""Connections that may wait, or that may still prove to be nodes. More are closed at once."""
+"""Limit on connections that are queued, or may still authenticate as brokers. Further ones are closed immediately."""
 
-_WITHOUT_LOGIN: Final = 1000
-"""Connections that may be without a login at the same time. They take about 5 MB. Honest clients log in within
-milliseconds, so the oldest connections are the slow ones."""
-_MAKING_ROOM: Final = 20
-"""Connections that are closed together, because it takes 0.1 ms to find out which clients have logged in. To close one
-takes 0.05 ms."""
+_MAX_UNAUTHENTICATED: Final = 1000
+"""Limit on unauthenticated connections, which then take about 5 MB.
+
+Legitimate clients authenticate within milliseconds, so the oldest connections are the slow ones.
+"""
+_EVICTION_BATCH: Final = 20
+"""Number of unauthenticated connections that are closed together.
+
+Finding them takes 0.1 ms, whereas closing one takes 0.05 ms.
+"""
 
 
 class AdmissionRules(Protocol):
@@ -65,7 +69,7 @@ class AdmissionRules(Protocol):
     def excess_of_address(self, address: str) -> float: ...
 
     def excess_of_listener(self, listener: str) -> float:
-        """Also counts the connection against the broker-wide rate."""
+        """Returns the delay that the listener's and the broker's rate limits require."""
 
 
 class Unlimited:
@@ -87,131 +91,144 @@ class Unlimited:
 
 
 class Admission:
+    """Enforces a broker's connection limits."""
+
     def __init__(self, rules: Callable[[], AdmissionRules] = Unlimited) -> None:
         self._rules = rules
         self._by_address: Counter[str] = Counter()
-        """Connections that are served or wait, by address."""
-        self._taken = 0
-        """Connections that are served, those of nodes included."""
+        """Number of admitted and queued connections, by client address."""
+        self._admitted = 0
+        """Number of admitted connections, including those of other brokers."""
         self._by_listener: Counter[str] = Counter()
-        """The same by listener."""
-        self._outside: dict[Connection, bool] = {}
-        """Connections that wait (True) or are refused, oldest first."""
-        self._without_login: dict[Connection, None] = {}
-        """Oldest first. Those that have logged in since leave when there are too many."""
-        self._slowed: dict[Connection, asyncio.TimerHandle] = {}
-        """Connections that came too fast, and the end of their time."""
-        self._pace: object = None
-        """The limits by which that time was found."""
+        """Number of admitted connections, by listener."""
+        self._unadmitted: dict[Connection, bool] = {}
+        """Connections that are queued (True) or rejected (False), oldest first."""
+        self._unauthenticated: dict[Connection, None] = {}
+        """Unauthenticated connections, oldest first. Stale entries are removed only when the limit is reached."""
+        self._throttled: dict[Connection, asyncio.TimerHandle] = {}
+        """Connections that exceeded a rate limit, each with the timer that ends its delay."""
+        self._rate_limits: object = None
+        """The rate limits from which the current delays were computed."""
         self._log_limiter = LogLimiter()
-        self._full = ""
+        self._full_reason = ""
 
     @property
     def waiting(self) -> int:
         """The number of clients waiting for another one to disconnect."""
-        return sum(self._outside.values())
+        return sum(self._unadmitted.values())
 
     @property
     def full(self) -> str:
         """Returns the reason why clients are waiting for a slot, or an empty string if none are."""
-        return self._full if self.waiting else ""
+        return self._full_reason if self.waiting else ""
 
     def enter(self, connection: Connection) -> bool:
         """Counts a new connection. Returns False if it must be closed immediately."""
-        rules, address = self._rules(), connection.client_host
+        rules = self._rules()
+        address = connection.client_host
         maximum = rules.of_address(address)
         if self._by_address[address] >= maximum:
             connection.refused = (
                 f"is rejected: the limit is {maximum:.0f} connections per host (max.connections.per.ip)"
             )
-        elif not self._has_place(connection, rules):
+        elif not self._has_slot(connection, rules):
             connection.queued = True
             self._mark_full(connection, rules)
+
         if connection.refused or connection.queued:
-            if sum(not each.is_node for each in self._outside) >= _MAX_WAITING:
+            if sum(not other.is_node for other in self._unadmitted) >= _MAX_WAITING:
                 return False
-            self._outside[connection] = connection.queued
+            self._unadmitted[connection] = connection.queued
         else:
-            self._take(connection)
+            self._take_slot(connection)
+
         if not connection.refused:
             self._by_address[address] += 1
         if connection.awaits_login:
-            self._enter_without_login(connection)
+            self._track_unauthenticated(connection)
         if not connection.refused:
-            self._slow_down(connection, rules)
+            self._throttle(connection, rules)
         return True
 
     def leave(self, connection: Connection) -> None:
-        self._without_login.pop(connection, None)
-        if (slowed := self._slowed.pop(connection, None)) is not None:
-            slowed.cancel()
-        waited = self._outside.pop(connection, None)
+        self._unauthenticated.pop(connection, None)
+        if (timer := self._throttled.pop(connection, None)) is not None:
+            timer.cancel()
+
+        waited = self._unadmitted.pop(connection, None)
         if waited is None:
-            self._taken -= 1
+            self._admitted -= 1
             self._by_listener[connection.listener] -= 1
         if waited is not False:
             self._by_address[connection.client_host] -= 1
             if not self._by_address[connection.client_host]:
                 del self._by_address[connection.client_host]
-        self.let_in()
 
-    def let_in(self) -> None:
+        self.admit_waiting()
+
+    def admit_waiting(self) -> None:
         """Admits waiting connections, oldest first, up to the current limits."""
-        if self._slowed and self._rules().pace != self._pace:
-            for connection in list(self._slowed):  # the next ones are measured by the new limits
-                self._slowed.pop(connection).cancel()
-                _admit(connection)
-        for connection, waits in list(self._outside.items()):
-            if waits and connection in self._outside and self._has_place(connection, self._rules()):
-                del self._outside[connection]
-                self._take(connection)
+        if self._throttled and self._rules().pace != self._rate_limits:
+            for connection in list(self._throttled):  # the next ones are measured by the new limits
+                self._throttled.pop(connection).cancel()
                 _admit(connection)
 
-    def _has_place(self, connection: Connection, rules: AdmissionRules) -> bool:
+        for connection, waits in list(self._unadmitted.items()):
+            if waits and connection in self._unadmitted and self._has_slot(connection, self._rules()):
+                del self._unadmitted[connection]
+                self._take_slot(connection)
+                _admit(connection)
+
+    def _has_slot(self, connection: Connection, rules: AdmissionRules) -> bool:
         listener = connection.listener
-        return self._taken < rules.total and self._by_listener[listener] < rules.of_listener(listener)
+        return self._admitted < rules.total and self._by_listener[listener] < rules.of_listener(listener)
 
     def _mark_full(self, connection: Connection, rules: AdmissionRules) -> None:
-        if self._taken >= rules.total:
-            limit = f"{self._taken} connections are open, which is the broker's limit: {rules.total_source}"
+        if self._admitted >= rules.total:
+            limit = f"{self._admitted} connections are open, which is the broker's limit: {rules.total_source}"
         else:
-            maximum, name = rules.of_listener(connection.listener), connection.listener
+            maximum = rules.of_listener(connection.listener)
+            name = connection.listener
             limit = f"listener {name} has {maximum:.0f} connections: listener.name.{name.lower()}.max.connections"
-        self._full = f"new clients must wait until others disconnect, because {limit}"
-        if self._log_limiter.due(connection.listener, asyncio.get_running_loop().time()):
-            log.warning("%s; raise it, or close connections", self._full)
 
-    def _take(self, connection: Connection) -> None:
-        self._taken += 1
+        self._full_reason = f"new clients must wait until others disconnect, because {limit}"
+        if self._log_limiter.due(connection.listener, asyncio.get_running_loop().time()):
+            log.warning("%s; raise it, or close connections", self._full_reason)
+
+    def _take_slot(self, connection: Connection) -> None:
+        self._admitted += 1
         self._by_listener[connection.listener] += 1
 
-    def _enter_without_login(self, connection: Connection) -> None:
-        if len(self._without_login) >= _WITHOUT_LOGIN:
-            self._without_login = {each: None for each in self._without_login if each.awaits_login}
-        if len(self._without_login) >= _WITHOUT_LOGIN:
-            for oldest in list(islice(self._without_login, _MAKING_ROOM)):
-                del self._without_login[oldest]
-                oldest.hang_up(f"is the oldest of more than {_WITHOUT_LOGIN} unauthenticated connections")
-        self._without_login[connection] = None
+    def _track_unauthenticated(self, connection: Connection) -> None:
+        if len(self._unauthenticated) >= _MAX_UNAUTHENTICATED:
+            self._unauthenticated = {other: None for other in self._unauthenticated if other.awaits_login}
+        if len(self._unauthenticated) >= _MAX_UNAUTHENTICATED:
+            for oldest in list(islice(self._unauthenticated, _EVICTION_BATCH)):
+                del self._unauthenticated[oldest]
+                oldest.hang_up(f"is the oldest of more than {_MAX_UNAUTHENTICATED} unauthenticated connections")
+        self._unauthenticated[connection] = None
 
-    def _slow_down(self, connection: Connection, rules: AdmissionRules) -> None:
+    def _throttle(self, connection: Connection, rules: AdmissionRules) -> None:
         """Applies the rate limit, except to a connection that is already waiting for a slot."""
         if excess := rules.excess_of_address(connection.client_host):
-            end = _end
+            end = _close_unless_broker
         elif (excess := rules.excess_of_listener(connection.listener)) and not connection.queued:
             end = _admit
         else:
             return
-        connection.queued = True
-        self._pace = rules.pace
-        self._slowed[connection] = asyncio.get_running_loop().call_later(excess, self._continue, connection, end)
 
-    def _continue(self, connection: Connection, end: Callable[[Connection], None]) -> None:
-        del self._slowed[connection]
+        connection.queued = True
+        self._rate_limits = rules.pace
+        self._throttled[connection] = asyncio.get_running_loop().call_later(
+            excess, self._end_throttling, connection, end
+        )
+
+    def _end_throttling(self, connection: Connection, end: Callable[[Connection], None]) -> None:
+        del self._throttled[connection]
         end(connection)
 
 
-def _end(connection: Connection) -> None:
+def _close_unless_broker(connection: Connection) -> None:
     if connection.is_node:
         _admit(connection)
     else:

@@ -25,22 +25,22 @@ from sprawl.base.wire.peers import CONNECT_SECONDS
 log = logging.getLogger("sprawl.wire.certificates")
 
 POLL_SECONDS: Final = 10.0
-_POLLS: Final = 10
-"""Looks for changed settings between two looks at the files."""
+_SETTINGS_POLLS: Final = 10
+"""Number of checks for changed settings between two checks of the files."""
 
 
 class Certificates:
     def __init__(self, config: BrokerConfig, runtime: Runtime) -> None:
         self._config = config
         self.present: Callable[[], BrokerConfig] = lambda: config
-        """Returns the settings with later changes."""
+        """Returns the current settings, including dynamic changes."""
         self.peers: Callable[[], Mapping[int, tuple[str, int]]] = dict
         """Returns the addresses of the other active nodes."""
         self._runtime = runtime
         self._started_at = self._now()
         self._listeners: list[ListenerTls] = []
         self.refused: dict[str, str] = {}
-        """Reasons why listeners keep their certificate, though its file has another one."""
+        """The reason why a new certificate was rejected, by listener."""
         self._log_limiter = LogLimiter()
 
     def of_listener(self, name: str, client_auth: str) -> ListenerTls:
@@ -51,16 +51,16 @@ class Certificates:
                 again = f" ({times} times recently)" if times > 1 else ""
                 log.warning("listener %s: a TLS handshake failed%s: %s", name, again, reason)
 
-        found = ListenerTls(name, self._config.for_listener(name), client_auth, self._runtime.files, failed)
-        self._listeners.append(found)
-        return found
+        tls = ListenerTls(name, self._config.for_listener(name), client_auth, self._runtime.files, failed)
+        self._listeners.append(tls)
+        return tls
 
     async def run(self) -> None:
         """Polls for new certificates until the broker stops."""
         while True:
             seen = self.present()
-            for _ in range(_POLLS):
-                await sleep(POLL_SECONDS / _POLLS)
+            for _ in range(_SETTINGS_POLLS):
+                await sleep(POLL_SECONDS / _SETTINGS_POLLS)
                 if self.present() is not seen:
                     break
             await self.renew()
@@ -72,14 +72,14 @@ class Certificates:
                 listener.configure(self.present().for_listener(listener.name))
                 stores = await self._runtime.in_thread(listener.read)
                 if stores != listener.stores:
-                    await self._approach(listener, stores)
+                    await self._rotate_stores(listener, stores)
                 self.refused.pop(listener.name, None)
             except ConfigError as problem:
                 self.refused[listener.name] = str(problem)
                 if self._log_limiter.due((listener.name, str(problem)), self._runtime.clock.monotonic()):
                     log.error("new certificate rejected, still using the current one: %s", problem)
 
-    async def _approach(self, listener: ListenerTls, wanted: TlsStores) -> None:
+    async def _rotate_stores(self, listener: ListenerTls, wanted: TlsStores) -> None:
         """Applies as much of the new stores as the peers accept. Raises `ConfigError` unless that is everything.
 
         Brokers that all get a new CA simultaneously therefore first trust both CAs, then present the new certificate,
@@ -88,6 +88,7 @@ class Certificates:
         nodes = await self._try_stores(listener, wanted)
         if not nodes:
             return
+
         both = tuple(dict.fromkeys((*listener.stores.trusted, *wanted.trusted)))
         for step in (TlsStores(wanted.key_store, both), TlsStores(listener.stores.key_store, both)):
             if step == listener.stores or not await self._try_stores(listener, step):
@@ -109,6 +110,7 @@ class Certificates:
             for node, address in peers.items()
             if not await self._connects(stores, address) and await self._connects(listener.stores, address)
         ]
+
         if not cut_off:
             listener.use(stores, context)
             end = end_of(listener.first_to_expire(self._started_at))

@@ -31,10 +31,10 @@ from sprawl_protocol.primitives import Buffer
 R = TypeVar("R", bound=Response)
 
 MAX_IN_FLIGHT: Final = 100
-"""Requests sent and not yet answered; more wait their turn."""
+"""Limit on requests without a response. Further requests are queued."""
 MAX_FRAME: Final = 256 * 1024 * 1024
 WRITE_HIGH_WATER: Final = 1024 * 1024
-_SENT_AGAIN: Final = (FetchRequest, BrokerHeartbeatRequest)
+_REPEATED_REQUESTS: Final = (FetchRequest, BrokerHeartbeatRequest)
 
 
 class ClientError(UnansweredError):
@@ -78,10 +78,12 @@ class VersionRange:
 class _PendingRequest:
     """An in-flight request."""
 
-    __slots__ = ("answer", "asked", "correlation_id", "due")
+    __slots__ = ("answer", "asked", "correlation_id", "deadline")
 
-    def __init__(self, correlation_id: int, asked: AskedVersion, due: float, answer: asyncio.Future[Buffer]) -> None:
-        self.due = due
+    def __init__(
+        self, correlation_id: int, asked: AskedVersion, deadline: float, answer: asyncio.Future[Buffer]
+    ) -> None:
+        self.deadline = deadline
         self.correlation_id = correlation_id
         self.asked = asked
         self.answer = answer
@@ -97,27 +99,28 @@ class _InFlight:
 
     def __init__(self, maximum: int) -> None:
         self.free = maximum
-        """Number of requests that may be sent now. Take one off for each, and `end` it."""
+        """Number of free slots. A caller decrements it for each request, and calls `end` afterwards."""
         self._waiting: deque[asyncio.Future[None]] = deque()
 
     async def begin(self) -> None:
         if self.free:
             self.free -= 1
             return
-        turn = asyncio.get_running_loop().create_future()
-        self._waiting.append(turn)
+
+        waiter = asyncio.get_running_loop().create_future()
+        self._waiting.append(waiter)
         try:
-            await turn
+            await waiter
         except asyncio.CancelledError:
-            if not turn.cancelled():
+            if not waiter.cancelled():
                 self.end()
             raise
 
     def end(self) -> None:
         while self._waiting:
-            turn = self._waiting.popleft()
-            if not turn.done():
-                turn.set_result(None)
+            waiter = self._waiting.popleft()
+            if not waiter.done():
+                waiter.set_result(None)
                 return
         self.free += 1
 
@@ -139,19 +142,19 @@ class KafkaClient:
         self._timeout = timeout
         self._tls = tls
         self._in_flight = _InFlight(max_in_flight)
-        self._turn = asyncio.Lock()  # requests leave in the order they were made, also when writing has to wait
+        self._write_lock = asyncio.Lock()  # requests leave in the order they were made, also when writing has to wait
         self._queued = 0
         """Number of requests that wait to be sent."""
         self._protocol: _ClientProtocol | None = None
         self.address = ("", 0)
         self._peer = ""
         self._next_id = 0
-        self._chosen: dict[type[Request], int] = {}
-        """Newest common version of the requests that were sent."""
+        self._negotiated: dict[type[Request], int] = {}
+        """Cache of the highest common version of each request type."""
         self._latest: tuple[Request, int] | None = None
-        """The latest request and its version, if it is of a kind that is sent again and again."""
+        """The latest request and its version, if its type is often sent repeatedly."""
         self._latest_frame = b""
-        """Its frame, if it was sent twice."""
+        """The cached frame of `_latest`, once it has been prepared or sent twice."""
         self.versions: Mapping[int, VersionRange] = {}
         """Versions that the broker serves, by API key."""
 
@@ -176,11 +179,12 @@ class KafkaClient:
             kind = NotListeningError if isinstance(problem, ConnectionRefusedError) else NotConnectedError
             reason = problem.strerror or str(problem) or "closed immediately; it may not support TLS"
             raise kind(f"{self._peer}: {reason}") from None
+
         try:
             if authenticate is not None:
                 await authenticate()
-            self.versions = await self._ask_versions()
-            self._chosen.clear()
+            self.versions = await self._request_versions()
+            self._negotiated.clear()
         except BaseException:
             self.abort()
             await self.close()
@@ -232,24 +236,27 @@ class KafkaClient:
             for key, own in self.versions.items()
             if key in highest
         }
-        self._chosen.clear()
+        self._negotiated.clear()
 
     def version_for(self, request: type[Request]) -> int:
         """Returns the highest version that both sides support. Raises `UnsupportedError`."""
-        known = self._chosen.get(request)
+        known = self._negotiated.get(request)
         if known is not None:
             return known
+
         name = request.__name__.removesuffix("Request")
         offered = self.versions.get(int(request.API_KEY))
         if offered is None:
             raise UnsupportedError(f"{self._peer} does not support {name}")
+
         version = min(request.MAX_VERSION, offered.highest)
         if version < max(request.MIN_VERSION, offered.lowest):
             raise UnsupportedError(
                 f"{name}: {self._peer} supports versions {offered.lowest} to {offered.highest}, but this client "
                 f"supports {request.MIN_VERSION} to {request.MAX_VERSION}"
             )
-        self._chosen[request] = version
+
+        self._negotiated[request] = version
         return version
 
     async def request(
@@ -274,7 +281,7 @@ class KafkaClient:
     async def send(self, message: Request, version: int | None = None) -> None:
         """Sends a request that has no response, that is, Produce with acks=0. Raises `ClientError`."""
         chosen = self.version_for(type(message)) if version is None else version
-        async with self._turn:
+        async with self._write_lock:
             protocol = await self._writable()
             protocol.write(frame_request(self._correlation_id(), self._client_id, message, chosen))
 
@@ -311,21 +318,24 @@ class KafkaClient:
 
     async def request_bytes(self, message: Request, version: int, timeout: float | None) -> Buffer:
         """Sends a request and returns the response undecoded. Raises `ClientError`."""
-        loop, seconds = asyncio.get_running_loop(), self._timeout if timeout is None else timeout
-        due, protocol = loop.time() + seconds, self._protocol
+        loop = asyncio.get_running_loop()
+        seconds = self._timeout if timeout is None else timeout
+        deadline = loop.time() + seconds
+        protocol = self._protocol
         if protocol is None or not protocol.writable or self._queued or not self._in_flight.free:
             try:
-                async with asyncio.timeout_at(due):
-                    protocol = await self._may_ask()
+                async with asyncio.timeout_at(deadline):
+                    protocol = await self._acquire_slot()
             except TimeoutError:
                 name = type(message).__name__
                 raise NotConnectedError(f"{self._peer}: {name} could not be sent within {seconds:g} s") from None
         else:
             self._in_flight.free -= 1
+
         try:
             asked = asked_version(type(message), version)
-            pending = _PendingRequest(self._correlation_id(), asked, due, loop.create_future())
-            protocol.ask(pending, self._framed(pending.correlation_id, message, version))
+            pending = _PendingRequest(self._correlation_id(), asked, deadline, loop.create_future())
+            protocol.ask(pending, self._encode(pending.correlation_id, message, version))
             return await pending.answer
         except TimeoutError:
             name = type(message).__name__
@@ -333,25 +343,26 @@ class KafkaClient:
         finally:
             self._in_flight.end()
 
-    def _framed(self, correlation_id: int, message: Request, version: int) -> list[Buffer]:
+    def _encode(self, correlation_id: int, message: Request, version: int) -> list[Buffer]:
         """Encodes a request. If it is the same object as the previous one, only the correlation ID is replaced."""
         latest = self._latest
         if latest is None or latest[0] is not message or latest[1] != version:
-            self._latest = (message, version) if message.__class__ in _SENT_AGAIN else None
+            self._latest = (message, version) if message.__class__ in _REPEATED_REQUESTS else None
             self._latest_frame = b""
             return frame_request(correlation_id, self._client_id, message, version)
+
         if not self._latest_frame:
             self._latest_frame = b"".join(frame_request(correlation_id, self._client_id, message, version))
         frame = self._latest_frame
         return [frame[:8] + correlation_id.to_bytes(4, "big") + frame[12:]]
 
-    async def _may_ask(self) -> _ClientProtocol:
+    async def _acquire_slot(self) -> _ClientProtocol:
         """Waits for an in-flight slot and takes it. Raises `NotConnectedError`."""
         self._queued += 1
         try:
             await self._in_flight.begin()
             try:
-                async with self._turn:
+                async with self._write_lock:
                     return await self._writable()
             except BaseException:
                 self._in_flight.end()
@@ -368,13 +379,14 @@ class KafkaClient:
             raise NotConnectedError(f"{self._peer}: the connection was closed")
         return protocol
 
-    async def _ask_versions(self) -> Mapping[int, VersionRange]:
+    async def _request_versions(self) -> Mapping[int, VersionRange]:
         request = ApiVersionsRequest(client_software_name="sprawl", client_software_version=__version__)
         version = 3
         body = await self.request_bytes(request, version, None)
         if len(body) >= 2 and int.from_bytes(body[:2], "big") == ErrorCode.UNSUPPORTED_VERSION:
             version = 0  # the answer of a broker without the newer versions
             body = await self.request_bytes(request, version, None)
+
         try:
             error_code, versions = _offered_versions(bytes(body), version)
         except ProtocolError as problem:
@@ -399,8 +411,8 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         self._may_write.set()
         self.closed = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
-        self._timer_due = inf
-        """No request is due earlier. One timer serves all, because a follower asks for each batch."""
+        self._timer_deadline = inf
+        """A lower bound on all request deadlines. They share one timer, because a follower fetches for each batch."""
         self.answered = False
         self.received_bytes = 0
         self.receive: Callable[[Buffer], None] | None = None
@@ -427,7 +439,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         try:
             for frame in self.reader.advance(nbytes):
                 if self.receive is None:
-                    self._take(frame)
+                    self._handle_response(frame)
                 else:
                     self.receive(frame)
         except ProtocolError as problem:
@@ -445,9 +457,10 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         return None if tls is None else tls.getpeercert(binary_form=True)
 
     async def start_tls(self, context: ssl.SSLContext) -> None:
-        """Raises `OSError`."""
+        """Upgrades the transport to TLS. Raises `OSError`."""
         if self._transport is None:
             raise ConnectionResetError("the connection is closed")
+
         try:
             encrypted = await asyncio.get_running_loop().start_tls(self._transport, self, context)
             if encrypted is None:
@@ -480,26 +493,26 @@ class _ClientProtocol(asyncio.BufferedProtocol):
 
     def ask(self, pending: _PendingRequest, buffers: list[Buffer]) -> None:
         self._pending.append(pending)
-        if pending.due < self._timer_due:
-            self._set_timer(pending.due)
+        if pending.deadline < self._timer_deadline:
+            self._set_timer(pending.deadline)
         self.write(buffers)
 
-    def _set_timer(self, due: float) -> None:
+    def _set_timer(self, deadline: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._timer_due = due
-        self._timer = None if due == inf else asyncio.get_running_loop().call_at(due, self._end_if_late)
+        self._timer_deadline = deadline
+        self._timer = None if deadline == inf else asyncio.get_running_loop().call_at(deadline, self._abort_if_overdue)
 
-    def _end_if_late(self) -> None:
+    def _abort_if_overdue(self) -> None:
         """Closes the connection if a response is overdue, even if its caller has left, because it blocks later ones."""
-        late = [pending for pending in self._pending if pending.due <= self._timer_due]
+        late = [pending for pending in self._pending if pending.deadline <= self._timer_deadline]
         for pending in late:
             if not pending.answer.done():
                 pending.answer.set_exception(TimeoutError())
         if late:
             self.abort()
         else:
-            self._set_timer(min([pending.due for pending in self._pending], default=inf))
+            self._set_timer(min([pending.deadline for pending in self._pending], default=inf))
 
     def close(self) -> None:
         if self._transport is not None:
@@ -516,13 +529,14 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         if self._transport is not None:
             reset_on_close(self._transport)
 
-    def _take(self, frame: Buffer) -> None:
+    def _handle_response(self, frame: Buffer) -> None:
         if not self._pending:
             raise ProtocolError("an unexpected response")
         pending = self._pending[0]
         correlation_id = correlation_id_of(frame)
         if correlation_id != pending.correlation_id:
             raise ProtocolError(f"got correlation ID {correlation_id}, but expected {pending.correlation_id}")
+
         body = frame[pending.asked.body_start(frame) :]
         self._pending.popleft()
         self.answered = True
@@ -543,4 +557,4 @@ def _offered_versions(body: bytes, version: int) -> tuple[int, Mapping[int, Vers
     Every connection starts with this response, and it is the same for all brokers of a cluster.
     """
     answer = ApiVersionsResponse.parse(body, version)
-    return answer.error_code, {one.api_key: VersionRange(one.min_version, one.max_version) for one in answer.api_keys}
+    return answer.error_code, {api.api_key: VersionRange(api.min_version, api.max_version) for api in answer.api_keys}

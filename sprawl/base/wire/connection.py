@@ -36,19 +36,19 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("sprawl.wire.connection")
 
-_PROOF: Final = frozenset({ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE})
-_PROOF_SECONDS: Final = 5.0
+_SASL_APIS: Final = frozenset({ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE})
+_PEER_LOGIN_SECONDS: Final = 5.0
 _REVOKED_SECONDS: Final = 1.0
-"""Time for the answers under way, one of which may be for the request that has revoked the session."""
+"""Grace period for in-flight requests, one of which may be the request that revoked the session."""
 _LAST_RESPONSE_SECONDS: Final = 0.1
-_RECEIPT: Final = bytes([0, 0, 0, 4, 0, 0, 0, 0])
-"""An answer to no request. It tells the other end of a relay that its bytes arrive."""
-_RECEIPT_SECONDS: Final = 0.75
-_LARGEST_RELAYED: Final = 2**31 - 1
-"""The other node limits the requests of its clients, and then adds their names."""
+_RELAY_RECEIPT: Final = bytes([0, 0, 0, 4, 0, 0, 0, 0])
+"""An unsolicited response, which confirms to the other end of a relay that its bytes are arriving."""
+_RELAY_RECEIPT_SECONDS: Final = 0.75
+_MAX_RELAYED_FRAME: Final = 2**31 - 1
+"""Frame size limit on a relay. The other broker limits its clients' requests, and then adds their identities."""
 _MAX_REPORTED_CLIENT_ID: Final = 200
 _MAX_BEFORE_LOGIN: Final = 4
-"""Requests that may arrive together before login. Clients send one, and wait for its answer."""
+"""Limit on pipelined requests before authentication. Clients normally send one at a time."""
 
 
 class Connection(asyncio.BufferedProtocol):
@@ -56,10 +56,9 @@ class Connection(asyncio.BufferedProtocol):
     __slots__ = (
         "__weakref__",
         "_arriving",
+        "_at_eof",
         "_dispatcher",
         "_draining",
-        "_ended",
-        "_gate",
         "_held",
         "_idle_close",
         "_last_activity",
@@ -70,10 +69,11 @@ class Connection(asyncio.BufferedProtocol):
         "_muted",
         "_muted_until",
         "_now",
-        "_offered",
         "_on_lost",
         "_on_made",
+        "_pending_login",
         "_pipeline",
+        "_read_buffer_size",
         "_reader",
         "_receiving",
         "_sends_files",
@@ -110,7 +110,10 @@ class Connection(asyncio.BufferedProtocol):
         with_files: Callable[[asyncio.Transport, asyncio.BaseProtocol], FileTransport | None] = lambda *_: None,
         turns: ProduceTurns | None = None,
     ) -> None:
-        """See `Network` for `with_files`. All connections of a broker share `turns`."""
+        """Creates the protocol for an accepted socket.
+
+        See `Network` for `with_files`. All connections of a broker share `turns`.
+        """
         self.id = connection_id
         self.client_host = "unknown"
         self.client_port = 0
@@ -123,15 +126,18 @@ class Connection(asyncio.BufferedProtocol):
         self._on_made = on_made
         self._on_lost = on_lost
         self._log_limiter = log_limiter or LogLimiter()
+
         self.context = dispatcher.context(client_host="unknown", listener=listener, connection_id=connection_id)
-        self._gate: ConnectionLogin | None = None
-        """Decides about requests while the client is not logged in; None afterwards, so that it costs nothing."""
+        self._pending_login: ConnectionLogin | None = None
+        """The login state that filters requests until the client has authenticated. Afterwards it is None."""
         if limits.before_login is not None:
-            self._gate = self.context.login = ConnectionLogin(self._logged_in, now() + limits.login_seconds)
+            self._pending_login = self.context.login = ConnectionLogin(self._logged_in, now() + limits.login_seconds)
+
         self._arriving = ArrivingRequest(memory, self.context)
         self._reader = FrameReader(self._limits.max_frame, scratch, self._arriving.grow, memory.allocate)
-        self._offered = 0
-        """Size of the buffer for the present read."""
+        self._read_buffer_size = 0
+        """Size of the buffer for the current read."""
+
         self._transport: asyncio.Transport | None = None
         self._with_files = with_files
         self._sends_files = False
@@ -141,15 +147,16 @@ class Connection(asyncio.BufferedProtocol):
         self._writing_paused = False
         self._unread = UnreadAnswers(answers)
         self._receiving = Progress()
+
         self._draining = False
         self.refused = ""
-        """Reason why only another node may use the connection; empty if a client may."""
+        """The reason why clients are rejected on this connection, or empty. Brokers may still use it."""
         self.certificate: Validity | None = None
-        """Validity of the client's certificate, if it has shown one."""
+        """Validity period of the client's certificate, if it presented one."""
         self.queued = False
-        """True while a client gets no answers (`admission.py`)."""
-        self._ended = False
-        """The client sends no more."""
+        """True while a connection limit delays the client's requests (`admission.py`)."""
+        self._at_eof = False
+        """True once the client has closed its side of the connection."""
         self._held = False
         self._starting_tls: asyncio.Task[None] | None = None
         self._idle_close: asyncio.Task[None] | None = None
@@ -165,7 +172,7 @@ class Connection(asyncio.BufferedProtocol):
     @property
     def awaits_login(self) -> bool:
         """True if the listener requires authentication, and the client has not yet completed it."""
-        return self._gate is not None and self._gate.client is None
+        return self._pending_login is not None and self._pending_login.client is None
 
     @property
     def client_id(self) -> str:
@@ -173,7 +180,7 @@ class Connection(asyncio.BufferedProtocol):
         return "" if self.context.latest is None else self.context.latest.client_id
 
     @property
-    def has_asked(self) -> bool:
+    def has_sent_request(self) -> bool:
         return self.context.latest is not None
 
     @property
@@ -189,7 +196,7 @@ class Connection(asyncio.BufferedProtocol):
         self.context.principal = principal
         self.context.certificate_hash = certificate_hash
 
-    def _take_files(self) -> bool:
+    def _enable_file_regions(self) -> bool:
         """Allows later responses to contain file regions, if the connection can send them.
 
         Few connections need this, so the transport for it is created on demand.
@@ -198,11 +205,13 @@ class Connection(asyncio.BufferedProtocol):
             return self._sends_files
         if self.context.certificate_hash:
             return True  # `TlsChannel` reads them piece by piece
+
         has_envelopes = self.is_node and self.context.relayed is None
         transport = None if has_envelopes else self._with_files(self._transport, self)
         if transport is None:
             self.context.takes_files = None
             return False
+
         self._transport = cast("asyncio.Transport", transport)
         self.context.when_closed(transport.lost)
         self._sends_files = True
@@ -221,70 +230,75 @@ class Connection(asyncio.BufferedProtocol):
         loop = asyncio.get_running_loop()
         if self._transport is None:
             return
-        if self._pipeline.under_way:
+        if self._pipeline.in_flight:
             loop.call_soon(self._begin_tls, context)
             return
-        from sprawl.base.wire.tls_channel import TlsChannel  # needs cryptography, which takes its time to import
+        from sprawl.base.wire.tls_channel import TlsChannel  # imports cryptography, which is slow
 
         channel = TlsChannel(self, below=self._transport)
         self._transport = cast("asyncio.Transport", channel)
-        self._held = self.reading_paused = False
+        self._held = False
+        self.reading_paused = False
         self.context.certificate_hash = context.certificate_hash
         self._starting_tls = loop.create_task(channel.start_tls(context), name=f"TLS with {self}")
 
-    # -- asyncio's side -------------------------------------------------------------------------------------
+    # -- asyncio callbacks ----------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport = cast(asyncio.Transport, transport)  # uvloop's is no subclass
         self._arriving.granted = self.pace_reading
         self.context.start_tls = self._start_tls
-        self.context.takes_files = self._take_files
+        self.context.takes_files = self._enable_file_regions
         self.context.close_when_idle = self.close_when_idle
+
         peer = transport.get_extra_info("peername")
-        if peer and self.client_host == "unknown":  # a PROXY header goes first
+        if peer and self.client_host == "unknown":  # a PROXY header takes precedence
             self.set_client(str(peer[0]), int(peer[1]))
-        here = transport.get_extra_info("sockname")
-        if here:
-            self.context.local_address = (str(here[0]), int(here[1]))
+        local = transport.get_extra_info("sockname")
+        if local:
+            self.context.local_address = (str(local[0]), int(local[1]))
+
         transport.set_write_buffer_limits(high=self._limits.write_high_water)
         if not self._on_made(self):
             self.abort()
 
     def get_buffer(self, sizehint: int) -> memoryview:
         buffer = self._reader.get_buffer(sizehint)
-        self._offered = len(buffer)
+        self._read_buffer_size = len(buffer)
         return buffer
 
     def buffer_updated(self, nbytes: int) -> None:
         self._last_activity = self._now()
         if self.context.relayed is not None:
-            self._reader.max_frame = _LARGEST_RELAYED
-            if self._last_activity - self._sent_at > _RECEIPT_SECONDS:
-                self.send([_RECEIPT])
-        in_pieces = self._arriving.wanted
+            self._reader.max_frame = _MAX_RELAYED_FRAME
+            if self._last_activity - self._sent_at > _RELAY_RECEIPT_SECONDS:
+                self.send([_RELAY_RECEIPT])
+
+        partial_bytes = self._arriving.wanted
         try:
             frames = self._reader.advance(nbytes)
         except ProtocolError as error:
             if not self._draining:
                 self._end_after_violation(f"sent invalid data instead of a Kafka request: {error}")
             return
+
         if not self._draining:
-            self._pipeline.receive(frames, self._last_activity, has_more=nbytes >= self._offered)
-        if in_pieces and frames:
+            self._pipeline.receive(frames, self._last_activity, has_more=nbytes >= self._read_buffer_size)
+        if partial_bytes and frames:
             self._arriving.release()
             self._receiving.end()
         if not self._draining:
-            self._pipeline.start_what_may_start()
+            self._pipeline.start_ready_requests()
 
     def eof_received(self) -> bool:
         """Processes the requests already received, as Kafka does, because a client may send a commit and disconnect.
 
         A client that only half-closed the connection still gets its responses.
         """
-        self._ended = True
-        busy = self._pipeline.has_effects_to_come
+        self._at_eof = True
+        busy = self._pipeline.has_pending_side_effects
         if self._sends_files and not busy:
-            self.close()  # once the parts of files are sent, of which the loop does not know
+            self.close()  # after sending the file regions, which the event loop does not track
             return True
         return busy and not self._draining
 
@@ -293,17 +307,21 @@ class Connection(asyncio.BufferedProtocol):
         self.context.is_closed = True
         self.context.relayed = None
         self._arriving.granted = None
-        self.context.start_tls = self.context.takes_files = None
+        self.context.start_tls = None
+        self.context.takes_files = None
         self.context.close_when_idle = None
         if self._idle_close is not None:
             self._idle_close.cancel()
             self._idle_close = None
         if self.context.login is not None:
             self.context.login.forget_connection()
+
         self._arriving.release()
         self._unread.all_read()
         self._pipeline.close()
-        callbacks, self.context.at_close = self.context.at_close, None
+
+        callbacks = self.context.at_close
+        self.context.at_close = None
         for callback in callbacks or ():
             callback()
         self._on_lost(self)
@@ -316,9 +334,9 @@ class Connection(asyncio.BufferedProtocol):
         self._writing_paused = False
         self._unread.all_read()
         self._pipeline.restart_wait(self._now())
-        self._pipeline.start_what_may_start()
+        self._pipeline.start_ready_requests()
 
-    # -- the listener's side --------------------------------------------------------------------------------
+    # -- called by the listener -----------------------------------------------------------------------------
 
     def hold(self) -> None:
         """Stops reading from the socket until `release`."""
@@ -332,10 +350,10 @@ class Connection(asyncio.BufferedProtocol):
     def admit(self) -> None:
         """Processes the waiting requests, and starts the authentication timeout."""
         self._last_activity = self._now()
-        if self.awaits_login and self._gate is not None:
-            self._gate.ends_at = self._last_activity + self._limits_after_login.login_seconds
+        if self.awaits_login and self._pending_login is not None:
+            self._pending_login.ends_at = self._last_activity + self._limits_after_login.login_seconds
         self._pipeline.restart_wait(self._last_activity)
-        self._pipeline.start_what_may_start()
+        self._pipeline.start_ready_requests()
 
     def mute(self) -> None:
         """Stops reading and processing for `mute_seconds`, because the client has exceeded a quota (KIP-219).
@@ -345,6 +363,7 @@ class Connection(asyncio.BufferedProtocol):
         loop = asyncio.get_running_loop()
         until = loop.time() + self.context.mute_seconds
         self.context.mute_seconds = 0.0
+
         if self._muted is None or until > self._muted_until:
             if self._muted is not None:
                 self._muted.cancel()
@@ -362,13 +381,13 @@ class Connection(asyncio.BufferedProtocol):
         self._muted = None
         self._last_activity = self._now()
         self._pipeline.restart_wait(self._last_activity)
-        self._pipeline.start_what_may_start()
+        self._pipeline.start_ready_requests()
 
     def drain(self) -> None:
         """Stops accepting requests, and closes once those in flight have their responses."""
         self._draining = True
         self._pipeline.drop_received()
-        if self._pipeline.under_way:
+        if self._pipeline.in_flight:
             self.pace_reading()
         else:
             self._close_drained()
@@ -388,7 +407,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def idle_seconds(self) -> float:
         """Returns the time since the last request or response, or 0 while one is in progress."""
-        is_busy = self._pipeline.under_way or self._pipeline.received or self._reader.arrived or self.reading_paused
+        is_busy = self._pipeline.in_flight or self._pipeline.received or self._reader.arrived or self.reading_paused
         return 0.0 if is_busy else self._now() - self._last_activity
 
     def close_when_idle(self) -> asyncio.Task[None]:
@@ -407,7 +426,7 @@ class Connection(asyncio.BufferedProtocol):
     def end_if_revoked(self) -> None:
         client = None if self.context.login is None else self.context.login.client
         if client is not None and not self._draining and client.is_revoked():
-            self._complain(f"is no longer authenticated as {client.principal}")
+            self._log_disconnect(f"is no longer authenticated as {client.principal}")
             self.drain()
             asyncio.get_running_loop().call_later(_REVOKED_SECONDS, self.abort)
 
@@ -424,13 +443,16 @@ class Connection(asyncio.BufferedProtocol):
 
         The listener calls it regularly.
         """
-        unread, arriving, login = self._unread, self._arriving, self.context.login
+        unread = self._unread
+        arriving = self._arriving
+        login = self.context.login
         if (
             now - self._last_activity <= self._limits.max_idle
             and not (unread.size or arriving.held or arriving.waits or self.refused)
             and (login is None or now < login.ends_at)
         ):
-            return  # as nearly all: nothing can be overdue
+            return  # the common case: no deadline can have passed
+
         transport = self._transport
         if unread.size and transport is not None and unread.record_left(transport.get_write_buffer_size(), now):
             self._last_activity = now
@@ -438,16 +460,18 @@ class Connection(asyncio.BufferedProtocol):
             self._receiving.end()
         elif arriving.held:
             self._receiving.observe(self._reader.arrived, now)
-        if self.refused and self.context.peer is None and now - self._last_activity > _PROOF_SECONDS:
+
+        if self.refused and self.context.peer is None and now - self._last_activity > _PEER_LOGIN_SECONDS:
             self.hang_up(self.refused)
             return
         if login is not None and now >= login.ends_at and not self.queued:
             if login.phase is LoginPhase.OPEN:
                 login.expire()
-                self._gate = login
-            elif not self._pipeline.under_way:
+                self._pending_login = login
+            elif not self._pipeline.in_flight:
                 self.hang_up(f"did not authenticate within {self._limits_after_login.login_seconds:g} s")
                 return
+
         timeout = self._limits.max_stall
         if self._memory.contended and now - self._receiving.since > timeout:
             self.hang_up(
@@ -458,7 +482,7 @@ class Connection(asyncio.BufferedProtocol):
             self.hang_up(f"has not read {unread.left} bytes of responses for {timeout:.0f} s, while memory is low")
         elif self._idle and now - self._last_activity > self._limits.max_idle:
             log.debug("%s: idle for more than %.0f s, closing", self, self._limits.max_idle)
-            self.abort()  # to close would wait until the client has read everything
+            self.abort()  # a regular close would wait until the client has read everything
 
     def oldest_wait(self, now: float) -> WaitingRequest | None:
         """Returns the request that has waited longest for the broker.
@@ -477,7 +501,7 @@ class Connection(asyncio.BufferedProtocol):
             return None
         if self._arriving.waits:
             return self._waiting_request(None, WaitCause.REQUEST_MEMORY, now - self._last_activity)
-        if pipeline.received and not pipeline.under_way:  # only a bug can cause this
+        if pipeline.received and not pipeline.in_flight:  # only a bug can cause this
             return self._waiting_request(None, WaitCause.OTHER, now - self._last_activity)
         return None
 
@@ -492,18 +516,18 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def _idle(self) -> bool:
-        return bool(self._unread.size) or not (self._pipeline.under_way or self._pipeline.received or self._muted)
+        return bool(self._unread.size) or not (self._pipeline.in_flight or self._pipeline.received or self._muted)
 
     def __str__(self) -> str:
         return f"client {address(self.client_host, self.client_port)}"
 
-    # -- the pipeline's side --------------------------------------------------------------------------------
+    # -- called by the pipeline -----------------------------------------------------------------------------
 
     def may_start(self, api_key: int) -> bool:
         """Returns False if the request must wait. Disconnects a client that may not use the connection."""
-        if self._writing_paused or self._muted or self._is_full(len(self._pipeline.under_way)):
+        if self._writing_paused or self._muted or self._is_full(len(self._pipeline.in_flight)):
             return False
-        if not (self.queued or self.refused) or self.context.peer is not None or api_key in _PROOF:
+        if not (self.queued or self.refused) or self.context.peer is not None or api_key in _SASL_APIS:
             return True
         if not self.queued:
             self._pipeline.drop_received()
@@ -518,21 +542,27 @@ class Connection(asyncio.BufferedProtocol):
         return requests >= self._limits.max_pipelined and self.context.relayed is None
 
     def dispatch(self, frame: Buffer) -> Pending:
-        """Raises like `Dispatcher.dispatch`. Requests before the required authentication are rejected unparsed."""
-        gate = self._gate
-        if gate is None:
+        """Dispatches a request, or rejects it unparsed if authentication must come first.
+
+        Raises like `Dispatcher.dispatch`.
+        """
+        login = self._pending_login
+        if login is None:
             return self._dispatcher.dispatch(frame, self.context)
+
         if len(self._pipeline.received) >= _MAX_BEFORE_LOGIN:
             raise Hangup("sent too many requests before it authenticated")
-        if gate.raw:
+        if login.raw:
             return dispatch_token(self._dispatcher, frame, self.context)
-        key, version = int.from_bytes(frame[:2], "big"), int.from_bytes(frame[2:4], "big")
-        if not gate.admits(key, version):
+
+        key = int.from_bytes(frame[:2], "big")
+        version = int.from_bytes(frame[2:4], "big")
+        if not login.admits(key, version):
             raise Hangup(f"sent a request before it authenticated: API key {key}")
         return self._dispatcher.dispatch(frame, self.context)
 
     def _logged_in(self) -> None:
-        self._gate = None
+        self._pending_login = None
         self._limits = self._limits_after_login
         self._reader.max_frame = self._limits.max_frame
 
@@ -542,15 +572,16 @@ class Connection(asyncio.BufferedProtocol):
             if self._writing_paused:
                 self._unread.add(buffers)
         self._last_activity = self._sent_at = self._now()
-        if (self._draining or self._ended) and not self._pipeline.under_way and not self._pipeline.received:
+        if (self._draining or self._at_eof) and not self._pipeline.in_flight and not self._pipeline.received:
             self._close_drained()
 
     def pace_reading(self) -> None:
         """Pauses or resumes reading, depending on whether there is room for more requests."""
         transport = self._transport
-        if transport is None or self._ended:
+        if transport is None or self._at_eof:
             return
-        waiting = len(self._pipeline.received) + len(self._pipeline.under_way)
+
+        waiting = len(self._pipeline.received) + len(self._pipeline.in_flight)
         wanted = (
             self._held
             or self._muted is not None
@@ -563,13 +594,14 @@ class Connection(asyncio.BufferedProtocol):
         )
         if wanted == self.reading_paused:
             return
+
         self.reading_paused = wanted
         if wanted:
             transport.pause_reading()
         else:
             transport.resume_reading()
 
-    # -- ending ---------------------------------------------------------------------------------------------
+    # -- closing --------------------------------------------------------------------------------------------
 
     def close_after_answer(self) -> None:
         """Closes after a short delay, because some clients drop a response that arrives together with the EOF."""
@@ -594,7 +626,7 @@ class Connection(asyncio.BufferedProtocol):
             log.error("%s: internal error in a relayed request, which is rejected", self, exc_info=problem)
         elif self._log_limiter.due((self.client_host, "relayed"), self._now()):
             log.warning("%s has relayed an invalid request, which is rejected: %s", self, problem)
-        return [_RECEIPT[:4] + correlation_id.to_bytes(4, "big")]
+        return [_RELAY_RECEIPT[:4] + correlation_id.to_bytes(4, "big")]
 
     def _end_after_violation(self, reason: str) -> None:
         """Closes the connection after a protocol violation.
@@ -605,17 +637,18 @@ class Connection(asyncio.BufferedProtocol):
         if self.context.login is None or not self.context.login.required:
             self.hang_up(reason)
             return
-        self._complain(reason)
+
+        self._log_disconnect(reason)
         self._draining = True
         self._pipeline.drop_received()
         self.pace_reading()
         asyncio.get_running_loop().call_later(self._limits.linger, self.abort)
 
     def hang_up(self, reason: str) -> None:
-        self._complain(reason)
+        self._log_disconnect(reason)
         self.abort()
 
-    def _complain(self, reason: str) -> None:
+    def _log_disconnect(self, reason: str) -> None:
         """Logs with a rate limit per host, because HTTP or TLS health checks arrive every few seconds."""
         times = self._log_limiter.due((self.client_host, reason.partition(":")[0]), self._now())
         again = f" ({times} times recently)" if times > 1 else ""

@@ -102,7 +102,7 @@ class RequestContext:
     """Connections only: time for which nothing is read, once the next response is sent (KIP-219)."""
     leaders_round: float = 0.0
     """Connections only: the longest round of pacing that other nodes have told since the last answer (`pacing.py`)."""
-    sent_on_at: float | None = None
+    redirect_at: float | None = None
     """Connections only: time from which an isolated node sends the client to other nodes."""
     latest: RequestContext | None = None
     """Connections only: circumstances of the latest request."""
@@ -173,21 +173,24 @@ class Later:
     It is completed with the response, or with further work that must be awaited.
     """
 
-    __slots__ = ("_callback", "_change", "_result", "settled")
+    __slots__ = ("_callback", "_result", "_transform", "settled")
 
     def __init__(self) -> None:
         self.settled = False
         self._result: Settled = None
         self._callback: Callable[[Settled], None] | None = None
-        self._change: Callable[[Settled], Settled] | None = None
+        self._transform: Callable[[Settled], Settled] | None = None
 
     def settle(self, result: Settled) -> None:
         assert not self.settled, "an answer is given once"
         self.settled = True
-        change, self._change = self._change, None
-        if change is not None:
-            result = change(result)
-        callback, self._callback = self._callback, None  # no cycle must be left for the garbage collector
+        transform = self._transform
+        self._transform = None
+        if transform is not None:
+            result = transform(result)
+
+        callback = self._callback
+        self._callback = None  # no cycle must be left for the garbage collector
         if callback is None:
             self._result = result
         else:
@@ -199,13 +202,13 @@ class Later:
         else:
             self._callback = callback
 
-    def through(self, change: Callable[[Settled], Settled]) -> Later:
-        """Applies `change` to the result before it is delivered. Returns itself."""
-        before = self._change
+    def through(self, transform: Callable[[Settled], Settled]) -> Later:
+        """Applies `transform` to the result before it is delivered. Returns itself."""
+        before = self._transform
         if self.settled:
-            self._result = change(self._result)
+            self._result = transform(self._result)
         else:
-            self._change = change if before is None else lambda result: change(before(result))
+            self._transform = transform if before is None else lambda result: transform(before(result))
         return self
 
     def cancel(self) -> None:
@@ -234,7 +237,7 @@ class Postponed(Exception):
 
 
 Interceptor = Callable[[RequestContext, Any, Handler], Outcome]
-"""Gets each request with its handler, and may answer in its place."""
+"""A function that receives each request with its handler, and may respond instead of the handler."""
 
 
 class Throttle(Protocol):
@@ -252,7 +255,8 @@ class _Intercepted(Mapping[int, Handler]):
         self._interceptor = interceptor
 
     def __getitem__(self, key: int) -> Handler:
-        handler, interceptor = self._routes[key], self._interceptor
+        handler = self._routes[key]
+        interceptor = self._interceptor
         return lambda context, request: interceptor(context, request, handler)
 
     def __iter__(self) -> Iterator[int]:
@@ -296,7 +300,9 @@ class Dispatcher:
         unauthenticated: Container[int] = (),
         controller_listeners: Container[str] = (),
     ) -> None:
-        """`routes` may be extended later. If `closed`, only brokers are served until `open`, and clients wait.
+        """Creates a dispatcher.
+
+        `routes` may be extended later. If `closed`, only brokers are served until `open`, and clients wait.
 
         `unauthenticated` lists the APIs that are always served, because brokers authenticate with them.
         `controller_listeners` lists the listeners that serve only controller APIs.
@@ -307,7 +313,7 @@ class Dispatcher:
         self._opened: asyncio.Event | None = asyncio.Event() if closed else None
         self._throttle: Throttle | None = None
         self._served: dict[int, dict[int, ServedVersion]] = {}
-        """By API key and version, from the first request on."""
+        """Cache of the API versions that have been requested, by API key and version."""
 
     def throttle_clients(self, throttle: Throttle | None) -> None:
         """Starts charging client requests against quotas. With None, requests are not measured at all."""
@@ -318,7 +324,8 @@ class Dispatcher:
         return self._opened is None
 
     def open(self) -> None:
-        opened, self._opened = self._opened, None
+        opened = self._opened
+        self._opened = None
         if opened is not None:
             opened.set()
 
@@ -332,23 +339,30 @@ class Dispatcher:
         return RequestContext(0, "", client_host, ANONYMOUS, listener, connection_id, to_controller=to_controller)
 
     def dispatch(self, frame: Buffer, connection: RequestContext) -> Pending:
-        """Raises `ProtocolError` for a malformed frame, `Hangup` if the handler does, and `Postponed`."""
+        """Parses a request and calls its handler.
+
+        Raises `ProtocolError` for a malformed frame, `Hangup` if the handler does, and `Postponed`.
+        """
         header = parse_request_header(frame)
-        api_key, correlation_id = header.api_key, header.correlation_id
+        api_key = header.api_key
+        correlation_id = header.correlation_id
         if connection.to_controller and api_key not in CONTROLLER_APIS:
             raise ProtocolError(f"API key {api_key} is not served on controller listener {connection.listener}")
+
         served = self._served_version(api_key, header.api_version, header.client_id)
         version = served.version
         try:
             request = served.parse(frame, header.body) if version == header.api_version else ApiVersionsRequest()
         except ReplacementOverflowError as overflow:
             return _rejected_for_text(bytes(frame[header.body :]), served, correlation_id, overflow)
+
         if api_key == _API_VERSIONS:
             _observe_software(connection, cast("ApiVersionsRequest", request))
         if connection.relayed is None:
             context = connection.of_request(header.api_version, header.client_id or "")
         else:
             context = connection.relayed(header.api_version, header.client_id or "")
+
         try:
             if self._opened is not None and context.peer is None and api_key not in self._unauthenticated:
                 return Pending(request, served, correlation_id, self._once_open(self._opened, context, request))
@@ -360,12 +374,12 @@ class Dispatcher:
             else:
                 result = self._throttle.handle(handler, context, request, len(frame))
         except ApiError as error:
-            result = _refusal(request, version, error)
+            result = _error_response(request, version, error)
         except (Hangup, Postponed, ProtocolError):
             raise
         except Exception:  # noqa: BLE001 - all are logged
             client = f"client {address(connection.client_host, connection.client_port)}"
-            result = _refusal(request, version, logged_failure(client, request))
+            result = _error_response(request, version, logged_failure(client, request))
         return Pending(request, served, correlation_id, result)
 
     def _served_version(self, api_key: int, version: int, client_id: str | None) -> ServedVersion:
@@ -373,6 +387,7 @@ class Dispatcher:
         versions = self._served.get(api_key)
         if versions is not None and (served := versions.get(version)) is not None:
             return served
+
         request_type = _REQUESTS.get(api_key)
         if request_type is None or (self._opened is None and api_key not in self._routes):
             raise ProtocolError(f"API key {api_key} is not supported")
@@ -381,9 +396,10 @@ class Dispatcher:
             if api_key in self._routes:
                 self._served.setdefault(api_key, {})[version] = served
             return served
+
         if api_key == _API_VERSIONS:
-            # A client that speaks a newer ApiVersions than we know must still learn what we know: the handler
-            # answers a version it does not know with a version 0 body and error 35 (KIP-511).
+            # A client with a newer ApiVersions must still get the supported versions, so the handler responds with
+            # a version 0 body and UNSUPPORTED_VERSION (KIP-511).
             return self._served_version(api_key, 0, client_id)
         if version < request_type.MIN_VERSION:
             raise ObsoleteVersionError(
@@ -397,7 +413,7 @@ class Dispatcher:
         )
 
     def handler_of(self, api_key: int) -> Handler:
-        """Raises `ApiError`."""
+        """Returns the handler of an API. Raises `ApiError`."""
         handler = self._routes.get(api_key)
         if handler is None:
             raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, "This broker is still starting.")
@@ -472,15 +488,15 @@ class Pending:
         self.correlation_id = correlation_id
         self.outcome = outcome
         self.size = 0
-        """Bytes of the request."""
+        """Size of the request in bytes."""
         self.arrival = 0.0
         self.started = 0.0
         self.admission: WindowShare | None = None
-        """Set while the produce window tracks the request."""
+        """The request's share of the produce window, while the window tracks it."""
         self.work: asyncio.Future[None] | Later | None = None
-        """The work that ends if the client goes."""
+        """The work to cancel if the client disconnects."""
         self.answer: list[Buffer] | None = None
-        """None until the request has ended."""
+        """The encoded response, or None while the request is in progress."""
 
     def waits_for(self, connection: RequestContext) -> WaitCause:
         if isinstance(self.work, Later) and (reason := self.work.waits_for()) is not None:
@@ -497,7 +513,7 @@ class Pending:
 
     def refusal(self, error: ApiError) -> Response:
         """Returns an error response. Raises `Hangup` if the API has no field for the error."""
-        return _refusal(self.request, self.served.version, error)
+        return _error_response(self.request, self.served.version, error)
 
 
 def _rejected_for_text(
@@ -510,10 +526,10 @@ def _rejected_for_text(
     """
     request = served.parse(body.replace(overflow.data, b"?" * len(overflow.data)), 0)
     error = ApiError(ErrorCode.INVALID_REQUEST, str(overflow))
-    return Pending(request, served, correlation_id, _refusal(request, served.version, error))
+    return Pending(request, served, correlation_id, _error_response(request, served.version, error))
 
 
-def _refusal(request: Request, version: int, error: ApiError) -> Response:
+def _error_response(request: Request, version: int, error: ApiError) -> Response:
     """Returns an error response. Raises `Hangup` if the response has no field for an error."""
     response = request.error_response(version, int(error.code), error.message)
     if response is None:

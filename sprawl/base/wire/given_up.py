@@ -14,7 +14,7 @@ from sprawl.base.security.peers import PeerIdentity, PeerRefused
 from sprawl_protocol.errors import ErrorCode
 
 GIVEN_UP: Final = ErrorCode.INVALID_REGISTRATION
-"""The error code of SaslAuthenticate for a node that was given up."""
+"""The SaslAuthenticate error code for a broker that a quorum recovery has excluded."""
 
 
 class PeerGivenUp(PeerRefused):
@@ -27,12 +27,15 @@ class PeerGivenUp(PeerRefused):
 
 class GivenUpNodes(Protocol):
     known: asyncio.Event
-    """Set once this node has read its metadata, or knows that it has none. Incoming handshakes wait for that."""
+    """Set once this broker has loaded its metadata, or found none. Incoming handshakes wait for it."""
 
     def history(self) -> bytes: ...
 
     def check_client(self, peer: PeerIdentity) -> None:
-        """Raises `PeerGivenUp`."""
+        """Checks that a connecting broker has not been excluded. Raises `PeerGivenUp`."""
 
     def check_server(self, peer: PeerIdentity, history: bytes, *, gave_up_this_node: bool) -> None:
-        """Raises `PeerRefused`, and may stop this broker permanently."""
+        """Compares a server's history with the local one.
+
+        Raises `PeerRefused`, and may stop this broker permanently.
+        """

@@ -40,8 +40,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("sprawl.wire.listener")
 
 _SWEEP_SECONDS = 1.0
-_SWEPT_TOGETHER = 200
-"""Connections that are checked in one turn of the event loop, which takes 0.5 ms."""
+_CHECKS_PER_ITERATION = 200
+"""Number of connections checked per event loop iteration, which takes 0.5 ms."""
 
 
 class KafkaListener:
@@ -70,8 +70,11 @@ class KafkaListener:
         waits: RequestWaits | None = None,
         proxies: Sequence[str] = (),
     ) -> None:
-        """A broker's listeners share `admission` and `turns`. Without `admission`, connections are unlimited. `tls` is
-        None for plaintext. `proxies` are the addresses that send a PROXY header."""
+        """Creates a listener that is not bound yet.
+
+        A broker's listeners share `admission` and `turns`. Without `admission`, connections are unlimited. `tls` is
+        None for plaintext. `proxies` are the addresses that send a PROXY header.
+        """
         self.name = name
         self.host = host
         self._port = port
@@ -177,7 +180,10 @@ class KafkaListener:
             await self._listener.wait_closed()
 
     async def _read_proxy_header(self, accepted: AcceptedSocket) -> ProtocolFactory:
-        """Raises `OSError` if the connection must be closed."""
+        """Reads the PROXY header, if one is required, and returns the protocol factory.
+
+        Raises `OSError` if the connection must be closed.
+        """
         try:
             client = None if self._proxies is None else await self._proxies.client_of(accepted)
             if self.tls is None:
@@ -190,9 +196,7 @@ class KafkaListener:
         return partial(self._accept_tls, client)
 
     def _accept_tls(self, client: tuple[str, int] | None = None) -> TlsChannel:
-        from sprawl.base.wire.tls_channel import (
-            TlsChannel,  # imports cryptography, which listeners without TLS do not need
-        )
+        from sprawl.base.wire.tls_channel import TlsChannel  # imports cryptography, which only TLS needs
 
         assert self.tls is not None, "this listener speaks TLS"
         return TlsChannel(self._accept(client), self.tls.principal_of)
@@ -206,8 +210,8 @@ class KafkaListener:
             self._answers,
             self.name,
             self._clock.monotonic,
-            self._enter,
-            self._forget,
+            self._register,
+            self._unregister,
             self._scratch,
             self._log_limiter,
             self._network.with_files,
@@ -217,23 +221,25 @@ class KafkaListener:
             connection.set_client(*client)
         return connection
 
-    def _enter(self, connection: Connection) -> bool:
-        """Returns False if the connection must be closed."""
+    def _register(self, connection: Connection) -> bool:
+        """Registers a new connection. Returns False if the connection must be closed."""
         if not self._admission.enter(connection):
             return False
+
         self._connections[connection] = None
         if not self._serving:
             connection.hold()
         self._empty.clear()
         return True
 
-    def _forget(self, connection: Connection) -> None:
+    def _unregister(self, connection: Connection) -> None:
         if connection not in self._connections:
             return
+
         del self._connections[connection]
         self._admission.leave(connection)
         self._observe_certificate(connection)
-        if connection.has_asked and not connection.is_node:
+        if connection.has_sent_request and not connection.is_node:
             self._harm.disconnected(connection)
         if not self._connections:
             self._empty.set()
@@ -241,7 +247,7 @@ class KafkaListener:
     async def _sweep(self) -> None:
         while True:
             await sleep(_SWEEP_SECONDS)
-            self._admission.let_in()  # the limit may have risen
+            self._admission.admit_waiting()  # the limit may have risen
             oldest = await self._check_connections()
             if self._dispatcher.is_open:  # until then, all clients wait for the broker to start
                 self._waits.record_scan(self.name, oldest.values(), self._clock.monotonic())
@@ -250,11 +256,11 @@ class KafkaListener:
         """Enforces the deadlines of all connections, and returns the oldest waiting request for each reason."""
         oldest: dict[WaitCause, WaitingRequest] = {}
         connections = list(self._connections)
-        for start in range(0, len(connections), _SWEPT_TOGETHER):
+        for start in range(0, len(connections), _CHECKS_PER_ITERATION):
             if start:
                 await sleep(0)
             now = self._clock.monotonic()
-            for connection in connections[start : start + _SWEPT_TOGETHER]:
+            for connection in connections[start : start + _CHECKS_PER_ITERATION]:
                 if connection not in self._connections:
                     continue
                 connection.check_deadlines(now)
@@ -266,5 +272,5 @@ class KafkaListener:
         return oldest
 
     def _observe_certificate(self, connection: Connection) -> None:
-        if connection.certificate is not None and connection.has_asked and not connection.is_node:
+        if connection.certificate is not None and connection.has_sent_request and not connection.is_node:
             self._harm.has_certificate(connection, connection.certificate, self._clock.wall_ms() / 1000)

@@ -15,10 +15,12 @@ from sprawl.base.wire.dispatch import RequestContext
 from sprawl_protocol.primitives import Buffer
 
 MEMORY_SECONDS: Final = 10.0
-"""Time for which a fetch waits for memory, whatever its `max_wait_ms`. After an empty answer, the client would ask
-again at once. Clients give up after 30 s."""
+"""Time for which a fetch waits for memory, regardless of its `max_wait_ms`.
+
+After an empty response, the client would fetch again immediately. Clients time out after 30 s.
+"""
 INITIAL_WINDOW: Final = 48 * 1024
-"""Bytes that a node may ask of a leader for one consumer without a reservation (`broker/any_node/pieces.py`)."""
+"""Bytes that a broker may fetch for one consumer without reserving memory (`broker/any_node/pieces.py`)."""
 
 
 class ArrivingRequest:
@@ -34,7 +36,7 @@ class ArrivingRequest:
         self.waits = False
         """True while the request waits for memory."""
         self.granted: Callable[[], None] | None = None
-        """Called once a request that had to wait has the memory that it wants."""
+        """Callback for when a waiting request has been granted its memory."""
 
     @property
     def from_peer(self) -> bool:
@@ -64,23 +66,25 @@ class RequestMemory:
     """
 
     def __init__(self, budget: int, allocate: Callable[[int], bytearray] = bytearray) -> None:
-        """`allocate` returns a request buffer of at least the given size."""
+        """Creates a budget in bytes. `allocate` returns a request buffer of at least the given size."""
         self.allocate = allocate
         self._budget = budget
-        self._whole = 0
-        self._arriving = 0
-        """Held by arriving requests, without `_unbounded`."""
+        self._complete_bytes = 0
+        """Bytes held by completely received requests."""
+        self._partial_bytes = 0
+        """Bytes held by partially received requests, excluding `_unbounded`."""
         self._unbounded: ArrivingRequest | None = None
+        """The one partially received request that may exceed the budget."""
         self._waiting: dict[ArrivingRequest, None] = {}
         """Waiting requests in the order of their arrival."""
 
     @property
     def taken(self) -> int:
-        return self._whole + self._arriving + (self._unbounded.held if self._unbounded is not None else 0)
+        return self._complete_bytes + self._partial_bytes + (self._unbounded.held if self._unbounded is not None else 0)
 
     @property
     def exhausted(self) -> bool:
-        return self._whole + self._arriving > self._budget
+        return self._complete_bytes + self._partial_bytes > self._budget
 
     @property
     def is_idle(self) -> bool:
@@ -93,11 +97,11 @@ class RequestMemory:
         return bool(self._waiting)
 
     def take(self, size: int) -> None:
-        self._whole += size
+        self._complete_bytes += size
 
     def give_back(self, size: int) -> None:
-        self._whole -= size
-        assert self._whole >= 0, "more request memory given back than taken"
+        self._complete_bytes -= size
+        assert self._complete_bytes >= 0, "more request memory given back than taken"
         if self._waiting:
             self._grant()
 
@@ -107,6 +111,7 @@ class RequestMemory:
             self._waiting.pop(request, None)
             request.waits = False
             return True
+
         request.waits = True
         self._waiting[request] = None
         return False
@@ -116,9 +121,11 @@ class RequestMemory:
         if request is self._unbounded:
             self._unbounded = None
         else:
-            self._arriving -= request.held
-        request.held = request.wanted = 0
+            self._partial_bytes -= request.held
+        request.held = 0
+        request.wanted = 0
         request.waits = False
+
         if self._waiting:
             self._grant()
 
@@ -135,15 +142,16 @@ class RequestMemory:
     def _may_grow(self, request: ArrivingRequest) -> bool:
         more = request.wanted - request.held
         if request is not self._unbounded:
-            arriving = self._arriving + more
-            fits = arriving <= self._budget // 2 and self._whole + arriving <= self._budget
+            arriving = self._partial_bytes + more
+            fits = arriving <= self._budget // 2 and self._complete_bytes + arriving <= self._budget
             if fits or request.from_peer:
-                self._arriving = arriving
+                self._partial_bytes = arriving
             elif self._unbounded is None and not self.exhausted:
                 self._unbounded = request
-                self._arriving -= request.held
+                self._partial_bytes -= request.held
             else:
                 return False
+
         request.held = request.wanted
         return True
 
@@ -160,7 +168,7 @@ class AnswerMemory:
         self.budget = budget
         self.taken = 0
         self._waiting: dict[asyncio.Future[None], int] = {}
-        """Sizes for which fetches wait, in the order of their arrival."""
+        """Pending reservations and their sizes, in arrival order."""
 
     @property
     def is_idle(self) -> bool:
@@ -205,27 +213,28 @@ class AnswerMemory:
             return size
         if seconds <= 0:
             return 0
-        turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiting[turn] = size
+
+        waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._waiting[waiter] = size
         try:
-            await asyncio.wait([turn], timeout=seconds)
+            await asyncio.wait([waiter], timeout=seconds)
         except asyncio.CancelledError:
-            if turn.done():
+            if waiter.done():
                 self.give_back(size)
             raise
         finally:
-            self._waiting.pop(turn, None)
+            self._waiting.pop(waiter, None)
             self._grant()
-        return size if turn.done() else 0
+        return size if waiter.done() else 0
 
     def _grant(self) -> None:
         while self._waiting:
-            turn, size = next(iter(self._waiting.items()))
+            waiter, size = next(iter(self._waiting.items()))
             if self.taken + size > self.budget:
                 return
-            del self._waiting[turn]
+            del self._waiting[waiter]
             self.taken += size
-            turn.set_result(None)
+            waiter.set_result(None)
 
 
 class AnswerRecords:
@@ -257,13 +266,15 @@ class AnswerRecords:
             self.end_reservation()
 
     def end_reservation(self) -> None:
-        reserved, self._reserved = self._reserved, 0
+        reserved = self._reserved
+        self._reserved = 0
         if reserved:
             self._memory.give_back(reserved)
 
     def clear(self) -> None:
         self.end_reservation()
-        size, self.size = self.size, 0
+        size = self.size
+        self.size = 0
         if size:
             self._memory.give_back(size)
 
@@ -283,10 +294,12 @@ class Progress:
     def observe(self, size: int, now: float) -> None:
         """Records `size`, the received part of a request or the unsent part of the responses."""
         if self.since == math.inf or abs(size - self._size) * 10 >= self._size:
-            self.since, self._size = now, size
+            self.since = now
+            self._size = size
 
     def end(self) -> None:
-        self.since, self._size = math.inf, 0
+        self.since = math.inf
+        self._size = 0
 
 
 class UnreadAnswers:
@@ -301,28 +314,30 @@ class UnreadAnswers:
         self._memory = memory
         self._progress = Progress()
         self.size = 0
-        """Bytes of the answers; 0 if the client has read everything."""
+        """Total size of the buffered responses, or 0 if the client has read everything."""
         self.left = 0
         """Bytes that the client had not read at the last call of `record_left`."""
         self._held = 0
-        """Bytes in memory."""
+        """The part of `size` that is in memory rather than in files."""
 
     def add(self, answer: list[Buffer]) -> None:
         self.size += sum(map(len, answer))
-        held = sum(len(each) for each in answer if isinstance(each, Buffer))
+        held = sum(len(buffer) for buffer in answer if isinstance(buffer, Buffer))
         self._held += held
         self._memory.take(held)
 
     def all_read(self) -> None:
         self._memory.give_back(self._held)
-        self.size = self._held = 0
+        self.size = 0
+        self._held = 0
         self._progress.end()
 
     def record_left(self, left: int, now: float) -> bool:
-        """Returns True if the client has read any bytes since the last call."""
-        reads, self.left = left < self.left, left
+        """Records the number of unread bytes. Returns True if it has decreased since the last call."""
+        has_read = left < self.left
+        self.left = left
         self._progress.observe(left, now)
-        return reads
+        return has_read
 
     def stalled(self, seconds: float, now: float) -> bool:
         """Returns True if memory is low and the client has read almost nothing for the given time."""

@@ -27,33 +27,35 @@ class NodeEncryption:
         self,
         own: Callable[[], ListenerTls | None] = lambda: None,
         expected: Callable[[str, int], bool] = lambda *_: False,
-        stays_here: Callable[[str], bool] = is_loopback,
+        is_local: Callable[[str], bool] = is_loopback,
     ) -> None:
-        """`own` returns the TLS context of this broker's inter-broker listener, or None for plaintext.
+        """Creates a broker's encryption policy.
 
-        `expected` returns whether the listener at an address is assumed to use TLS, and `stays_here` whether a host is
+        `own` returns the TLS context of this broker's inter-broker listener, or None for plaintext.
+
+        `expected` returns whether the listener at an address is assumed to use TLS, and `is_local` whether a host is
         local.
         """
-        self._own = own
+        self._listener_tls = own
         self._expected = expected
-        self._found: dict[tuple[str, int], bool] = {}
-        self.stays_here = stays_here
+        self._detected_tls: dict[tuple[str, int], bool] = {}
+        self.is_local = is_local
 
     def speaks_tls(self, host: str, port: int) -> bool:
         """Returns True if a connection to this listener starts with TLS."""
-        found = self._found.get((host, port))
-        return self._expected(host, port) if found is None else found
+        detected = self._detected_tls.get((host, port))
+        return self._expected(host, port) if detected is None else detected
 
-    def mark_misunderstood(self, host: str, port: int, *, with_tls: bool) -> None:
+    def mark_protocol_mismatch(self, host: str, port: int, *, with_tls: bool) -> None:
         """Switches between TLS and plaintext for the next attempt, after the listener closed without responding.
 
         Listeners change when a cluster enables TLS, which a broker that was offline has missed.
         """
-        self._found[host, port] = not with_tls
+        self._detected_tls[host, port] = not with_tls
 
-    def mark_gone(self, host: str, port: int) -> None:
+    def mark_not_listening(self, host: str, port: int) -> None:
         """Records a refused connection, which suggests that earlier closes were due to a crash rather than to TLS."""
-        self._found.pop((host, port), None)
+        self._detected_tls.pop((host, port), None)
 
     @cached_property
     def server_context(self) -> ServerContext:
@@ -82,10 +84,8 @@ class NodeEncryption:
         return server_context(KeyStore(pem, (certificate,)))
 
     def client_context(self) -> ssl.SSLContext:
-        """Returns a context with this broker's listener certificate, because the peer may require a client
-        certificate.
-        """
-        own = self._own()
+        """Returns a context with this broker's listener certificate, in case the peer requires mTLS."""
+        own = self._listener_tls()
         return self._anonymous if own is None else own.client_context
 
     @cached_property

@@ -23,25 +23,25 @@ from sprawl.base.reporting.producer_traffic import FULL_BATCH_BYTES
 INTERVAL_SECONDS: Final = 0.1
 TARGET_SECONDS: Final = 0.005
 STANDING_INTERVALS: Final = 3
-"""A queue stands if the mean wait is above the target in so many intervals in a row."""
+"""Number of consecutive intervals with a mean wait above the target that indicates a standing queue."""
 RELEASE_SECONDS: Final = 2.0
 """Time without requests, or without a backlog, after which pacing ends."""
 _FIRST_ROUND_PER_WAIT: Final = 4.0
 _ROUND_PER_WAIT: Final = 25.0
-"""The round grows while it is shorter than so many waits."""
-_HARMLESS_WAIT: Final = 0.002
+"""Ratio of the round to the mean wait, below which the round grows."""
+_TOLERATED_WAIT: Final = 0.002
 _GROWTH: Final = 1.2
 _DECAY: Final = 0.93
-"""The round shrinks by this factor in an interval without a queue, and faster the longer the queue is gone."""
+"""Factor by which the round shrinks per interval without a queue. The decay accelerates over time."""
 LONGEST_ROUND: Final = 1.0
 _MIN_SAVING: Final = 0.2
-"""The round grows only while the producers that obey it take this part of the node's time."""
-_QUIET_PART: Final = 1 / 8
-"""A producer that costs less than this part of the typical one is quiet."""
-_LOWEST_RATE: Final = 8 * 1024
-"""Bytes a second. It limits the estimate of the time in a socket."""
+"""Fraction of the broker's time that paced producers must use for the round to grow."""
+_QUIET_FRACTION: Final = 1 / 8
+"""Fraction of the typical producer's cost below which a producer is not paced."""
+_MIN_RATE: Final = 8 * 1024
+"""Lower bound on a producer's rate in bytes/s, which caps the estimated time in its socket."""
 _CLIENT_SOCKET_BYTES: Final = 512 * 1024
-"""Usual content of a client's full socket on Linux. The node cannot see it."""
+"""Typical size of a client's full send buffer on Linux, which the broker cannot observe."""
 _JAVA: Final = "apache-kafka-java"
 _JAVA_WARNS_SINCE: Final = (4, 4)
 _VERSION: Final = re.compile(r"([0-9]{1,3})\.([0-9]{1,3})")
@@ -57,22 +57,22 @@ class ProducerPace:
     """One connection's requests in the current interval, and the pacer's decisions about it."""
 
     def __init__(self, is_silent: bool, is_relay: bool, is_transactional: bool) -> None:
-        """`is_silent` is the result of `pauses_silently` for the client."""
+        """Starts tracking a producer. `is_silent` is the result of `pauses_silently` for the client."""
         self.is_relay = is_relay
-        """The node at the other end pauses its clients."""
+        """True for a relay, whose clients are paced by the broker at the other end."""
         self.takes_pauses = is_relay or (is_silent and not is_transactional)
-        """False for a transactional producer too, because a pause would hold up its commit."""
+        """True if the producer can be paced. Transactional ones cannot, because a pause would delay their commits."""
         self.requests = 0
         self.backlogged = 0
-        """Requests that came from a full socket."""
+        """Number of requests that were read from a socket with a backlog."""
         self.overlapping = 0
-        """Requests that the producer sent before it had all answers."""
+        """Number of requests that were sent while earlier ones were in flight."""
         self.batches = 0
         self.size = 0
         self.cost = 0.0
-        """Seconds of the node."""
-        self.gathers = False
-        """True if a longer wait in this producer would save the node notable work."""
+        """Seconds that the broker has spent on these requests."""
+        self.should_batch = False
+        """True if larger batches from this producer would save the broker significant work."""
         self.turn_at = -inf
         self.backlog_intervals = 0
 
@@ -91,14 +91,14 @@ class ProduceDelay:
 
     requests: int
     wait: float
-    """From the read of a request to its start."""
+    """Time from reading a request to starting it."""
     in_sockets: float
-    """Estimated time in full sockets, before the read. It is 0 while the median request comes from no such socket."""
+    """Estimated time in socket backlogs before the read. It is 0 unless many requests meet a backlog."""
     pause: float
     paced_producers: int
-    """Most connections that had pauses at the same time."""
+    """Peak number of connections that were paced simultaneously."""
     lone_batch_seconds: float
-    """The node's total time for producers that send a request for each batch, and take no pauses."""
+    """Total broker time spent on producers that send one request per batch, and cannot be paced."""
 
 
 class _DelaySums:
@@ -118,24 +118,25 @@ class Pacer:
     def __init__(self) -> None:
         self.is_enabled: Callable[[], bool] = lambda: True
         self.round = 0.0
-        """Seconds between two turns of a paced producer; 0 without a standing queue."""
+        """Seconds between two slots of a paced producer, or 0 without a standing queue."""
         self._producers: list[ProducerPace] = []
-        """The connections with requests in the present interval."""
-        self._began = -inf
+        """The connections with requests in the current interval."""
+        self._interval_start = -inf
         self._requests = 0
         self._waited = 0.0
-        self._standing = 0
-        """Intervals in a row with a wait above the target."""
+        self._standing_intervals = 0
+        """Number of consecutive intervals with a mean wait above the target."""
         self._queued_at = -inf
-        self._gathering = 1
+        self._slots_per_round = 1
         """Number of producers that share a round."""
-        self._last_turn = -inf
+        self._last_slot = -inf
         self._sums = _DelaySums()
 
     def starting(self, pace: ProducerPace, now: float, waited: float) -> None:
         """Records the start of a request. The caller then counts the request in `pace`."""
-        if now - self._began >= max(INTERVAL_SECONDS, self.round):
+        if now - self._interval_start >= max(INTERVAL_SECONDS, self.round):
             self._end_interval(now)
+
         if not pace.requests:
             self._producers.append(pace)
         self._requests += 1
@@ -149,12 +150,14 @@ class Pacer:
         A round starts at the request's arrival, so a response that takes longer than a round has no pause.
         """
         length = max(self.round, leaders_round)
-        if not (length and pace.gathers and pace.takes_pauses):
+        if not (length and pace.should_batch and pace.takes_pauses):
             return 0.0
+
         if pace.turn_at <= arrival:
-            free_turn = max(self._last_turn + length / self._gathering, now)
-            pace.turn_at = min(free_turn, arrival + length)
-            self._last_turn = max(self._last_turn, pace.turn_at)
+            free_slot = max(self._last_slot + length / self._slots_per_round, now)
+            pace.turn_at = min(free_slot, arrival + length)
+            self._last_slot = max(self._last_slot, pace.turn_at)
+
         seconds = max(pace.turn_at - now, 0.0)
         self._sums.pause += seconds
         return seconds
@@ -176,43 +179,51 @@ class Pacer:
         )
 
     def _end_interval(self, now: float) -> None:
-        seconds = now - self._began
+        seconds = now - self._interval_start
         is_enabled = self.is_enabled()
         typical = _typical_cost(self._producers)
-        gathering = paced = 0
-        obeying_cost = 0.0
+
+        slots = 0
+        paced = 0
+        paced_cost = 0.0
         for pace in self._producers:
             has_small_batches = pace.size < FULL_BATCH_BYTES * pace.batches
-            pace.gathers = (
-                is_enabled and has_small_batches and pace.overlapping > 0 and pace.cost > _QUIET_PART * typical
-            )
-            if pace.gathers and pace.takes_pauses:
-                gathering += not pace.is_relay
-                obeying_cost += pace.cost
+            is_busy = pace.overlapping > 0 and pace.cost > _QUIET_FRACTION * typical
+            pace.should_batch = is_enabled and has_small_batches and is_busy
+            if pace.should_batch and pace.takes_pauses:
+                slots += not pace.is_relay
+                paced_cost += pace.cost
             if pace.batches <= pace.requests and not pace.takes_pauses:
                 self._sums.lone_batch_seconds += pace.cost
             self._count_backlog(pace, seconds)
-            paced += pace.turn_at > self._began
-            pace.requests = pace.backlogged = pace.overlapping = pace.batches = pace.size = 0
+            paced += pace.turn_at > self._interval_start
+
+            pace.requests = 0
+            pace.backlogged = 0
+            pace.overlapping = 0
+            pace.batches = 0
+            pace.size = 0
             pace.cost = 0.0
-        self._adjust_round(now, self._waited / max(self._requests, 1), obeying_cost >= _MIN_SAVING * seconds)
-        self._gathering = max(gathering, 1)
+
+        self._adjust_round(now, self._waited / max(self._requests, 1), paced_cost >= _MIN_SAVING * seconds)
+        self._slots_per_round = max(slots, 1)
         self._sums.paced_producers = max(self._sums.paced_producers, paced)
+
         self._producers = []
-        self._began = now
+        self._interval_start = now
         self._requests = 0
         self._waited = 0.0
 
     def _adjust_round(self, now: float, wait: float, can_save: bool) -> None:
-        self._standing = self._standing + 1 if can_save and wait > TARGET_SECONDS else 0
+        self._standing_intervals = self._standing_intervals + 1 if can_save and wait > TARGET_SECONDS else 0
         if not self.round:
-            if self._standing >= STANDING_INTERVALS:
+            if self._standing_intervals >= STANDING_INTERVALS:
                 self.round = min(_FIRST_ROUND_PER_WAIT * wait, LONGEST_ROUND)
                 self._queued_at = now
-        elif can_save and wait > max(_HARMLESS_WAIT, self.round / _ROUND_PER_WAIT):
+        elif can_save and wait > max(_TOLERATED_WAIT, self.round / _ROUND_PER_WAIT):
             self.round = min(self.round * _GROWTH, LONGEST_ROUND)
             self._queued_at = now
-        elif now - self._began < RELEASE_SECONDS and self.round > TARGET_SECONDS:
+        elif now - self._interval_start < RELEASE_SECONDS and self.round > TARGET_SECONDS:
             self.round *= _DECAY ** (1 + 2 * (now - self._queued_at))
         else:
             self.round = 0.0
@@ -223,7 +234,7 @@ class Pacer:
         pace.backlog_intervals = pace.backlog_intervals + 1 if has_backlog else 0
         if pace.backlog_intervals >= STANDING_INTERVALS:
             self._sums.backlogged += pace.requests
-            self._sums.in_sockets += pace.requests * _CLIENT_SOCKET_BYTES / max(rate, _LOWEST_RATE)
+            self._sums.in_sockets += pace.requests * _CLIENT_SOCKET_BYTES / max(rate, _MIN_RATE)
 
 
 def _typical_cost(producers: list[ProducerPace]) -> float:

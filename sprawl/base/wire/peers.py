@@ -46,14 +46,14 @@ from sprawl_protocol.messages import (
 R = TypeVar("R", bound=Response)
 Address = tuple[str, int]
 CONNECT_SECONDS: Final = 2.0
-"""Limit for connecting, including all requests before the first real one."""
+"""Timeout for connecting, including authentication and version negotiation."""
 COOL_DOWN: Final = 0.05
-"""Seconds after a failed attempt in which no other is made."""
+"""Backoff in seconds after a failed connection attempt."""
 REFUSED_COOL_DOWN: Final = 1.0
-"""The same, where the nodes do not belong together: that takes a person to mend."""
+"""Backoff in seconds after a failed peer authentication, which only an operator can fix."""
 _HANDSHAKE_VERSION: Final = 1
 _AUTHENTICATE_VERSION: Final = 2
-_LONGEST_REASON: Final = 300
+_MAX_REASON_LENGTH: Final = 300
 _CANCELLABLE: Final = "cancellable-"
 _IDLE_CHANNEL_SECONDS: Final = 10.0
 
@@ -69,6 +69,8 @@ class _PeerConnection:
 
 
 class PeerConnections:
+    """A broker's pool of connections to other brokers."""
+
     def __init__(
         self,
         runtime: Runtime,
@@ -78,9 +80,9 @@ class PeerConnections:
         encryption: NodeEncryption | None = None,
         given_up: GivenUpNodes | None = None,
     ) -> None:
-        """`address_of` returns a broker's current address, if known.
+        """Creates an empty pool.
 
-        Without `encryption`, connections are plaintext.
+        `address_of` returns a broker's current address, if known. Without `encryption`, connections are plaintext.
         """
         self._runtime = runtime
         self._me = me
@@ -94,15 +96,15 @@ class PeerConnections:
         """Cancellable channels that await reuse, each with the timer that closes it."""
         self._closed = False
         self.on_failure: Callable[[int], None] = lambda _: None
-        """Called with each node that has not answered a request."""
+        """Callback that receives the ID of each broker to which a request has failed."""
 
     async def request(self, node_id: int, message: Request, *, expect: type[R], timeout: float, channel: str = "") -> R:
-        """Raises `ClientError`."""
+        """Sends a request to a broker, and returns the response. Raises `ClientError`."""
         address = self._address_of(node_id)
         if address is None:
             raise NotConnectedError(f"the address of broker {node_id} is unknown")
         try:
-            return await self._ask(self._channel(node_id, channel), address, message, expect, timeout)
+            return await self._request_on(self._channel(node_id, channel), address, message, expect, timeout)
         except ClientError:
             self.on_failure(node_id)
             raise
@@ -118,14 +120,15 @@ class PeerConnections:
             expiry.cancel()
         else:
             name = f"{_CANCELLABLE}{next(self._channel_numbers)}"
+
         try:
             yield name
         except BaseException:
             self.drop_channel(name)
             raise
-        self._idle_channels[name] = asyncio.get_running_loop().call_later(
-            _IDLE_CHANNEL_SECONDS, self._close_idle_channel, name
-        )
+
+        loop = asyncio.get_running_loop()
+        self._idle_channels[name] = loop.call_later(_IDLE_CHANNEL_SECONDS, self._close_idle_channel, name)
 
     def _close_idle_channel(self, name: str) -> None:
         del self._idle_channels[name]
@@ -149,7 +152,7 @@ class PeerConnections:
     ) -> R:
         """Sends a request to an address whose broker ID is unknown. Raises `ClientError`."""
         address = host, port
-        return await self._ask(self._channel(address, channel), address, message, expect, timeout)
+        return await self._request_on(self._channel(address, channel), address, message, expect, timeout)
 
     async def identity_at(self, host: str, port: int) -> PeerIdentity:
         """Returns the authenticated identity and cluster ID of the broker at an address. Raises `ClientError`."""
@@ -167,7 +170,7 @@ class PeerConnections:
         """Closes the connections to a broker, except the channels in `but`. Their in-flight requests fail."""
         for (to, name), channel in self._channels.items():
             if to == node_id and name not in but:
-                channel.cut()
+                channel.abort()
 
     def sessions(self) -> list[PeerSession]:
         return [session for channel in self._channels.values() if (session := channel.session)]
@@ -176,12 +179,12 @@ class PeerConnections:
         """Closes the connections that authenticated with a revoked secret."""
         for channel in self._channels.values():
             if channel.session is not None and channel.session.secret not in self._secrets.accepted:
-                channel.cut()
+                channel.abort()
 
     def drop_channel(self, name: str) -> None:
         """Closes a channel to all brokers and discards it, because its user is gone."""
         for key in [key for key in self._channels if key[1] == name]:
-            self._channels.pop(key).cut()
+            self._channels.pop(key).abort()
 
     async def close(self) -> None:
         """Closes all connections. In-flight requests fail."""
@@ -201,7 +204,9 @@ class PeerConnections:
             self._channels[to, name] = found
         return found
 
-    async def _ask(self, channel: _Channel, address: Address, message: Request, expect: type[R], timeout: float) -> R:
+    async def _request_on(
+        self, channel: _Channel, address: Address, message: Request, expect: type[R], timeout: float
+    ) -> R:
         clock = self._runtime.clock
         until = clock.monotonic() + timeout
         connection = channel.ready(address)
@@ -211,12 +216,13 @@ class PeerConnections:
                     connection = await channel.connected(address)
             except TimeoutError:
                 raise NotConnectedError(f"{_name(address)}: no connection within {timeout:g} s") from None
+
         return await connection.client.request(message, timeout=max(until - clock.monotonic(), 0), expect=expect)
 
     # -- one connection -------------------------------------------------------------------------------------------
 
     async def _connect(self, address: Address, node_id: int | None, channel: str) -> _PeerConnection:
-        """Raises `ClientError`."""
+        """Opens and authenticates a connection. Raises `ClientError`."""
         tls = await self.tls_to(*address)
         client = KafkaClient(self._runtime, client_id=f"node-{self._me.node_id}", timeout=CONNECT_SECONDS, tls=tls)
         found: list[_PeerConnection] = []
@@ -233,20 +239,21 @@ class PeerConnections:
             raise PeerRefusedError(f"{_name(address)}: {refused}") from refused
         except NotListeningError:
             if self._encryption is not None:
-                self._encryption.mark_gone(*address)
+                self._encryption.mark_not_listening(*address)
             raise
         except TimedOutError:
             raise
         except ClientError:
             if self._encryption is not None and not client.answered:
-                self._encryption.mark_misunderstood(*address, with_tls=tls is not None)
+                self._encryption.mark_protocol_mismatch(*address, with_tls=tls is not None)
             raise
+
         if channel.startswith(_CANCELLABLE):
             client.reset_on_close()
         return found[0]
 
     async def _authenticate(self, client: KafkaClient, host: str, node_id: int | None) -> _PeerConnection:
-        """Raises `ClientError`, `PeerRefused`."""
+        """Runs the peer handshake, and verifies the peer's identity. Raises `ClientError`, `PeerRefused`."""
         nonce = self._runtime.token_bytes(NONCE_BYTES)
         if not await self._encrypted(client, host):
             if not await _offers(client, MECHANISM):
@@ -254,23 +261,23 @@ class PeerConnections:
                     "the remote endpoint is not a Sprawl broker, or is not the broker's first listener: check the "
                     "address"
                 )
-            if self._encryption is not None and not self._encryption.stays_here(host):
+            if self._encryption is not None and not self._encryption.is_local(host):
                 nonce = nonce[: -len(COULD_ENCRYPT)] + COULD_ENCRYPT
-        shown = client.certificate
-        handshake = PeerClientHandshake(
-            self._me, self._secrets, nonce, b"" if shown is None else hashlib.sha256(shown).digest()
-        )
-        challenge = await _say(client, handshake.hello())
+
+        certificate = client.certificate
+        certificate_hash = b"" if certificate is None else hashlib.sha256(certificate).digest()
+        handshake = PeerClientHandshake(self._me, self._secrets, nonce, certificate_hash)
+        challenge = await _send_token(client, handshake.hello())
         if challenge.error_code:
-            raise PeerRefused(_readable(challenge.error_message))
-        verdict = await _say(client, handshake.answer(challenge.auth_bytes))
+            raise PeerRefused(_sanitized(challenge.error_message))
+
+        final = await _send_token(client, handshake.answer(challenge.auth_bytes))
         peer = handshake.server()
         if self._given_up is not None:
-            self._given_up.check_server(
-                peer, bytes(verdict.auth_bytes), gave_up_this_node=verdict.error_code == GIVEN_UP
-            )
-        if verdict.error_code:
-            raise PeerRefused(_readable(verdict.error_message))
+            is_excluded = final.error_code == GIVEN_UP
+            self._given_up.check_server(peer, bytes(final.auth_bytes), gave_up_this_node=is_excluded)
+        if final.error_code:
+            raise PeerRefused(_sanitized(final.error_message))
         if node_id is not None and peer.node_id != node_id:
             raise PeerRefused(f"this address belongs to {peer}, not to broker {node_id}")
         return _PeerConnection(client, handshake.session())
@@ -278,7 +285,7 @@ class PeerConnections:
     async def _encrypted(self, client: KafkaClient, host: str) -> bool:
         """Returns True if the peer handshake can run inside TLS, which older brokers lack. Raises `ClientError`."""
         encryption = self._encryption
-        if encryption is None or (client.certificate is None and encryption.stays_here(host)):
+        if encryption is None or (client.certificate is None and encryption.is_local(host)):
             return False
         if not await _offers(client, TLS_MECHANISM):
             return False
@@ -293,7 +300,7 @@ class _Channel:
     def __init__(self, clock: Clock, connect: Callable[[Address], Awaitable[_PeerConnection]]) -> None:
         self._clock = clock
         self._connect = connect
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._waiting = 0
         """Number of callers that wait for the connection."""
         self._address: Address | None = None
@@ -305,37 +312,41 @@ class _Channel:
 
     def ready(self, address: Address) -> _PeerConnection | None:
         """Returns the connection if it exists and no caller is queued for it, because requests must stay in order."""
-        return None if self._waiting else self._open(address)
+        return None if self._waiting else self._current_connection(address)
 
     def prepare(self, message: Request) -> None:
         if self._connection is not None:
             self._connection.client.prepare(message)
 
     async def connected(self, address: Address) -> _PeerConnection:
-        """Raises `ClientError`."""
+        """Returns the connection, and opens it first if necessary. Raises `ClientError`."""
         self._waiting += 1
         try:
-            return await self._in_turn(address)
+            return await self._connect_in_order(address)
         finally:
             self._waiting -= 1
 
-    async def _in_turn(self, address: Address) -> _PeerConnection:
-        async with self._turn:
+    async def _connect_in_order(self, address: Address) -> _PeerConnection:
+        async with self._lock:
             if self._address != address:
-                self.cut()
+                self.abort()
                 self._address = address
-            found = self._open(address)
+
+            found = self._current_connection(address)
             if found is None:
-                self._check_may_try()
+                self._check_backoff()
                 if self._attempt is None:
-                    self._attempt = asyncio.create_task(self._try(address), name=f"connect to {_name(address)}")
+                    self._attempt = asyncio.create_task(
+                        self._attempt_connection(address), name=f"connect to {_name(address)}"
+                    )
                 attempt = self._attempt
                 await asyncio.wait((attempt,))
                 if not attempt.cancelled():
                     attempt.result()
-                found = self._open(address)
+                found = self._current_connection(address)
+
             if found is None:
-                raise self._failed() or NotConnectedError(f"{_name(address)}: connection lost")
+                raise self._last_failure() or NotConnectedError(f"{_name(address)}: connection lost")
             return found
 
     @property
@@ -343,75 +354,80 @@ class _Channel:
         connection = self._connection
         return connection.session if connection is not None and connection.client.connected else None
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         if self._attempt is not None:
             self._attempt.cancel()
         if self._connection is not None:
             self._connection.client.abort()
-        self._attempt = self._connection = self._failure = None
+        self._attempt = None
+        self._connection = None
+        self._failure = None
 
     async def close(self) -> None:
         self._closed = True
-        attempt, connection = self._attempt, self._connection
-        self.cut()
+        attempt = self._attempt
+        connection = self._connection
+        self.abort()
+
         if attempt is not None:
             await asyncio.wait((attempt,))
         if connection is not None:
             await connection.client.close()
 
-    def _open(self, address: Address) -> _PeerConnection | None:
+    def _current_connection(self, address: Address) -> _PeerConnection | None:
         connection = self._connection
         is_open = connection is not None and connection.client.connected and self._address == address
         return connection if is_open else None
 
-    def _check_may_try(self) -> None:
+    def _check_backoff(self) -> None:
         if self._closed:
             raise NotConnectedError("this broker is stopping")
-        failure = self._failed()
+        failure = self._last_failure()
         if failure is None:
             return
         pause = REFUSED_COOL_DOWN if isinstance(failure, PeerRefusedError) else COOL_DOWN
         if self._clock.monotonic() - self._failed_at < pause:
             raise failure
 
-    def _failed(self) -> ClientError | None:
+    def _last_failure(self) -> ClientError | None:
         """Returns the last failure for another caller to raise, whose request was not sent."""
         failure = self._failure
         if failure is None:
             return None
         return (type(failure) if isinstance(failure, NotConnectedError) else NotConnectedError)(str(failure))
 
-    async def _try(self, address: Address) -> None:
+    async def _attempt_connection(self, address: Address) -> None:
         me = asyncio.current_task()
         try:
             connection = await self._connect(address)
         except ClientError as failure:
             if self._attempt is me:
-                self._failure, self._failed_at = failure, self._clock.monotonic()
+                self._failure = failure
+                self._failed_at = self._clock.monotonic()
         else:
             assert self._attempt is me, "an attempt that is given up is cancelled"
-            self._connection, self._failure = connection, None
+            self._connection = connection
+            self._failure = None
         finally:
             if self._attempt is me:
                 self._attempt = None
 
 
 async def _offers(client: KafkaClient, mechanism: str) -> bool:
-    """Raises `ClientError`."""
-    asked = SaslHandshakeRequest(mechanism=mechanism)
-    return not (await client.request(asked, _HANDSHAKE_VERSION, expect=SaslHandshakeResponse)).error_code
+    """Returns True if the broker accepts a SASL mechanism. Raises `ClientError`."""
+    request = SaslHandshakeRequest(mechanism=mechanism)
+    return not (await client.request(request, _HANDSHAKE_VERSION, expect=SaslHandshakeResponse)).error_code
 
 
-async def _say(client: KafkaClient, what: bytes) -> SaslAuthenticateResponse:
-    return await client.request(
-        SaslAuthenticateRequest(auth_bytes=what), _AUTHENTICATE_VERSION, expect=SaslAuthenticateResponse
-    )
+async def _send_token(client: KafkaClient, token: bytes) -> SaslAuthenticateResponse:
+    request = SaslAuthenticateRequest(auth_bytes=token)
+    return await client.request(request, _AUTHENTICATE_VERSION, expect=SaslAuthenticateResponse)
 
 
 def _name(address: Address) -> str:
     return listeners.address(*address)
 
 
-def _readable(reason: str | None) -> str:
+def _sanitized(reason: str | None) -> str:
     """Sanitizes text from an unknown sender for the log."""
-    return "".join(filter(str.isprintable, reason or ""))[:_LONGEST_REASON] or "rejected without a reason"
+    return "".join(filter(str.isprintable, reason or ""))[:_MAX_REASON_LENGTH] or "rejected without a reason"

@@ -42,31 +42,34 @@ if TYPE_CHECKING:
     from sprawl.base.wire.connection import Connection
 
 _PRODUCE: Final = int(ApiKey.PRODUCE)
-_FEW_UNDER_WAY: Final = 2
-"""With more requests under way, the answers of one turn are sent together. librdkafka sends a request for each batch,
-and a write to a socket takes as long as the rest of such a request."""
-_WINDOW: Final = 5
-"""Most requests that a client with a window has under way. It waits for answers, so it piles up none in the socket."""
-_WAITING: Final = frozenset({ApiKey.FETCH, ApiKey.SHARE_FETCH, ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP})
-"""Requests that may wait for a long time, for nothing if the client has disconnected."""
+_COALESCE_THRESHOLD: Final = 2
+"""Number of in-flight requests above which the responses of one event loop iteration are sent together. librdkafka
+sends a request for each batch, and a socket write takes as long as the rest of such a request.
+"""
+_CLIENT_MAX_IN_FLIGHT: Final = 5
+"""The Java producer's default limit. Only a client that exceeds it can build up a backlog in its socket."""
+_LONG_POLL_APIS: Final = frozenset({ApiKey.FETCH, ApiKey.SHARE_FETCH, ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP})
+"""APIs whose requests may wait for a long time, which is pointless once the client has disconnected."""
 
 
 class Pipeline:
+    """One connection's received and in-flight requests."""
+
     __slots__ = (
         "_connection",
+        "_flush_scheduled",
         "_has_backlog",
         "_memory",
         "_now",
         "_pace",
-        "_sends_soon",
         "_share",
         "_turns",
         "_waiting_since",
         "_writer",
+        "in_flight",
         "queued_at",
         "queued_for",
         "received",
-        "under_way",
     )
 
     def __init__(
@@ -75,13 +78,13 @@ class Pipeline:
         # An empty deque takes 0.7 KB more than a list, and there may be 10,000 connections.
         self.received: list[Buffer] = []
         """Frames of the requests that have not started."""
-        self.under_way: list[Pending] = []
-        """Started requests, until their answers are sent."""
+        self.in_flight: list[Pending] = []
+        """In-flight requests, from their start until their responses are sent."""
         self.queued_for: WaitCause | None = None
-        """The flow control in whose queue the next request waits, if any."""
+        """The flow control mechanism that is delaying the next request, if any."""
         self.queued_at = 0.0
         self._connection: Connection | None = connection
-        """None once the connection is lost."""
+        """The connection, or None once it is lost."""
         self._memory = memory
         self._turns = turns
         self._now = now
@@ -89,16 +92,16 @@ class Pipeline:
         self._writer: WindowWriter | None = None
         self._share: WindowShare | None = None
         """The share of the produce window for the next request, while that request waits for a produce turn."""
-        self._sends_soon = False
+        self._flush_scheduled = False
         self._has_backlog = False
         """True if the last read has left requests in the socket."""
         self._waiting_since = 0.0
         """Time since which the connection has had requests that have not started."""
 
     @property
-    def has_effects_to_come(self) -> bool:
+    def has_pending_side_effects(self) -> bool:
         """Returns True if any remaining request has side effects, rather than just waiting for data."""
-        return bool(self.received) or any(pending.request.API_KEY not in _WAITING for pending in self.under_way)
+        return bool(self.received) or any(pending.request.API_KEY not in _LONG_POLL_APIS for pending in self.in_flight)
 
     @property
     def has_produced(self) -> bool:
@@ -108,7 +111,7 @@ class Pipeline:
         """Returns the started request that is furthest past its intended wait, and by how many seconds."""
         oldest = None
         longest = 0.0
-        for pending in self.under_way:
+        for pending in self.in_flight:
             age = now - pending.started
             if age <= longest:
                 break
@@ -119,7 +122,7 @@ class Pipeline:
 
     def receive(self, frames: list[Buffer], now: float, *, has_more: bool) -> None:
         """Accepts received frames. `has_more` is True if the read filled its buffer."""
-        self._has_backlog = has_more and len(frames) > _WINDOW
+        self._has_backlog = has_more and len(frames) > _CLIENT_MAX_IN_FLIGHT
         if not self.received:
             self._waiting_since = now
         for frame in frames:
@@ -138,28 +141,32 @@ class Pipeline:
         """Cancels all requests, because the connection is lost."""
         self._connection = None
         self.drop_received()
-        for pending in self.under_way:
+        for pending in self.in_flight:
             self._memory.give_back(pending.size)
             self._leave_window(pending, is_sample=False)
             if pending.work is not None:
-                # In the next turn: a task that is cancelled before it has begun never awaits what it was given.
+                # Deferred, because a task that is cancelled before it starts never awaits its coroutine.
                 asyncio.get_running_loop().call_soon(pending.work.cancel)
-        self.under_way.clear()
+        self.in_flight.clear()
 
     # -- starting -------------------------------------------------------------------------------------------
 
-    def start_what_may_start(self) -> None:
-        connection, under_way = self._connection, self.under_way
+    def start_ready_requests(self) -> None:
+        """Starts received requests in order, until one has to wait."""
+        connection = self._connection
+        in_flight = self.in_flight
         if connection is None:
             return
+
         while self.received and self.queued_for is None:
             api_key = api_key_of(self.received[0])
             is_produce = api_key == _PRODUCE
-            may_overlap = not under_way or (is_produce and under_way[-1].served.api_key == _PRODUCE)
+            may_overlap = not in_flight or (is_produce and in_flight[-1].served.api_key == _PRODUCE)
             if not may_overlap and connection.context.relayed is None:
                 break
             if not connection.may_start(api_key):
                 break
+
             if not is_produce:
                 self._start_next(connection)
             elif self._turns.is_open:
@@ -167,6 +174,7 @@ class Pipeline:
             else:
                 self._mark_queued(WaitCause.PRODUCE_TURN)
                 self._turns.wait(self._take_turn)
+
         connection.pace_reading()
 
     def restart_wait(self, now: float) -> None:
@@ -181,7 +189,7 @@ class Pipeline:
 
     def _take_turn(self) -> None:
         self.queued_for = None
-        self.start_what_may_start()
+        self.start_ready_requests()
         if self._share is not None and self.queued_for is None:  # the connection was throttled or closed meanwhile
             self._turns.window.release(self._share, self._now(), is_sample=False)
             self._share = None
@@ -208,7 +216,7 @@ class Pipeline:
                 window.wait(writer, len(self.received[0]), self._take_window, self._now)
                 return
 
-        overlaps = len(self.received) + len(self.under_way) > 1
+        overlaps = len(self.received) + len(self.in_flight) > 1
         pending = self._start_next(connection)
         ended = self._now()
         self._turns.spend(ended - began)
@@ -221,11 +229,13 @@ class Pipeline:
         if pending is None or not isinstance(request := pending.request, ProduceRequest):
             return
         writer.expects_responses = request.acks != 0
+
         pace = self._pace
         if pace is None:
             is_silent = pauses_silently(context.software_name, context.software_version)
             pace = ProducerPace(is_silent, context.relayed is not None, request.transactional_id is not None)
             self._pace = pace
+
         batches = 0
         for topic in request.topic_data:
             batches += len(topic.partition_data)
@@ -233,7 +243,7 @@ class Pipeline:
         pace.count(batches, pending.size, ended - began, overlaps, self._has_backlog)
 
     def _start_next(self, connection: Connection) -> Pending | None:
-        """Returns None if the request has not started."""
+        """Dispatches the oldest received request. Returns None if it was postponed or rejected."""
         frame = self.received.pop(0)
         try:
             pending = connection.dispatch(frame)
@@ -248,12 +258,13 @@ class Pipeline:
             else:
                 connection.send(connection.reject_relayed(int.from_bytes(frame[4:8], "big"), problem))
             return None
+
         pending.size = len(frame)
         pending.arrival = self._waiting_since
         pending.started = self._now()
-        self.under_way.append(pending)
-        self._follow(connection, pending, pending.outcome)
-        if connection.context.mute_seconds:  # the requests behind it must wait, also if it has no answer yet
+        self.in_flight.append(pending)
+        self._handle_outcome(connection, pending, pending.outcome)
+        if connection.context.mute_seconds:  # later requests must wait, even if this one has no response yet
             connection.mute()
         return pending
 
@@ -261,22 +272,22 @@ class Pipeline:
         self.drop_received()
         connection.end_after_failure(problem)
 
-    # -- answering ------------------------------------------------------------------------------------------
+    # -- responding -----------------------------------------------------------------------------------------
 
-    def _follow(self, connection: Connection, pending: Pending, outcome: Outcome) -> None:
+    def _handle_outcome(self, connection: Connection, pending: Pending, outcome: Outcome) -> None:
         """Sends the response in order if it is ready, and otherwise waits for it."""
         if isinstance(outcome, Later):
-            self._follow_later(pending, outcome)
+            self._resume_when_settled(pending, outcome)
         elif outcome is None or isinstance(outcome, Response):
             self._answer(connection, pending, outcome)
         else:
-            self._follow_in_task(pending, outcome)
+            self._await_in_task(pending, outcome)
 
-    def _follow_later(self, pending: Pending, later: Later) -> None:
+    def _resume_when_settled(self, pending: Pending, later: Later) -> None:
         pending.work = later
         later.when_settled(lambda settled: self._resume(pending, settled))
 
-    def _follow_in_task(self, pending: Pending, work: Awaitable[Response | None]) -> None:
+    def _await_in_task(self, pending: Pending, work: Awaitable[Response | None]) -> None:
         pending.outcome = work
         task = pending.work = asyncio.ensure_future(self._await(pending, work))
         task.add_done_callback(lambda _: close_unstarted(pending.outcome))
@@ -286,11 +297,11 @@ class Pipeline:
         if connection is None:
             close_unstarted(outcome)
             return
-        self._follow(connection, pending, outcome)
+        self._handle_outcome(connection, pending, outcome)
         if connection.context.mute_seconds:
             connection.mute()
-        if (self.received or connection.reading_paused) and not self._sends_soon:
-            self.start_what_may_start()
+        if (self.received or connection.reading_paused) and not self._flush_scheduled:
+            self.start_ready_requests()
 
     async def _await(self, pending: Pending, work: Awaitable[Response | None]) -> None:
         pending.outcome = None  # it has begun, so it needs no closing
@@ -322,6 +333,7 @@ class Pipeline:
         self._leave_window(pending, is_sample=response is not None)
         if type(response) is ProduceResponse and not response.throttle_time_ms:
             response.throttle_time_ms = self._pause_ms(connection.context, pending)
+
         try:
             pending.answer = pending.encode(response)
         except Exception as problem:  # noqa: BLE001 - all are logged
@@ -329,15 +341,16 @@ class Pipeline:
                 self._fail(connection, problem)
                 return
             pending.answer = connection.reject_relayed(pending.correlation_id, problem)
+
         if connection.context.relayed is None:
-            is_last = self.under_way[-1].answer is not None or len(self.under_way) <= _FEW_UNDER_WAY
+            is_last = self.in_flight[-1].answer is not None or len(self.in_flight) <= _COALESCE_THRESHOLD
         else:
-            is_last = len(self.under_way) == 1 and not self.received
+            is_last = len(self.in_flight) == 1 and not self.received
         if is_last:
             self._send_answers(connection)
-        elif not self._sends_soon:
-            self._sends_soon = True
-            asyncio.get_running_loop().call_soon(self._send_gathered)
+        elif not self._flush_scheduled:
+            self._flush_scheduled = True
+            asyncio.get_running_loop().call_soon(self._flush)
 
     def _leave_window(self, pending: Pending, *, is_sample: bool) -> None:
         if (admission := pending.admission) is not None:
@@ -355,23 +368,24 @@ class Pipeline:
             return 0
         return int(pacer.pause(self._pace, pending.arrival, self._now(), leaders_round) * 1000)
 
-    def _send_gathered(self) -> None:
-        self._sends_soon = False
+    def _flush(self) -> None:
+        self._flush_scheduled = False
         if self._connection is not None:
             self._send_answers(self._connection)
-            self.start_what_may_start()
+            self.start_ready_requests()
 
     def _send_answers(self, connection: Connection) -> None:
         """Sends the completed responses at the head of the queue or, on a relay, all completed responses."""
-        under_way = self.under_way
+        in_flight = self.in_flight
         buffers: list[Buffer] = []
-        while under_way and (answer := under_way[0].answer) is not None:
-            self._memory.give_back(under_way.pop(0).size)
+        while in_flight and (answer := in_flight[0].answer) is not None:
+            self._memory.give_back(in_flight.pop(0).size)
             buffers += answer
-        if under_way and connection.context.relayed is not None:
-            for pending in under_way:
+
+        if in_flight and connection.context.relayed is not None:
+            for pending in in_flight:
                 if pending.answer is not None:
                     self._memory.give_back(pending.size)
                     buffers += pending.answer
-            under_way[:] = [pending for pending in under_way if pending.answer is None]
+            in_flight[:] = [pending for pending in in_flight if pending.answer is None]
         connection.send(buffers)

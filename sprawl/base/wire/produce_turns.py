@@ -16,13 +16,19 @@ from sprawl.base.wire.pacing import Pacer
 from sprawl.base.wire.produce_window import ProduceWindow
 
 BUDGET_SECONDS: Final = 0.010
-"""A turn ends with a sync and with an answer to each consumer, whatever it has taken. With 2 ms, these took so much of
-a busy node's time that records waited four times as long."""
-_SECONDS_OF_OTHERS: Final = 4 * BUDGET_SECONDS
-"""Producers go on after the turn that ends this time, because heavy readers would otherwise starve them."""
-_TURNS_OF_OTHERS: Final = 4
-"""Turns without producers after each full one. Other work has several steps, each in a turn of its own: a commit of
-offsets takes about twenty until followers have it. A turn without work takes some microseconds."""
+"""Time for produce requests per event loop iteration.
+
+Each such iteration ends with an fsync and a response to each consumer. With 2 ms, that fixed cost quadrupled the
+latency of a busy broker.
+"""
+_MAX_YIELD_SECONDS: Final = 4 * BUDGET_SECONDS
+"""Time limit on the iterations without producers, because heavy readers would otherwise starve them."""
+_YIELD_ITERATIONS: Final = 4
+"""Number of iterations without producers after the budget is spent.
+
+Other work needs one iteration per step, for example about twenty to replicate an offset commit. An idle iteration takes
+a few microseconds.
+"""
 
 
 class ProduceTurns:
@@ -44,17 +50,18 @@ class ProduceTurns:
         if self._spent >= BUDGET_SECONDS and self.is_open:
             self.is_open = False
             loop = asyncio.get_running_loop()
-            loop.call_soon(self._next_turn, _TURNS_OF_OTHERS, loop.time() + _SECONDS_OF_OTHERS)
+            loop.call_soon(self._next_turn, _YIELD_ITERATIONS, loop.time() + _MAX_YIELD_SECONDS)
 
     def wait(self, resume: Callable[[], None]) -> None:
         """Calls `resume` in a later iteration, after all connections already queued. Call it only while not open."""
         self._waiting.append(resume)
 
-    def _next_turn(self, left_to_others: int, deadline: float) -> None:
+    def _next_turn(self, iterations_left: int, deadline: float) -> None:
         loop = asyncio.get_running_loop()
-        if left_to_others and loop.time() < deadline:
-            loop.call_soon(self._next_turn, left_to_others - 1, deadline)
+        if iterations_left and loop.time() < deadline:
+            loop.call_soon(self._next_turn, iterations_left - 1, deadline)
             return
+
         self._spent = 0.0
         self.is_open = True
         while self._waiting and self.is_open:

@@ -23,7 +23,7 @@ from math import inf
 from typing import Final
 
 HEAVY_BYTES: Final = 256 * 1024
-"""A connection with this many unacknowledged bytes is a heavy writer. It is also the smallest window."""
+"""Unacknowledged bytes at which a connection becomes a heavy writer. It is also the minimum window size."""
 MEMORY_SECONDS: Final = 10.0
 """Time for which a connection stays heavy, and for which a light producer is protected after its last request."""
 BURST_BYTES: Final = 4 * 1024 * 1024
@@ -39,9 +39,9 @@ _INTERVAL_SECONDS: Final = 0.1
 _GROWTH: Final = 1.25
 _DECREASE: Final = 0.7
 _QUEUE_FACTOR: Final = 1.5
-"""Heavy requests are queuing if they take this many times as long as without a queue."""
+"""Ratio of the commit time to its unqueued baseline, above which heavy requests count as queued."""
 _DELAY_FACTOR: Final = 3.0
-_HARMLESS_SECONDS: Final = 0.005
+_TOLERATED_SECONDS: Final = 0.005
 """Light producers are delayed if they wait `_DELAY_FACTOR` times as long as without imports, and longer than this."""
 _REPORT_SECONDS: Final = 0.25
 """Time for which a leader's report of a delay counts."""
@@ -69,7 +69,7 @@ class WindowSize:
 
     @property
     def delays_light_producers(self) -> bool:
-        return self._light_recent > max(_DELAY_FACTOR * self._light_idle, _HARMLESS_SECONDS)
+        return self._light_recent > max(_DELAY_FACTOR * self._light_idle, _TOLERATED_SECONDS)
 
     @property
     def overdue_seconds(self) -> float:
@@ -111,7 +111,8 @@ class WindowSize:
         self._changed_at = now
         self._heavy_byte_seconds = 0.0
         self._heavy_bytes = 0
-        self.was_full = self.has_overlapped = False
+        self.was_full = False
+        self.has_overlapped = False
 
 
 class WindowWriter:
@@ -176,7 +177,7 @@ class ProduceWindow:
         self._committed_began = -inf
         """The start time of the newest heavy request that has a response."""
         self._waiting: dict[WindowWriter, _WindowWaiter] = {}
-        """In arrival order."""
+        """The queued writers, in arrival order."""
         self._timer: asyncio.TimerHandle | None = None
 
     @property
@@ -218,11 +219,12 @@ class ProduceWindow:
             self._heavy_at = now
             self._light.pop(writer, None)
 
-        if self._is_limited(writer, now):
+        is_limited = self._is_limited(writer, now)
+        if is_limited:
             self._accrue_credit(now)
             if self._is_full and not self._is_within_share(writer, size):
                 return None
-        return self._admit(writer, size, now)
+        return self._admit(writer, size, now, is_limited)
 
     def wait(
         self, writer: WindowWriter, size: int, resume: Callable[[WindowShare], None], clock: Callable[[], float]
@@ -268,7 +270,7 @@ class ProduceWindow:
 
     @property
     def _is_full(self) -> bool:
-        """The last request may exceed the limit, because small requests would otherwise starve a large one."""
+        """True at the limit. The last request may exceed it, or small requests would starve a large one."""
         return self._used >= self.size.limit
 
     def _is_limited(self, writer: WindowWriter, now: float) -> bool:
@@ -283,10 +285,10 @@ class ProduceWindow:
             self._fair_share += int((now - self._accrued_at) * _IDLE_CREDIT_RATE)
         self._accrued_at = now
 
-    def _admit(self, writer: WindowWriter, size: int, now: float) -> WindowShare:
+    def _admit(self, writer: WindowWriter, size: int, now: float, is_limited: bool) -> WindowShare:
         share = WindowShare(writer, size, now)
         writer.unacknowledged += size
-        if self._is_limited(writer, now):
+        if is_limited:
             # Whatever one writer gets beyond its credit, all others may send too.
             writer.spent = max(writer.spent, self._fair_share - BURST_BYTES) + size
             self._fair_share = max(self._fair_share, writer.spent)
@@ -308,7 +310,8 @@ class ProduceWindow:
 
     def _resume(self, writer: WindowWriter, now: float) -> None:
         waiter = self._waiting.pop(writer)
-        asyncio.get_running_loop().call_soon(waiter.resume, self._admit(writer, waiter.size, now))
+        share = self._admit(writer, waiter.size, now, self._is_limited(writer, now))
+        asyncio.get_running_loop().call_soon(waiter.resume, share)
 
     # -- deadlines ------------------------------------------------------------------------------------------
 

@@ -17,7 +17,7 @@ from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.framing import PROXY_STARTS, UNEXPECTED_PROXY_HEADER
 
 MAX_HEADER_BYTES: Final = 4096
-"""Version 2 allows 64 KiB of extensions. Those of cloud providers take about 100 bytes."""
+"""Size limit of a header. Version 2 allows 64 KiB of extensions, but cloud providers use about 100 bytes."""
 V2_SIGNATURE: Final = b"\r\n\r\n\0\r\nQUIT\n"
 _HEADER_SECONDS: Final = 10.0
 _V1_SIGNATURE: Final = b"PROXY "
@@ -33,7 +33,7 @@ _V2_TCP: Final = {0x11: struct.Struct(">4s4xH2x"), 0x21: struct.Struct(">16s16xH
 class ProxyHeader(NamedTuple):
     size: int
     client: tuple[str, int] | None
-    """None for a connection of the balancer itself, such as a health check."""
+    """The client's address, or None for the load balancer's own connections, such as health checks."""
 
 
 class ProxyGate:
@@ -41,9 +41,10 @@ class ProxyGate:
         self._proxies = [ip_network(proxy, strict=False) for proxy in proxies]
 
     async def client_of(self, accepted: AcceptedSocket) -> tuple[str, int]:
-        """Reads exactly the header from the socket. Raises `ProtocolError`, `OSError`."""
+        """Consumes the PROXY header, and returns the client's address. Raises `ProtocolError`, `OSError`."""
         if not self._is_proxy(accepted):
             return accepted.peer
+
         received = b""
         try:
             async with asyncio.timeout(_HEADER_SECONDS):
@@ -101,10 +102,12 @@ def _parse_v1(data: bytes) -> ProxyHeader | None:
         if len(data) >= _V1_MAX_BYTES:
             raise ProtocolError(f"the PROXY header has no end within {_V1_MAX_BYTES} bytes")
         return None
+
     size = len(line) + len(end)
     _, family, *fields = line.split(b" ")
     if family == b"UNKNOWN":
         return ProxyHeader(size, None)
+
     invalid = ProtocolError(
         f"the PROXY header needs TCP4 or TCP6, two addresses of that IP version and two ports, but is {line!r}"
     )
@@ -122,6 +125,7 @@ def _parse_v1(data: bytes) -> ProxyHeader | None:
 def _parse_v2(data: bytes) -> ProxyHeader | None:
     if len(data) < _V2_HEAD.size:
         return None
+
     command, family, length = _V2_HEAD.unpack_from(data)
     size = _V2_HEAD.size + length
     if command not in (_V2_LOCAL, _V2_PROXY):
@@ -130,10 +134,12 @@ def _parse_v2(data: bytes) -> ProxyHeader | None:
         raise ProtocolError(
             f"the PROXY header has {size} bytes, the limit is {MAX_HEADER_BYTES}: send fewer extensions"
         )
+
     if len(data) < size:
         return None
     if command == _V2_LOCAL or family == _V2_UNSPECIFIED:
         return ProxyHeader(size, None)
+
     layout = _V2_TCP.get(family)
     if layout is None or length < layout.size:
         raise ProtocolError(

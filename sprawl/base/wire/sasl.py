@@ -43,17 +43,18 @@ class Credentials:
     mechanism: str
     username: str
     password: str = field(repr=False)
-    """For OAUTHBEARER: the pairs of RFC 7628, with the token. For AWS_MSK_IAM: the signed message."""
+    """The password, or OAUTHBEARER's key-value pairs with the token (RFC 7628), or AWS_MSK_IAM's signed message."""
 
 
-def credentials_in(given: Mapping[str, str]) -> Credentials:
+def credentials_in(settings: Mapping[str, str]) -> Credentials:
     """Returns the credentials in a client's settings. Raises `ValueError`."""
-    mechanism = given.get("sasl.mechanism", _DEFAULT_MECHANISM).upper()
+    mechanism = settings.get("sasl.mechanism", _DEFAULT_MECHANISM).upper()
     if mechanism not in MECHANISMS:
         raise ValueError(f"sasl.mechanism={mechanism}: Sprawl's clients support {', '.join(MECHANISMS)}")
-    options = jaas_options(given)
-    username = options.get("username", given.get("sasl.username"))
-    password = options.get("password", given.get("sasl.password"))
+
+    options = jaas_options(settings)
+    username = options.get("username", settings.get("sasl.username"))
+    password = options.get("password", settings.get("sasl.password"))
     if username is None or password is None:
         raise ValueError(
             'credentials are missing: set username="..." and password="..." in sasl.jaas.config, or '
@@ -77,32 +78,36 @@ class Scram:
         return f"n,,{self._bare}".encode()
 
     def final(self, challenge: bytes) -> bytes:
-        """Raises `SaslError`."""
-        said = _attributes(challenge)
+        """Returns the client's final message, which contains its proof. Raises `SaslError`."""
+        attributes = _attributes(challenge)
         try:
-            nonce, salt, iterations = said["r"], base64.b64decode(said["s"], validate=True), int(said["i"])
+            nonce = attributes["r"]
+            salt = base64.b64decode(attributes["s"], validate=True)
+            iterations = int(attributes["i"])
         except (KeyError, ValueError):
             raise SaslError("the broker's SCRAM challenge cannot be read") from None
         if not nonce.startswith(self._nonce) or len(nonce) == len(self._nonce):
             raise SaslError("the broker's SCRAM challenge has the wrong nonce")
         if not 0 < iterations <= _MAX_ITERATIONS:
             raise SaslError(f"the broker asks for {iterations} SCRAM iterations")
+
         salted = hashlib.pbkdf2_hmac(self._hash, self._password, salt, iterations)
         ending = f"c=biws,r={nonce}"
         signed = ",".join((self._bare, challenge.decode(), ending)).encode()
         key = self._mac(salted, b"Client Key")
         signature = self._mac(hashlib.new(self._hash, key).digest(), signed)
         proof = bytes(one ^ other for one, other in zip(key, signature, strict=True))
+
         self._server_proof = self._mac(self._mac(salted, b"Server Key"), signed)
         return f"{ending},p={base64.b64encode(proof).decode()}".encode()
 
     def check(self, last: bytes) -> None:
-        """Raises `SaslError`."""
-        said = _attributes(last)
-        if "e" in said:
-            raise SaslError(f"the broker rejected the credentials: {said['e']}")
+        """Verifies the signature in the server's final message. Raises `SaslError`."""
+        attributes = _attributes(last)
+        if "e" in attributes:
+            raise SaslError(f"the broker rejected the credentials: {attributes['e']}")
         expected = base64.b64encode(self._server_proof).decode()
-        if not hmac.compare_digest(said.get("v", "").encode(), expected.encode()):
+        if not hmac.compare_digest(attributes.get("v", "").encode(), expected.encode()):
             raise SaslError("the broker could not prove that it knows the password: do not trust it")
 
     def _mac(self, key: bytes, message: bytes) -> bytes:
@@ -111,30 +116,31 @@ class Scram:
 
 async def prove(client: KafkaClient, credentials: Credentials, random_bytes: bytes) -> int:
     """Authenticates, and returns the session lifetime in ms, or 0 if unlimited. Raises `SaslError`, `ClientError`."""
-    asked = SaslHandshakeRequest(mechanism=credentials.mechanism)
-    hello = await client.request(asked, _VERSION, expect=SaslHandshakeResponse)
+    request = SaslHandshakeRequest(mechanism=credentials.mechanism)
+    hello = await client.request(request, _VERSION, expect=SaslHandshakeResponse)
     if hello.error_code:
         offered = ", ".join(hello.mechanisms) or "none"
         raise SaslError(f"the broker does not accept {credentials.mechanism}; it accepts {offered}")
+
     if credentials.mechanism == "PLAIN":
-        last = await _say(client, f"\0{credentials.username}\0{credentials.password}".encode())
+        last = await _send_token(client, f"\0{credentials.username}\0{credentials.password}".encode())
     elif credentials.mechanism == AWS_MSK_IAM:
-        last = await _say(client, credentials.password.encode())
+        last = await _send_token(client, credentials.password.encode())
     elif credentials.mechanism == OAUTHBEARER:
-        last = await _say(client, f"n,,\1{credentials.password}\1".encode())
+        last = await _send_token(client, f"n,,\1{credentials.password}\1".encode())
         if last.auth_bytes:
-            await _say(client, b"\1")  # the broker tells its reason only after this
+            await _send_token(client, b"\1")  # the broker sends its error only after this
             raise SaslError("the broker rejects the token")
     else:
         scram = Scram(credentials, base64.b64encode(random_bytes[:_NONCE_BYTES]).decode())
-        challenge = await _say(client, scram.first())
-        last = await _say(client, scram.final(bytes(challenge.auth_bytes)))
+        challenge = await _send_token(client, scram.first())
+        last = await _send_token(client, scram.final(bytes(challenge.auth_bytes)))
         scram.check(bytes(last.auth_bytes))
     return last.session_lifetime_ms
 
 
-async def _say(client: KafkaClient, what: bytes) -> SaslAuthenticateResponse:
-    answer = await client.request(SaslAuthenticateRequest(auth_bytes=what), _VERSION, expect=SaslAuthenticateResponse)
+async def _send_token(client: KafkaClient, token: bytes) -> SaslAuthenticateResponse:
+    answer = await client.request(SaslAuthenticateRequest(auth_bytes=token), _VERSION, expect=SaslAuthenticateResponse)
     if answer.error_code:
         raise SaslError(f"authentication failed: {answer.error_message or f'error {answer.error_code}'}")
     return answer

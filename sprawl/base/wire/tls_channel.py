@@ -32,10 +32,13 @@ log = logging.getLogger("sprawl.wire.tls_channel")
 
 PIECE_BYTES: Final = 64 * 1024
 TURN_BYTES: Final = 1024 * 1024
-"""Takes about half a millisecond to encrypt."""
+"""Bytes encrypted per event loop iteration, which takes about 0.5 ms."""
 CLOSING_SECONDS: Final = 2.0
-"""Time for the client to confirm the end of TLS. Java's client overlooks an end that arrives together with an answer.
-Its next request would then wait for the 30 s in which asyncio keeps the socket open."""
+"""Timeout for the client to confirm the TLS shutdown.
+
+The Java client misses a shutdown that arrives together with a response. Its next request would then hang for the 30 s
+during which asyncio keeps the socket open.
+"""
 
 
 class TlsChannel(asyncio.BufferedProtocol):
@@ -48,8 +51,11 @@ class TlsChannel(asyncio.BufferedProtocol):
         *,
         below: asyncio.Transport | None = None,
     ) -> None:
-        """`principal_of` returns the principal for a client's DER certificate, or raises `PrincipalRefused`. `below` is
-        the transport of a connection that started in plaintext."""
+        """Wraps a connection.
+
+        `principal_of` returns the principal for a client's DER certificate, or raises `PrincipalRefused`. `below` is
+        the transport of a connection that started in plaintext.
+        """
         self._connection = connection
         self._principal_of = principal_of
         self._transport: asyncio.Transport | None = None
@@ -58,24 +64,25 @@ class TlsChannel(asyncio.BufferedProtocol):
         self._size = 0
         """Bytes in the backlog."""
         self._high_water = PIECE_BYTES
-        self._full = False
-        """The transport takes nothing at present."""
+        self._transport_full = False
+        """True while the transport's write buffer is full."""
         self._paused = False
-        """The connection has been told that its client does not read."""
-        self._next_turn: asyncio.Handle | asyncio.Task[None] | None = None
+        """True while this channel has paused the connection's writing."""
+        self._next_write: asyncio.Handle | asyncio.Task[None] | None = None
         self._closing = False
         self._closing_deadline: asyncio.TimerHandle | None = None
         self._lost = False
         self._reading = True
-        self._ended: bool | None = None
-        """Set once the client sends no more: True if the connection still has requests to carry out."""
+        self._busy_at_eof: bool | None = None
+        """Whether the connection still had requests to process at EOF, or None before EOF."""
 
-    # asyncio's side
+    # asyncio callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport = cast("asyncio.Transport", transport)  # uvloop's is no subclass
         transport.set_write_buffer_limits(high=PIECE_BYTES)
         self._connection.connection_made(cast("asyncio.Transport", self))
+
         tls: ssl.SSLObject = transport.get_extra_info("ssl_object")
         assert isinstance(tls.context, ServerContext), "listeners have such contexts"
         principal = ANONYMOUS
@@ -83,8 +90,9 @@ class TlsChannel(asyncio.BufferedProtocol):
             principal = self._principal_of(tls.getpeercert(binary_form=True))
         except PrincipalRefused as refused:
             self._connection.refused = f"is rejected: {refused}"
-        if shown := tls.getpeercert():
-            times = (ssl.cert_time_to_seconds(str(shown[name])) for name in ("notBefore", "notAfter"))
+
+        if certificate := tls.getpeercert():
+            times = (ssl.cert_time_to_seconds(str(certificate[name])) for name in ("notBefore", "notAfter"))
             self._connection.certificate = Validity(*times)
         self._connection.log_in(principal, tls.context.certificate_hash)
 
@@ -98,11 +106,13 @@ class TlsChannel(asyncio.BufferedProtocol):
         except OSError as failure:
             log.debug("%s: TLS failed: %s", self._connection, failure)
             problem = failure
+
         if self._lost:
             return
         if transport is None:  # the loop reports no loss during a handshake
             self.connection_lost(problem)
             return
+
         self._transport = transport
         transport.set_write_buffer_limits(high=PIECE_BYTES)
         if not self._reading:
@@ -116,7 +126,7 @@ class TlsChannel(asyncio.BufferedProtocol):
         self._connection.buffer_updated(nbytes)
 
     def eof_received(self) -> None:
-        self._ended = self._connection.eof_received()
+        self._busy_at_eof = self._connection.eof_received()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
@@ -124,23 +134,24 @@ class TlsChannel(asyncio.BufferedProtocol):
         if self._closing_deadline is not None:
             self._closing_deadline.cancel()
         self._drop_backlog()
-        if exc is None and not self._closing and self._ended is None:
-            self._ended = self._connection.eof_received()
-        if exc is not None or self._closing or not self._ended:
+
+        if exc is None and not self._closing and self._busy_at_eof is None:
+            self._busy_at_eof = self._connection.eof_received()
+        if exc is not None or self._closing or not self._busy_at_eof:
             self._connection.connection_lost(exc)
         elif self._paused:
             self._paused = False
             self._connection.resume_writing()
 
     def pause_writing(self) -> None:
-        self._full = True
+        self._transport_full = True
 
     def resume_writing(self) -> None:
-        self._full = False
-        if self._next_turn is None:
+        self._transport_full = False
+        if self._next_write is None:
             self._write()
 
-    # the connection's side
+    # transport interface for the connection
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         return default if self._transport is None else self._transport.get_extra_info(name, default)
@@ -158,7 +169,8 @@ class TlsChannel(asyncio.BufferedProtocol):
             if len(buffer):
                 self._backlog.append(memoryview(buffer) if isinstance(buffer, Buffer) else buffer)
                 self._size += len(buffer)
-        if self._next_turn is None:
+
+        if self._next_write is None:
             self._write()
         if self._size > self._high_water and not self._paused:
             self._paused = True
@@ -185,9 +197,9 @@ class TlsChannel(asyncio.BufferedProtocol):
         if self._lost:
             asyncio.get_running_loop().call_soon(self._connection.connection_lost, None)
         else:
-            self._end_if_sent()
+            self._close_if_flushed()
 
-    def _end_if_sent(self) -> None:
+    def _close_if_flushed(self) -> None:
         if not self._backlog and self._transport is not None and self._closing_deadline is None:
             self._closing_deadline = asyncio.get_running_loop().call_later(CLOSING_SECONDS, self.abort)
             self._transport.close()
@@ -204,30 +216,31 @@ class TlsChannel(asyncio.BufferedProtocol):
         self._drop_backlog()
         self._transport.abort()
 
-    # pieces
+    # chunked writing
 
     def _write(self) -> None:
-        self._next_turn = None
+        self._next_write = None
         left = TURN_BYTES
-        while self._backlog and not self._full and left > 0 and self._transport is not None:
+        while self._backlog and not self._transport_full and left > 0 and self._transport is not None:
             try:
-                piece = self._next_piece()
+                chunk = self._next_chunk()
             except OSError as problem:
                 log.warning("%s: invalid TLS record: %s; closing the connection", self._connection, problem)
                 self.abort()
                 return
-            if not piece:
-                self._next_turn = asyncio.get_running_loop().create_task(self._load(), name="load a part of a file")
+            if not chunk:
+                self._next_write = asyncio.get_running_loop().create_task(self._load(), name="load a part of a file")
                 return
-            left -= len(piece)
-            self._transport.write(piece)
-        if self._backlog and not self._full and self._transport is not None:
-            self._next_turn = asyncio.get_running_loop().call_soon(self._write)
+            left -= len(chunk)
+            self._transport.write(chunk)
+
+        if self._backlog and not self._transport_full and self._transport is not None:
+            self._next_write = asyncio.get_running_loop().call_soon(self._write)
         if self._paused and self._size <= self._high_water // 4:
             self._paused = False
             self._connection.resume_writing()
         if self._closing:
-            self._end_if_sent()
+            self._close_if_flushed()
 
     async def _load(self) -> None:
         first = self._backlog[0]
@@ -239,7 +252,7 @@ class TlsChannel(asyncio.BufferedProtocol):
             return
         self._write()
 
-    def _next_piece(self) -> Buffer:
+    def _next_chunk(self) -> Buffer:
         """Returns the next chunk, joining small buffers because each chunk becomes separate TLS records.
 
         It returns nothing if a file region must be loaded first. Raises `OSError`.
@@ -262,12 +275,13 @@ class TlsChannel(asyncio.BufferedProtocol):
                 parts.append(first)
                 self._backlog.popleft()
             room -= len(parts[-1])
+
         self._size -= PIECE_BYTES - room
         return parts[0] if len(parts) == 1 else b"".join(parts)
 
     def _drop_backlog(self) -> None:
         self._backlog.clear()
         self._size = 0
-        if self._next_turn is not None:
-            self._next_turn.cancel()
-            self._next_turn = None
+        if self._next_write is not None:
+            self._next_write.cancel()
+            self._next_write = None

@@ -12,9 +12,9 @@ from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
 TUNNEL_SOFTWARE: Final = "sprawl-tunnel"
 """The software name of the ApiVersions request that opens a tunnel."""
 TUNNEL_FEATURE: Final = "sprawl.tunnel.through."
-"""Begins a feature in the answer, which ends with the id of the connected node. Kafka and older nodes lack it."""
-_NAMES_BROKER: Final = 5
-"""First version in which ApiVersions names the wanted broker."""
+"""Prefix of a feature name that ends with the connected broker's ID. Kafka and older brokers do not send it."""
+_NODE_ID_SINCE: Final = 5
+"""The first ApiVersions version that can specify a target broker."""
 
 
 async def open_tunnel(client: KafkaClient, broker: int = -1, cluster_id: str | None = None) -> int | None:
@@ -22,14 +22,16 @@ async def open_tunnel(client: KafkaClient, broker: int = -1, cluster_id: str | N
 
     Returns the connected broker's ID, or None if it does not support tunnels. Raises `ClientError`.
     """
-    if client.version_for(ApiVersionsRequest) < _NAMES_BROKER:
+    if client.version_for(ApiVersionsRequest) < _NODE_ID_SINCE:
         return None
-    greeting = ApiVersionsRequest(
+
+    request = ApiVersionsRequest(
         client_software_name=TUNNEL_SOFTWARE, client_software_version=__version__, cluster_id=cluster_id, node_id=broker
     )
-    answer = await client.request(greeting, expect=ApiVersionsResponse)
+    answer = await client.request(request, expect=ApiVersionsResponse)
     if answer.error_code and broker >= 0:
         raise NotConnectedError(f"{address(*client.address)} cannot tunnel to the requested broker")
+
     for feature in answer.supported_features:
         if feature.name.startswith(TUNNEL_FEATURE):
             client.limit_versions({api.api_key: api.max_version for api in answer.api_keys})

@@ -29,7 +29,7 @@ from sprawl.broker.any_node.leader_sessions import (
 )
 from sprawl.broker.handlers.fetch import ANY_REPLICA_SINCE, ConsumerFetch, FetchHandlers, replica_id_of
 from sprawl.broker.handlers.forwarder import NOBODY, Forwarder
-from sprawl.broker.partitions.fetch_sessions import INITIAL_EPOCH, UNTOLD, FetchSession, Wanted
+from sprawl.broker.partitions.fetch_sessions import INITIAL_EPOCH, NOT_SENT, FetchSession, SessionPartition
 from sprawl.broker.pending.pending_fetch import FetchServices, Work
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FetchRequest, FetchResponse, PartitionData
@@ -71,9 +71,9 @@ class AnyNodeFetch(ConsumerFetch):
         super().__init__(node, context, request, session, None)
         self._routing = routing
         self._is_full = request.session_epoch <= INITIAL_EPOCH
-        self._relayed: dict[Wanted, int] = {}
+        self._relayed: dict[SessionPartition, int] = {}
         """Partitions whose row has records or a verdict of another leader, each with the size of its records."""
-        self._at_follower: dict[Wanted, bool] = {}
+        self._at_follower: dict[SessionPartition, bool] = {}
         """Partitions that were read here as a follower; False if that has failed."""
         self._refill: asyncio.TimerHandle | None = None
         self._has_grown = False
@@ -134,7 +134,7 @@ class AnyNodeFetch(ConsumerFetch):
         sessions.turns.mark_served(turns, behind)
 
     def _turns_at(self, leader: LeaderSession) -> float:
-        sizes: dict[Wanted, int] = {}
+        sizes: dict[SessionPartition, int] = {}
         for remote in leader.partitions.values():
             wanted, size = remote.wanted, self._relayed.get(remote.wanted, 0)
             end = remote.last_stable_offset if self.with_aborted else remote.high_watermark
@@ -145,7 +145,7 @@ class AnyNodeFetch(ConsumerFetch):
 
     # -- one partition ----------------------------------------------------------------------------------------------
 
-    def examine(self, wanted: Wanted) -> Work | None:
+    def examine(self, wanted: SessionPartition) -> Work | None:
         routing, sessions = self._routing, self._sessions()
         node: int = routing.forwarder.leader_of(wanted.topic.name, wanted.topic.id, wanted.place.partition)
         remote = None if sessions is None else sessions.partitions.get(wanted)
@@ -170,7 +170,7 @@ class AnyNodeFetch(ConsumerFetch):
             if slow_read is None or routing.node_id not in self._ahead or wanted.partition is None:
                 return slow_read
             self.session.due[wanted] = False
-            self.tell_state(wanted, wanted.partition)
+            self.put_changed_offsets(wanted, wanted.partition)
             return None
         if remote is not None:
             remote.move()
@@ -185,17 +185,17 @@ class AnyNodeFetch(ConsumerFetch):
         self._relay(remote)
         return None
 
-    def _add(self, wanted: Wanted, node: int) -> RemotePartition:
+    def _add(self, wanted: SessionPartition, node: int) -> RemotePartition:
         sessions, routing = self._sessions(), self._routing
         if sessions is None:
             sessions = LeaderSessions(self.session, self.context, routing.forwarder, routing.relays)
             self.session.leaders = sessions
         remote = sessions.add(wanted, node)
-        if self._is_full or wanted.told_high_watermark == UNTOLD or self.request.max_wait_ms <= 0:
+        if self._is_full or wanted.sent_high_watermark == NOT_SENT or self.request.max_wait_ms <= 0:
             remote.leader.prompt()
         return remote
 
-    def _follower_has(self, wanted: Wanted) -> bool:
+    def _follower_has(self, wanted: SessionPartition) -> bool:
         """Returns True if this node is an in-sync follower with committed records at the consumer's position."""
         place = wanted.place
         partition = self.node.router.local(wanted.topic.name, wanted.topic.id, place.partition)
@@ -210,7 +210,7 @@ class AnyNodeFetch(ConsumerFetch):
             and self._at_follower.get(wanted, True)
         )
 
-    def reject(self, wanted: Wanted, error: ErrorCode) -> None:
+    def reject(self, wanted: SessionPartition, error: ErrorCode) -> None:
         """Asks the leader in place of an error of a follower."""
         if self._at_follower.get(wanted, False):
             self._at_follower[wanted] = False
@@ -231,21 +231,21 @@ class AnyNodeFetch(ConsumerFetch):
             return
         is_known = remote.high_watermark >= wanted.place.fetch_offset
         is_told = (
-            remote.high_watermark == wanted.told_high_watermark and remote.log_start_offset == wanted.told_log_start
+            remote.high_watermark == wanted.sent_high_watermark and remote.log_start_offset == wanted.sent_log_start
         )
         if not self._is_full and (is_told or not is_known):
             return
-        state = PartitionData(partition_index=wanted.place.partition, high_watermark=UNTOLD)
+        state = PartitionData(partition_index=wanted.place.partition, high_watermark=NOT_SENT)
         if is_known:
-            state.high_watermark = wanted.told_high_watermark = remote.high_watermark
-            state.log_start_offset = wanted.told_log_start = remote.log_start_offset
+            state.high_watermark = wanted.sent_high_watermark = remote.high_watermark
+            state.log_start_offset = wanted.sent_log_start = remote.log_start_offset
             state.last_stable_offset = remote.last_stable_offset
         self.rows[wanted] = state
         if self._is_full:
             keep_encoded(state, self.context.api_version)
             wanted.idle_row = state
 
-    def _has_room_for(self, wanted: Wanted, row: PartitionData) -> bool:
+    def _has_room_for(self, wanted: SessionPartition, row: PartitionData) -> bool:
         """Only the first batch of the whole response may be larger than the limits (KIP-74)."""
         size, others = len(row.records or b""), self.size - self._relayed.get(wanted, 0)
         return not (size and others) or (others + size <= self.max_bytes and size <= wanted.place.partition_max_bytes)
@@ -259,10 +259,10 @@ class AnyNodeFetch(ConsumerFetch):
         self.rows[wanted] = row
         self.size += growth
         wanted.topic.traffic.bytes_out += max(growth, 0)
-        wanted.told_high_watermark = remote.high_watermark
-        wanted.told_log_start = remote.log_start_offset
+        wanted.sent_high_watermark = remote.high_watermark
+        wanted.sent_log_start = remote.log_start_offset
         if row.error_code:
-            row.high_watermark = UNTOLD
+            row.high_watermark = NOT_SENT
             wanted.topic.traffic.failed_fetches += 1
         may_grow = remote.leader.is_behind and growth > 0
         self._has_grown = self._has_grown or may_grow
@@ -271,7 +271,7 @@ class AnyNodeFetch(ConsumerFetch):
 
     # -- all leaders ------------------------------------------------------------------------------------------------
 
-    def _scan(self, due: list[Wanted]) -> Work | None:
+    def _scan(self, due: list[SessionPartition]) -> Work | None:
         work = super()._scan(due)
         if work is not None:
             return work
@@ -318,7 +318,7 @@ class AnyNodeFetch(ConsumerFetch):
         left: float = self.session.latest_fetch.at + MEMORY_SECONDS - self.node.clock.monotonic()
         return min(left, _LONGEST_GATHER)
 
-    async def _gather(self, due: list[Wanted], seconds: float) -> None:
+    async def _gather(self, due: list[SessionPartition], seconds: float) -> None:
         """Waits for news, and adds its partitions to the present look."""
         session = self.session
         if session.sent_until is self.sent_until and not session.has_news:
@@ -355,7 +355,7 @@ class AnyNodeFetch(ConsumerFetch):
         return super()._respond()
 
 
-def _mean_turns(sizes: dict[Wanted, int]) -> float:
+def _mean_turns(sizes: dict[SessionPartition, int]) -> float:
     """Returns the part of their limit that partitions have got. A larger batch is one turn, too."""
     turns = [min(size / max(wanted.place.partition_max_bytes, 1), 1.0) for wanted, size in sizes.items()]
     return sum(turns) / len(turns) if turns else 0.0

@@ -20,7 +20,14 @@ from sprawl.broker.any_node.fetch_turns import FetchTurns
 from sprawl.broker.any_node.pieces import FIRST_PIECE, PieceReservation, PieceWindows, next_piece
 from sprawl.broker.any_node.relay import NodeRelays
 from sprawl.broker.handlers.forwarder import Forwarder
-from sprawl.broker.partitions.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH, NO_SESSION, UNTOLD, FetchSession, Wanted
+from sprawl.broker.partitions.fetch_sessions import (
+    FINAL_EPOCH,
+    INITIAL_EPOCH,
+    NO_SESSION,
+    NOT_SENT,
+    FetchSession,
+    SessionPartition,
+)
 from sprawl.broker.pending.pending_fetch import BATCH_PREFIX
 from sprawl_protocol.batches import select
 from sprawl_protocol.errors import ErrorCode
@@ -63,14 +70,14 @@ class FetchRelays:
     windows: PieceWindows
 
 
-def has_more(wanted: Wanted, row: PartitionData) -> bool:
+def has_more(wanted: SessionPartition, row: PartitionData) -> bool:
     """Returns True if the leader has committed more records, which did not fit."""
     records = memoryview(row.records or b"")
     _, _, next_offset = select(records, wanted.place.fetch_offset, row.high_watermark, len(records), minimum_one=True)
     return next_offset < row.high_watermark
 
 
-def make_due(wanted: Wanted) -> None:
+def make_due(wanted: SessionPartition) -> None:
     """Lets a waiting fetch look at the partition, after all answers of this turn of the event loop."""
     session = wanted.session
     if session.resume is not None and not session.has_news:
@@ -81,7 +88,7 @@ def make_due(wanted: Wanted) -> None:
 class RemotePartition:
     """A partition that a consumer reads at another node."""
 
-    def __init__(self, wanted: Wanted, leader: LeaderSession, key: object) -> None:
+    def __init__(self, wanted: SessionPartition, leader: LeaderSession, key: object) -> None:
         self.wanted = wanted
         self.leader = leader
         self.key = key
@@ -90,10 +97,10 @@ class RemotePartition:
         """Number of the first request with `place`. Earlier answers are about another position."""
         self.held: PartitionData | None = None
         """Records or a verdict for `place` that the consumer has not got."""
-        self.high_watermark = UNTOLD
+        self.high_watermark = NOT_SENT
         """With the next two fields, the state that the leader has told last."""
-        self.last_stable_offset = UNTOLD
-        self.log_start_offset = UNTOLD
+        self.last_stable_offset = NOT_SENT
+        self.log_start_offset = NOT_SENT
 
     def hold(self, row: PartitionData | None) -> None:
         self.leader.held += (row is not None) - (self.held is not None)
@@ -109,7 +116,7 @@ class RemotePartition:
         self.leader.moved[self] = None
 
     def observe_state(self, row: PartitionData) -> None:
-        self.high_watermark = UNTOLD if row.error_code else row.high_watermark
+        self.high_watermark = NOT_SENT if row.error_code else row.high_watermark
         self.last_stable_offset = row.last_stable_offset
         self.log_start_offset = row.log_start_offset
 
@@ -301,7 +308,7 @@ class LeaderSession:
         """Forgets what the leader has told. Keeps the order of the partitions, and the size of pieces."""
         for remote in self.partitions.values():
             remote.move()
-            remote.high_watermark = UNTOLD
+            remote.high_watermark = NOT_SENT
             remote.wanted.session.due[remote.wanted] = False
         self._end_at_leader(context)
 
@@ -326,7 +333,7 @@ class LeaderSessions:
     def __init__(
         self, session: FetchSession, context: RequestContext, forwarder: Forwarder, relays: FetchRelays
     ) -> None:
-        self.partitions: dict[Wanted, RemotePartition] = {}
+        self.partitions: dict[SessionPartition, RemotePartition] = {}
         self.leaders: dict[int, LeaderSession] = {}
         self.context = context
         """The circumstances of the consumer's latest request."""
@@ -338,7 +345,7 @@ class LeaderSessions:
         self._image: object = forwarder.image
         self._timer = asyncio.get_running_loop().call_later(_AWAY_SECONDS, self._close_if_away)
 
-    def add(self, wanted: Wanted, node: int) -> RemotePartition:
+    def add(self, wanted: SessionPartition, node: int) -> RemotePartition:
         leader = self.leaders.get(node)
         if leader is None:
             leader = self.leaders[node] = LeaderSession(node, self._relays)
@@ -349,7 +356,7 @@ class LeaderSessions:
         remote.move()
         return remote
 
-    def remove(self, wanted: Wanted) -> None:
+    def remove(self, wanted: SessionPartition) -> None:
         remote = self.partitions.pop(wanted, None)
         if remote is not None:
             leader = remote.leader

@@ -30,7 +30,7 @@ from sprawl.base.objects.errors import ForeignBucket, StoreError
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.runtime.pauses import pause_after
+from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.diskless.catalog import (
@@ -453,7 +453,7 @@ class DisklessPartitions:
                 log_.log(
                     level, "%s: takeover failed, retrying: %s%s", assigned, str(problem) or repr(problem), next_step
                 )
-            await sleep(pause_after(tries, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng))
+            await sleep(backoff_delay(tries, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng))
 
     async def _lead(self, assigned: _Assigned) -> None:
         key, epoch, writer = assigned.key, assigned.wanted.leader_epoch, self.writer

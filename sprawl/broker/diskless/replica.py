@@ -62,13 +62,13 @@ class DisklessReplica(Replica):
     def has_led_until(self, time: float) -> bool:
         return self.insync is not None and self.has_leader_lease
 
-    def is_deserted(self, since: float) -> bool:
+    def has_silent_candidate(self, since: float) -> bool:
         return self.insync is not None and not self.has_leader_lease
 
     def takes_records(self, *, all_replicas: bool) -> bool:
         return self.accepting is not None and not self._writer.full
 
-    def reject_if_too_few(self) -> None:
+    def reject_if_under_min_isr(self) -> None:
         if self._writer.full:
             raise ApiError(
                 ErrorCode.NOT_ENOUGH_REPLICAS,

@@ -33,7 +33,7 @@ from sprawl.base.objects.errors import Corrupt, NotFound, PreconditionFailed, St
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.runtime.pauses import pause_after, set_within
+from sprawl.base.runtime.pauses import backoff_delay, set_within
 from sprawl.base.runtime.tasks import cancel_all, until_first_ends
 from sprawl.broker.diskless.objects import JournalHeader, JournalPart, key_of, start_key
 from sprawl.broker.diskless.sections import JournalSection
@@ -307,7 +307,7 @@ class JournalWriter:
                 except StoreError as problem:
                     self._record_failure(problem, began)
                 tries += 1
-                await sleep(pause_after(tries, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng))
+                await sleep(backoff_delay(tries, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng))
             self.latency = clock.monotonic() - began
             self._usual_latency += (min(self.latency, 4 * self._usual_latency) - self._usual_latency) / 8
             if self.failing_since is not None:

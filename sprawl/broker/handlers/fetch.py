@@ -30,7 +30,7 @@ from sprawl.broker.partitions.fetch_sessions import (
     UNCHECKED,
     FetchSession,
     FetchSessions,
-    Wanted,
+    SessionPartition,
 )
 from sprawl.broker.partitions.partition import READ_COMMITTED, Partition
 from sprawl.broker.partitions.throttle import UNLIMITED, LeaderThrottle
@@ -38,7 +38,7 @@ from sprawl.broker.partitions.topic_traffic import TrafficByTopic
 from sprawl.broker.pending.pending_fetch import FetchServices, PendingFetch, Work
 from sprawl.broker.pending.read_scheduler import ReadScheduler
 from sprawl.broker.pending.request_timeouts import RequestTimeouts
-from sprawl.broker.pending.slow_reads import MUCH, SlowReads
+from sprawl.broker.pending.slow_reads import LARGE_READ_BYTES, SlowReads
 from sprawl.broker.routing.leader_hints import LeaderHints
 from sprawl.broker.routing.old_rights import OldRights
 from sprawl.broker.routing.router import NearestReplica, Router
@@ -54,8 +54,8 @@ _TOPIC_IDS_SINCE: Final = 13
 _REPLICA_STATE_SINCE: Final = 15
 _SHORT_POLL_MS: Final = 20
 _SHORT_POLLS_SECONDS: Final = 0.5
-_CHOICE_SECONDS: Final = 5.0
-"""Time after which a consumer's replica is chosen anew, because the load of nodes changes without notice."""
+_REPLICA_SELECTION_SECONDS: Final = 5.0
+"""Interval at which a consumer's replica is selected again, because broker load changes without notification."""
 
 
 class FetchHandlers(ApiHandlers):
@@ -77,9 +77,12 @@ class FetchHandlers(ApiHandlers):
         traffic: TrafficByTopic | None = None,
         window: ProduceWindow | None = None,
     ) -> None:
-        """`quorum` serves metadata fetches, `nearest` selects replicas for consumers, and `hints` adds the new leader
-        to errors. `throttle` limits reassignment traffic, `read_scheduler` prioritizes producers over cold reads, and
-        `memory` limits unsent responses. Followers receive the state of `window`."""
+        """Creates the Fetch handler.
+
+        `quorum` serves metadata fetches, `nearest` selects replicas for consumers, and `hints` adds the new leader to
+        errors. `throttle` limits reassignment traffic, `read_scheduler` prioritizes producers over cold reads, and
+        `memory` limits unsent responses. Followers receive the state of `window`.
+        """
         self._sessions = sessions
         self._quorum = quorum
         self.services = FetchServices(
@@ -110,18 +113,25 @@ class FetchHandlers(ApiHandlers):
 
     @api(ApiKey.FETCH, access=Access.PER_ITEM)
     def fetch(self, context: RequestContext, request: FetchRequest) -> FetchResponse | Awaitable[FetchResponse] | Later:
-        """Raises `ApiError`, including if a client claims to be a follower, or a broker uses another broker's ID."""
-        node, follower = self.services, replica_id_of(context, request)
+        """Starts a consumer's or a follower's fetch.
+
+        Raises `ApiError`, including if a client claims to be a follower, or a broker uses another broker's ID.
+        """
+        node = self.services
+        follower = replica_id_of(context, request)
         if follower < 0:
             nearest = None if context.passed_on else node.nearest
             return ConsumerFetch(node, context, request, self.session_of(context, request), nearest).begin()
+
         if context.peer is None or context.peer.node_id != follower:
             raise ApiError(
                 ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"this connection does not belong to replica {follower}"
             )
         if self._quorum is not None and is_metadata_fetch(request):
             return self._quorum.fetch(request)
-        now, by_topic_id = node.clock.monotonic(), context.api_version >= _TOPIC_IDS_SINCE
+
+        now = node.clock.monotonic()
+        by_topic_id = context.api_version >= _TOPIC_IDS_SINCE
         session = self._sessions.of(request, by_topic_id=by_topic_id, now=now, replica=follower)
         wait_ms = min(request.max_wait_ms, _SHORT_POLL_MS) if now < self._short_polls_until else request.max_wait_ms
         return FollowerFetch(self._follower_services, context, request, session, follower).begin_with_wait(wait_ms)
@@ -144,6 +154,8 @@ def replica_id_of(context: RequestContext, request: FetchRequest) -> int:
 
 
 class ConsumerFetch(PendingFetch):
+    """A consumer's fetch, which reads up to the high watermark or the last stable offset."""
+
     def __init__(
         self,
         node: FetchServices,
@@ -152,88 +164,108 @@ class ConsumerFetch(PendingFetch):
         session: FetchSession,
         nearest: NearestReplica | None,
     ) -> None:
-        """`nearest` is None for a consumer that uses a single address, because it cannot choose a replica."""
+        """Creates the fetch.
+
+        `nearest` is None for a consumer that uses a single address, because it cannot choose a replica.
+        """
         super().__init__(node, context, request, session)
         self.with_aborted = request.isolation_level == READ_COMMITTED
         self._nearest = nearest
         self._is_client = context.principal.kind != NODE
-        self._rights_version = node.authorizer.version
-        self._agree_on_terms()
+        self._acl_version = node.authorizer.version
+        self._revalidate_session()
 
-    def _agree_on_terms(self) -> None:
-        """Passes the session everything else that responses depend on, because any client can use any session ID."""
-        node, context = self.node, self.context
-        choice = int(node.clock.monotonic() / _CHOICE_SECONDS) if self._nearest and self.request.rack_id else 0
+    def _revalidate_session(self) -> None:
+        """Invalidates the session's cache if the client or ACLs differ, because any client can use any session ID."""
+        node = self.node
+        context = self.context
+        choice = (
+            int(node.clock.monotonic() / _REPLICA_SELECTION_SECONDS) if self._nearest and self.request.rack_id else 0
+        )
         client = context.principal, context.principal.groups, context.client_host, context.api_version
-        self.session.agree_on((self.with_aborted, self._rights_version, client, choice))
+        self.session.set_parameters((self.with_aborted, self._acl_version, client, choice))
 
     def begin_scan(self) -> None:
         node = self.node
-        if node.authorizer.version != self._rights_version:
-            self._rights_version = node.authorizer.version
-            self._agree_on_terms()
-        self.max_from_memory = min(MUCH, node.memory.room)
+        if node.authorizer.version != self._acl_version:
+            self._acl_version = node.authorizer.version
+            self._revalidate_session()
+        self.max_from_memory = min(LARGE_READ_BYTES, node.memory.room)
 
-    def examine(self, wanted: Wanted) -> Work | None:
+    def examine(self, wanted: SessionPartition) -> Work | None:
         partition = wanted.partition
         if partition is None or wanted.leadership is not partition.replica.insync:
             partition = self._admit(wanted)
             if partition is None:
                 return None
-        replica, offset = partition.replica, wanted.place.fetch_offset
+
+        replica = partition.replica
+        offset = wanted.place.fetch_offset
         until = partition.last_stable_offset if self.with_aborted else replica.high_watermark
         if offset < until or offset > partition.log.log_end_offset:
             if self.node.old_rights.ends is not None:
                 until = self.node.old_rights.readable_until(self.context, partition, offset, until)
                 self.session.due[wanted] = False
             return self.read(wanted, partition, until)
-        knows_end = self.session.id != NO_SESSION and wanted.told_high_watermark == replica.high_watermark == offset
+
+        knows_end = self.session.id != NO_SESSION and wanted.sent_high_watermark == replica.high_watermark == offset
         if replica.insync is None or replica.established or (knows_end and not replica.in_doubt):
-            self.tell_state(wanted, partition)
+            self.put_changed_offsets(wanted, partition)
         else:  # later records may be committed: the consumer must retry, not take this offset for the end
-            self.put_verdict(wanted, ErrorCode.NOT_LEADER_OR_FOLLOWER).last_stable_offset = -1
+            self.put_status_row(wanted, ErrorCode.NOT_LEADER_OR_FOLLOWER).last_stable_offset = -1
         return None
 
-    def _admit(self, wanted: Wanted) -> Partition | None:
+    def _admit(self, wanted: SessionPartition) -> Partition | None:
         """Authorizes the consumer and selects its replica. Returns None if it is redirected. Raises `ApiError`."""
-        context, place, partition = self.context, wanted.place, wanted.partition
+        context = self.context
+        place = wanted.place
+        partition = wanted.partition
         wanted.leadership = UNCHECKED
         if partition is None or not partition.leading:
             partition = self._look_up(wanted)
         wanted.watch(partition, commits=True, appends=False)
+
         partition.check_epoch(place.current_leader_epoch)
         if place.last_fetched_epoch >= 0 and _diverged(self, wanted, partition):
             return None
+
         if self._nearest is not None and partition.leading and context.api_version >= ANY_REPLICA_SINCE:
             chosen = self._nearest.of(partition, self.request.rack_id, place.fetch_offset)
             if chosen is not None:
-                self.put_verdict(wanted).preferred_read_replica = chosen
+                self.put_status_row(wanted).preferred_read_replica = chosen
                 self.is_urgent = True
                 return None
+
         if self._nearest is None and partition.replica.established:
             if place.last_fetched_epoch < 0:
                 wanted.leadership = partition.replica.insync
         elif place.fetch_offset < partition.high_watermark:
-            # Behind these records, the consumer may have to go to its rack, or to retry until the end is known.
+            # After these records, the consumer may be redirected to its rack, or retry until the end is known.
             self.session.due[wanted] = False
         return partition
 
-    def _look_up(self, wanted: Wanted) -> Partition:
-        """Raises `ApiError`."""
-        node, context, named = self.node, self.context, wanted.topic
-        wanted.partition = wanted.idle_row = None  # a refusal tells nothing of the partition
+    def _look_up(self, wanted: SessionPartition) -> Partition:
+        """Authorizes the consumer, and resolves the partition. Raises `ApiError`."""
+        node = self.node
+        context = self.context
+        named = wanted.topic
+        wanted.partition = None
+        wanted.idle_row = None  # an error must not reveal the partition's state
         named.traffic = node.traffic.of(named.name, named.id) if context.peer is None else node.traffic.to_nodes
+
         name = node.router.topic_name(named.name, named.id)
         if name and not node.authorizer.authorize(context, Operation.READ, topic(name)):
             raise ApiError(
                 ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to read {name}"
             )
+
         partition = wanted.partition = _readable(node.router, context, wanted)
         partition.readers.began(context.connection_id, wanted.place.fetch_offset)
         return partition
 
-    def reject(self, wanted: Wanted, error: ErrorCode) -> None:
-        partition, offset = wanted.partition, wanted.place.fetch_offset
+    def reject(self, wanted: SessionPartition, error: ErrorCode) -> None:
+        partition = wanted.partition
+        offset = wanted.place.fetch_offset
         if error is ErrorCode.OFFSET_OUT_OF_RANGE and partition is not None:
             if offset < partition.log.log_start_offset or partition.replica.has_leader_lease:
                 partition.readers.refused(self.context.client_id, self.context.client_host, offset)
@@ -251,7 +283,8 @@ class ConsumerFetch(PendingFetch):
                 partition.tally.add(self.context, size, writes=False)
 
     def new_slow_reads(self) -> SlowReads:
-        node, context = self.node, self.context
+        node = self.node
+        context = self.context
         expect_cold = partial(_expect_cold, node.router, context, self.session)
         return SlowReads(
             node.memory,
@@ -264,15 +297,17 @@ class ConsumerFetch(PendingFetch):
 
 
 class FollowerFetch(PendingFetch):
+    """A follower's fetch, which reports its progress and reads past the high watermark."""
+
     def __init__(
         self, node: FetchServices, context: RequestContext, request: FetchRequest, session: FetchSession, follower: int
     ) -> None:
         super().__init__(node, context, request, session)
         self._follower = follower
         self._broker_epoch = request.replica_state.replica_epoch
-        session.agree_on(self._broker_epoch)
+        session.set_parameters(self._broker_epoch)
         self._scans = 0 if session.due else 1
-        """The first look, at the request's arrival, notes the follower's progress."""
+        """Number of scans so far. Only the first, at the request's arrival, records the follower's progress."""
 
     def begin_scan(self) -> None:
         self._scans += 1
@@ -281,11 +316,14 @@ class FollowerFetch(PendingFetch):
         """Returns the negated state of the leader's light producers, which older followers ignore."""
         return -self.node.window.light_state(self.node.clock.monotonic())
 
-    def examine(self, wanted: Wanted) -> Work | None:
+    def examine(self, wanted: SessionPartition) -> Work | None:
         partition = wanted.partition
         if partition is None or wanted.leadership is not partition.replica.insync:
             partition = self._admit(wanted)
-        replica, log, offset = partition.replica, partition.log, wanted.place.fetch_offset
+
+        replica = partition.replica
+        log = partition.log
+        offset = wanted.place.fetch_offset
         if log.damaged is not None:
             replica.reject_if_damaged()
         until = log.servable_offset
@@ -295,37 +333,43 @@ class FollowerFetch(PendingFetch):
                 f"{partition}: offset {offset} is in the cloud tier; replicas can fetch from offset "
                 f"{log.local_start_offset} onward",
             )
+
         if self._scans == 1:
             if wanted.place.last_fetched_epoch >= 0 and _diverged(self, wanted, partition):
                 return None
             if log.log_start_offset <= offset <= log.log_end_offset:
                 replica.fetched_by(self._follower, self._broker_epoch, offset, wanted.place.log_start_offset)
+
         if replica.waiting.proofs and not replica.followed_by(self._follower, self.session.latest_fetch):
             self.is_urgent = self.is_urgent or self.session.id != NO_SESSION  # its next fetch is the proof
-        if log.log_start_offset != wanted.told_log_start or (  # the client that deleted records waits for it
-            self.node.nearest is not None and replica.high_watermark != wanted.told_high_watermark
-        ):
+        start_changed = log.log_start_offset != wanted.sent_log_start  # DeleteRecords waits for the followers
+        if start_changed or (self.node.nearest is not None and replica.high_watermark != wanted.sent_high_watermark):
             self.is_urgent = self.is_urgent or self.session.id != NO_SESSION
+
         if offset == until:
-            wanted.follower = replica.has_everything(self._follower, self.session.latest_fetch)
+            wanted.follower = replica.mark_caught_up(self._follower, self.session.latest_fetch)
             if wanted.follower is None:
-                self.session.due[wanted] = False  # each fetch must note that the follower keeps up
+                self.session.due[wanted] = False  # each fetch must record that the follower is caught up
         else:
             self.session.due[wanted] = False
             if replica.insync is not None and self._follower in replica.insync.isr:
                 return self.read(wanted, partition, until)
-            if room := UNLIMITED if self.node.throttle is None else self.node.throttle.room(partition, self._follower):
+            room = UNLIMITED if self.node.throttle is None else self.node.throttle.room(partition, self._follower)
+            if room:
                 return partial(self.read_slowly, wanted, partition, until, room)
-        self.tell_state(wanted, partition)
+        self.put_changed_offsets(wanted, partition)
         return None
 
-    def _admit(self, wanted: Wanted) -> Partition:
-        """Raises `ApiError`."""
-        node, named, partition = self.node, wanted.topic, wanted.partition
+    def _admit(self, wanted: SessionPartition) -> Partition:
+        """Resolves and watches the partition, and checks the follower's leader epoch. Raises `ApiError`."""
+        node = self.node
+        named = wanted.topic
+        partition = wanted.partition
         if partition is None or not partition.leading:
             named.traffic = node.traffic.to_nodes
             wanted.partition = None
             partition = wanted.partition = node.router.find(named.name, named.id, wanted.place.partition)
+
         wanted.watch(partition, commits=node.nearest is not None, appends=True)
         partition.check_epoch(wanted.place.current_leader_epoch)
         wanted.leadership = partition.replica.insync or UNCHECKED
@@ -343,8 +387,8 @@ class FollowerFetch(PendingFetch):
         return SlowReads(self.node.memory, self.node.read_scheduler, by_follower=True)
 
 
-def _diverged(fetch: PendingFetch, wanted: Wanted, partition: Partition) -> bool:
-    """Returns the diverging epoch if the reader's last epoch ends earlier in this log (KIP-595).
+def _diverged(fetch: PendingFetch, wanted: SessionPartition, partition: Partition) -> bool:
+    """Adds the diverging epoch and returns True if the reader's last epoch ends earlier in this log (KIP-595).
 
     Raises `ApiError` if the reader's epoch is newer than all epochs in this log, because its offset does not exist
     here. That happens when a follower lags the leader from which the consumer last read.
@@ -358,24 +402,26 @@ def _diverged(fetch: PendingFetch, wanted: Wanted, partition: Partition) -> bool
         )
     if epoch == place.last_fetched_epoch and end_offset >= place.fetch_offset:
         return False
-    fetch.put_verdict(wanted).diverging_epoch = EpochEndOffset(epoch=epoch, end_offset=end_offset)
+
+    fetch.put_status_row(wanted).diverging_epoch = EpochEndOffset(epoch=epoch, end_offset=end_offset)
     fetch.is_urgent = True
     return True
 
 
-def _readable(router: Router, context: RequestContext, wanted: Wanted) -> Partition:
+def _readable(router: Router, context: RequestContext, wanted: SessionPartition) -> Partition:
     """Returns the local replica that a consumer may read. Raises `ApiError`."""
-    named, index = wanted.topic, wanted.place.partition
+    named = wanted.topic
+    index = wanted.place.partition
     if context.api_version < ANY_REPLICA_SINCE:
         return router.find(named.name, named.id, index)
-    mends = context.peer is not None and not context.passed_on  # another node, for itself
-    return router.replica(named.name, named.id, index, whole=not mends)
+    is_repair = context.peer is not None and not context.passed_on  # another broker's own fetch
+    return router.replica(named.name, named.id, index, whole=not is_repair)
 
 
 def _expect_cold(router: Router, context: RequestContext, session: FetchSession) -> None:
     """Makes the cloud tier prefetch the records of all partitions in parallel."""
     for wanted in session.partitions:
-        with suppress(ApiError):  # the look comes to it
+        with suppress(ApiError):  # the scan reports the error later
             whole_log = _readable(router, context, wanted).whole_log
             whole_log.expect(wanted.place.fetch_offset, wanted.place.partition_max_bytes)
 
@@ -387,6 +433,7 @@ def _session_of_connection(
     connection = context.connection
     if connection is None or request.session_id != NO_SESSION or context.is_from_a_node:
         return None
+
     session = connection.consumer
     if not isinstance(session, FetchSession):
         if connection.is_closed:
@@ -396,6 +443,7 @@ def _session_of_connection(
         connection.when_closed(partial(sessions.close_for_connection, session))
     elif session.is_answering or not session.is_kept:
         return None
+
     session.latest_fetch.at = now
     session.take(request.topics, is_full=True)
     return session

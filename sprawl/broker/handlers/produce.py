@@ -56,10 +56,9 @@ from sprawl_protocol.produced import IMPORT
 from sprawl_protocol.records import BatchHeader, headers
 
 _ACKS_ALL: Final = -1
-_PAUSE_SECONDS: Final = 0.5
-"""Time for which the broker reads nothing from a client that has sent a batch which becomes too large. To find that out
-takes 20 ms of CPU time."""
-_OF_LEADER: Final = frozenset(
+_MUTE_SECONDS: Final = 0.5
+"""Time for which a client is muted after a batch that expands beyond the limit, which takes 20 ms of CPU to detect."""
+_LEADER_ONLY_ERRORS: Final = frozenset(
     {
         ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
         ErrorCode.INVALID_PRODUCER_EPOCH,
@@ -67,15 +66,21 @@ _OF_LEADER: Final = frozenset(
         ErrorCode.POLICY_VIOLATION,
     }
 )
-"""Errors that only the present leader may return. After one from a former leader, a producer would send twice, or give
-up because of a mirror that is none any more."""
+"""Errors that only the current leader may return.
+
+After one from a former leader, a producer would duplicate records, or fail on a mirror that has since been promoted.
+"""
 PassOn = Callable[[Partition, memoryview, BatchHeader, Callable[[], Appended], float, RequestContext], Appended | None]
-"""Passes a batch for a mirror on to the other cluster. The function in the arguments appends it here, which is right
-only after a promotion; the number is the request's timeout in seconds. Returns None if producers may not write to the
-partition, and raises `ApiError` if they may not do so now."""
+"""Forwards a batch for a mirror to the other cluster.
+
+The callback appends it locally, which is correct only after a promotion, and the float is the request's timeout in
+seconds. Returns None if producers may not write to the partition, and raises `ApiError` if they temporarily may not.
+"""
 CheckSchemas = Callable[[RequestContext, Partition, memoryview, BatchHeader], Callable[[], Awaitable[None]] | None]
-"""Returns None if a batch obeys the schema rules of its topic, or else the rest of the check, which raises
-`ApiError`."""
+"""Validates a batch against its topic's schemas.
+
+Returns None if it is valid, and otherwise the remaining check, which raises `ApiError`.
+"""
 
 
 @dataclass(slots=True)
@@ -84,19 +89,19 @@ class _Producer:
 
     checks: ProducerChecks = field(default_factory=ProducerChecks)
     queue: AppendQueue | None = None
-    """Requests that could not be appended at once; None if there never was one."""
+    """The queue of requests that could not be appended immediately, created on demand."""
 
 
-class _AppendTerms:
+class _AppendParams:
     """The parameters that all batches of a request share."""
 
-    __slots__ = ("acks", "heard_ms", "timeout_ms", "transactional_id")
+    __slots__ = ("acks", "last_seen_ms", "timeout_ms", "transactional_id")
 
-    def __init__(self, request: ProduceRequest, heard_ms: int) -> None:
+    def __init__(self, request: ProduceRequest, last_seen_ms: int) -> None:
         self.acks = request.acks
         self.timeout_ms = request.timeout_ms
         self.transactional_id = request.transactional_id
-        self.heard_ms = heard_ms
+        self.last_seen_ms = last_seen_ms
 
 
 def _producer_of(connection: RequestContext) -> _Producer:
@@ -138,11 +143,14 @@ class ProduceHandlers(ApiHandlers):
         harm: ClientHarm | None = None,
         queued_appends: set[asyncio.Future[None]] | None = None,
     ) -> None:
-        """`hints` adds new leaders to responses, and `read_scheduler` is notified of waiting producers. `in_thread`
-        runs slow functions, and `guard` verifies transactions with their coordinators. `pass_on` forwards batches for
+        """Creates the Produce handler.
+
+        `hints` adds new leaders to responses, and `read_scheduler` is notified of waiting producers. `in_thread` runs
+        slow functions, and `guard` verifies transactions with their coordinators. `pass_on` forwards batches for
         mirrors, `traffic` counts client traffic, and `settings_of` resolves the targets of delay topics. `expiry_ms`
         timestamps producer state, and replaces `now_ms` while the clock is trusted. `queued_appends` receives the
-        requests that wait before their append."""
+        requests that wait before their append.
+        """
         self._queued_appends = set() if queued_appends is None else queued_appends
         self._settings_of = settings_of
         self._router = router
@@ -161,7 +169,7 @@ class ProduceHandlers(ApiHandlers):
         self._check_schemas = check_schemas
         self._harm = harm or ClientHarm()
 
-    # librdkafka wants Produce announced from 0 on, and never sends what is refused (KAFKA-18659).
+    # librdkafka requires Produce to be advertised from version 0, but never sends the old versions (KAFKA-18659).
     @api(ApiKey.PRODUCE, served_by=PartitionLeaders(repeatable=is_repeatable), announced_from=0, access=Access.PER_ITEM)
     def produce(self, context: RequestContext, request: ProduceRequest) -> Outcome:
         return self.produce_locally(context, request, is_routed=context.passed_on)
@@ -169,9 +177,8 @@ class ProduceHandlers(ApiHandlers):
     def produce_locally(self, context: RequestContext, request: ProduceRequest, is_routed: bool) -> Outcome:
         """Appends to this broker's partitions. With `is_routed`, the response marks batches as `NOT_APPENDED`."""
         if request.transactional_id is not None and request.transactional_id != IMPORT:
-            return self._transactional.produce(
-                context, request, partial(self._append_request, context, request, is_routed)
-            )
+            append = partial(self._append_request, context, request, is_routed)
+            return self._transactional.produce(context, request, append)
         return self._append_request(context, request, is_routed)
 
     def _append_request(self, context: RequestContext, request: ProduceRequest, is_routed: bool) -> Outcome:
@@ -179,27 +186,29 @@ class ProduceHandlers(ApiHandlers):
         producer = _producer_of(connection)
         answer = ProduceAnswer(context, request, self._request_timeouts, self._read_scheduler, self._hints, is_routed)
         appending = self._append_all(context, request, producer.checks, answer, self._request_timeouts.now())
-        queue, step = producer.queue, None
+
+        queue = producer.queue
+        step = None
         if queue is None or not queue.busy:
             producer.checks.begin_turn()
             step = next(appending, None)
             if step is None:
                 return answer.outcome()
         if queue is None:
-            queue = producer.queue = AppendQueue(partial(self._inspect, connection))
+            queue = producer.queue = AppendQueue(partial(self._validate_in_thread, connection))
 
         appended = queue.add(appending, step)
         self._queued_appends.add(appended)
         appended.add_done_callback(self._queued_appends.discard)
         return self._answer_later(appended, answer, request)
 
-    async def _inspect(self, connection: RequestContext, work: Work) -> Any:
+    async def _validate_in_thread(self, connection: RequestContext, work: Work) -> Any:
         """Validates records in a thread."""
         try:
             return await self._in_thread(work)
-        except ApiError as refusal:
-            if refusal.code == ErrorCode.MESSAGE_TOO_LARGE:
-                connection.mute_seconds = max(connection.mute_seconds, _PAUSE_SECONDS)
+        except ApiError as error:
+            if error.code == ErrorCode.MESSAGE_TOO_LARGE:
+                connection.mute_seconds = max(connection.mute_seconds, _MUTE_SECONDS)
             raise
 
     async def _answer_later(
@@ -219,11 +228,14 @@ class ProduceHandlers(ApiHandlers):
     ) -> Generator[Step, Any, None]:
         """Appends all batches, yielding thread work and anything to wait for. `began` is the request's arrival time."""
         version = context.api_version
-        heard_ms = self._expiry_ms()
-        now_ms = heard_ms or self._now_ms()
-        terms = _AppendTerms(request, heard_ms)
-        is_import = terms.transactional_id == IMPORT
-        batches = records = size = 0
+        last_seen_ms = self._expiry_ms()
+        now_ms = last_seen_ms or self._now_ms()
+        params = _AppendParams(request, last_seen_ms)
+        is_import = params.transactional_id == IMPORT
+
+        batches = 0
+        records = 0
+        size = 0
         for topic_data in request.topic_data:
             is_allowed = False
             local = self._open_partitions.of_topic(topic_data.name, topic_data.topic_id)
@@ -232,15 +244,17 @@ class ProduceHandlers(ApiHandlers):
                 if batches % ITEMS_PER_ITERATION == 0 or checks.is_turn_over:
                     checks.begin_turn()
                     yield Wait(partial(sleep, 0))
+
                 try:
                     known = local.get(data.index)
                     if known is not None and known.leading:
                         partition = known
                     else:
-                        partition = yield from self._find(context, terms, topic_data, data.index, began)
+                        partition = yield from self._find(context, params, topic_data, data.index, began)
                     if not is_allowed:
-                        self._check_topic(context, terms, partition.topic)
+                        self._check_topic(context, params, partition.topic)
                         is_allowed = True
+
                     if is_import:
                         imported = check_import(data.records, partition)
                         buffer, positions = (yield imported) if callable(imported) else imported
@@ -250,15 +264,16 @@ class ProduceHandlers(ApiHandlers):
                     else:
                         checked = check_produce(data.records, partition, version, now_ms, checks, self._settings_of)
                         batch, header = checked if isinstance(checked, tuple) else (yield checked)
-                        if partition.log.rules.may_validate_schemas and (
-                            rest := self._check_schemas(context, partition, memoryview(batch), header)
-                        ):
-                            yield Wait(rest)
+                        if partition.log.rules.may_validate_schemas:
+                            remaining_check = self._check_schemas(context, partition, memoryview(batch), header)
+                            if remaining_check is not None:
+                                yield Wait(remaining_check)
                         if partition.replica.hold is not None:
                             yield from _await_handover(partition)
+
                         records += header.record_count
                         size += header.size
-                        appended = self._append(context, terms, partition, batch, header)
+                        appended = self._append(context, params, partition, batch, header)
                         if partition.tally is not None:
                             partition.tally.add(context, header.size, writes=True)
                 except ApiError as error:
@@ -271,6 +286,7 @@ class ProduceHandlers(ApiHandlers):
                         self._harm.producer_refused(context, request.transactional_id, error.code)
                 else:
                     answer.batches.append(appended)
+
         if records:
             is_remote = partition.log.flusher.durability is Durability.STORE or partition.replica.accepting is None
             (context.connection or context).waits_for_store = is_remote
@@ -279,66 +295,70 @@ class ProduceHandlers(ApiHandlers):
         self._traffic.produced(context, batches, records, size)
         self._read_scheduler.produced(size)
 
-    def _check_topic(self, context: RequestContext, terms: _AppendTerms, name: str) -> None:
+    def _check_topic(self, context: RequestContext, params: _AppendParams, name: str) -> None:
         """Raises `ApiError` if the client may not write to the topic. `name` is empty for an unknown ID."""
-        if not -1 <= terms.acks <= 1:
-            raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks must be 0, 1 or -1 (all), not {terms.acks}")
+        if not -1 <= params.acks <= 1:
+            raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks must be 0, 1 or -1 (all), not {params.acks}")
         if self._checks_access and name and not self._authorizer.authorize(context, Operation.WRITE, topic(name)):
             raise ApiError(
                 ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to write to {name}"
             )
         if name in INTERNAL_TOPICS and context.peer is None:
             check_client_may_write(name)
-        if terms.transactional_id == IMPORT and not self._authorizer.authorize(context, Operation.ALTER, CLUSTER):
+        if params.transactional_id == IMPORT and not self._authorizer.authorize(context, Operation.ALTER, CLUSTER):
             raise ApiError(
                 ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to import records"
             )
 
     def _find(
-        self, context: RequestContext, terms: _AppendTerms, topic_data: TopicProduceData, index: int, began: float
+        self, context: RequestContext, params: _AppendParams, topic_data: TopicProduceData, index: int, began: float
     ) -> Generator[Step, Any, Partition]:
         """Waits for a partition that this broker is about to lead. Raises `ApiError`, authorization errors first."""
-        name, topic_id = topic_data.name, topic_data.topic_id
-        self._check_topic(context, terms, self._router.topic_name(name, topic_id))
+        name = topic_data.name
+        topic_id = topic_data.topic_id
+        self._check_topic(context, params, self._router.topic_name(name, topic_id))
         try:
             return self._router.find(name, topic_id, index)
         except (NotYetServed, PossiblyElected) as error:
-            if terms.transactional_id not in (None, IMPORT):
+            if params.transactional_id not in (None, IMPORT):
                 raise  # the coordinator was not asked about this partition; such producers always retry
             find = self._router.find_once_open if isinstance(error, NotYetServed) else self._router.find_once_elected
 
-        seconds = terms.timeout_ms / 2000
+        seconds = params.timeout_ms / 2000
         partition: Partition = yield Wait(partial(find, name, topic_id, index, began, seconds))
         return partition
 
     def _append(
         self,
         context: RequestContext,
-        terms: _AppendTerms,
+        params: _AppendParams,
         partition: Partition,
         batch: Buffer,
         header: BatchHeader,
     ) -> Appended:
         """Appends a validated batch, or forwards it to another cluster. Raises `ApiError`."""
-        if header.attributes & TRANSACTIONAL and terms.transactional_id is None:
+        if header.attributes & TRANSACTIONAL and params.transactional_id is None:
             raise ApiError(
                 ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
                 f"{partition}: the batch is transactional, but the request has no transactional ID",
             )
+
         if partition.replica.accepting is None:
             batch = writable(batch)
-            append = partial(self._append_here, partition, batch, header, terms)
-            return self._pass_on(partition, batch, header, append, terms.timeout_ms / 1000, context) or append()
-        return self._append_here(partition, batch, header, terms)
+            append = partial(self._append_here, partition, batch, header, params)
+            return self._pass_on(partition, batch, header, append, params.timeout_ms / 1000, context) or append()
+        return self._append_here(partition, batch, header, params)
 
-    def _append_here(self, partition: Partition, batch: Buffer, header: BatchHeader, terms: _AppendTerms) -> Appended:
-        """Raises `ApiError`."""
+    def _append_here(self, partition: Partition, batch: Buffer, header: BatchHeader, params: _AppendParams) -> Appended:
+        """Appends a batch to the local log. Raises `ApiError`."""
         try:
-            return partition.append(batch, header, all_replicas=terms.acks == _ACKS_ALL, heard_ms=terms.heard_ms)
-        except ApiError as refusal:
-            if refusal.code in _OF_LEADER and not partition.replica.has_leader_lease:
+            return partition.append(
+                batch, header, all_replicas=params.acks == _ACKS_ALL, last_seen_ms=params.last_seen_ms
+            )
+        except ApiError as error:
+            if error.code in _LEADER_ONLY_ERRORS and not partition.replica.has_leader_lease:
                 raise ApiError(
-                    ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} may have a new leader; {refusal.message}"
+                    ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition} may have a new leader; {error.message}"
                 ) from None
             raise
 

@@ -293,7 +293,7 @@ class ShareFetchHandlers(ApiHandlers):
                         share,
                         member.member_id,
                         limits,
-                        self._read_scheduler.reader_may,
+                        self._read_scheduler.acquire,
                         self._in_thread,
                         read_committed=settings.read_committed,
                     )
@@ -319,7 +319,7 @@ class ShareFetchHandlers(ApiHandlers):
 
     def _queue_reader(self, share: LedSharePartition) -> QueueReader:
         if share.reader is None:
-            share.reader = QueueReader(share, self._read_scheduler.reader_may, self._in_thread)
+            share.reader = QueueReader(share, self._read_scheduler.acquire, self._in_thread)
         return share.reader
 
     # ShareAcknowledge

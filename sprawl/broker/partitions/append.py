@@ -31,16 +31,19 @@ TopicSettings = Callable[[str], TopicConfig | None]
 """Returns the settings of a topic; None if it does not exist."""
 
 _ZSTD_SINCE_PRODUCE: Final = 7
-_DELAYED_BYTES: Final = 32 * 1024 * 1024
-"""Decompressed size of a batch for a delay topic, whose leader has several copies of it during the delivery."""
+_MAX_DELAYED_BATCH_BYTES: Final = 32 * 1024 * 1024
+"""Limit on a decompressed batch for a delay topic, whose leader holds several copies during delivery."""
 _DELAYED_BYTE_NS: Final = 60
 _DELAYED_RECORD_NS: Final = 5000
-"""Time for checking that the target of a delay topic takes the records."""
+"""Estimated time, per byte and per record, to check that a delay topic's target accepts the records."""
 _BATCH_NS: Final = 2_500_000
-"""Time on the event loop for one batch. The compiled build reads a MiB of small records within it, unless they are in
-gzip. Such batches must not need a thread, because a thread gets little time while a producer sends all it can."""
-_TURN_NS: Final = 1_000_000
-"""Time for the batches of one connection after which other tasks run."""
+"""Event loop time allowed for validating one batch.
+
+It is enough for 1 MiB of small records in the compiled build, except with gzip. Such batches must not need a thread,
+because threads get little time while a producer saturates the broker.
+"""
+_YIELD_AFTER_NS: Final = 1_000_000
+"""Validation time after which a connection yields to other tasks."""
 
 
 class ProducerChecks:
@@ -56,7 +59,7 @@ class ProducerChecks:
 
     @property
     def is_turn_over(self) -> bool:
-        return self.spent_ns >= _TURN_NS
+        return self.spent_ns >= _YIELD_AFTER_NS
 
 
 def check_produce(
@@ -73,6 +76,7 @@ def check_produce(
     """
     if not records:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{partition}: the request holds no records for this partition")
+
     rules = partition.log.rules
     header = read_produced(records)
     if header.size > rules.max_batch_bytes:
@@ -83,6 +87,7 @@ def check_produce(
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
             f"zstd needs Produce version {_ZSTD_SINCE_PRODUCE} or newer, this is version {produce_version} (KIP-110)",
         )
+
     target = settings_of(rules.sprawl_deliver_to) if rules.sprawl_deliver_to else None
     limit = WorkLimit(_BATCH_NS)
     try:
@@ -90,7 +95,7 @@ def check_produce(
     except TooMuchWorkError:
         return partial(_check_records, records, header, partition, now_ms, target, WorkLimit())
     except ApiError:
-        checks.spent_ns += _BATCH_NS  # damaged data do not tell how much was decompressed
+        checks.spent_ns += _BATCH_NS  # the work spent on a corrupt batch is unknown
         raise
     checks.spent_ns += _BATCH_NS - limit.left
     return checked
@@ -112,12 +117,13 @@ def _check_records(
     stored, stored_header, content = check_records(batch, header, rules, now_ms, limit)
     if stored_header.size > rules.max_batch_bytes:
         _reject_as_large(stored_header, partition)
+
     if rules.sprawl_deliver_to:
-        if len(content) > max(_DELAYED_BYTES, header.size):
+        if len(content) > max(_MAX_DELAYED_BATCH_BYTES, header.size):
             raise ApiError(
                 ErrorCode.MESSAGE_TOO_LARGE,
                 f"{partition}: the batch decompresses to {len(content)} bytes, but a delay topic accepts at most "
-                f"{_DELAYED_BYTES}: send smaller batches",
+                f"{_MAX_DELAYED_BATCH_BYTES}: send smaller batches",
             )
         limit.spend(len(content) * _DELAYED_BYTE_NS + header.record_count * _DELAYED_RECORD_NS)
         check_delays(memoryview(content), header, partition.config)
@@ -156,17 +162,19 @@ def check_import(records: Buffer | None, partition: Partition) -> Imported | Cal
         raise ApiError(ErrorCode.INVALID_RECORD, f"{partition}: {problem}") from None
     if records is None or not batches:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{partition}: the request holds no records for this partition")
-    due = partition.log.log_end_offset
-    if batches[0][1].base_offset != due:
+
+    expected = partition.log.log_end_offset
+    if batches[0][1].base_offset != expected:
         raise ApiError(
             ErrorCode.OFFSET_OUT_OF_RANGE,
-            f"{partition} ends at offset {due}; an import cannot continue at offset {batches[0][1].base_offset}",
+            f"{partition} ends at offset {expected}; an import cannot continue at offset {batches[0][1].base_offset}",
         )
+
     for position, header in batches:
         place = f"{partition}: the batch at offset {header.base_offset}"
-        if header.base_offset != due:
+        if header.base_offset != expected:
             raise ApiError(
-                ErrorCode.INVALID_RECORD, f"{place} does not follow the previous batch, which ends at offset {due}"
+                ErrorCode.INVALID_RECORD, f"{place} does not follow the previous batch, which ends at offset {expected}"
             )
         if header.producer_id >= 0 or header.attributes & (CONTROL | TRANSACTIONAL):
             raise ApiError(ErrorCode.INVALID_RECORD, f"{place} has a producer ID or belongs to a transaction")
@@ -174,7 +182,8 @@ def check_import(records: Buffer | None, partition: Partition) -> Imported | Cal
             raise ApiError(ErrorCode.INVALID_RECORD, f"{place} has an invalid record count: {header.record_count}")
         if not check_crc(records, position, header):
             raise ApiError(ErrorCode.CORRUPT_MESSAGE, f"{place} has a wrong checksum")
-        due = header.next_offset
+        expected = header.next_offset
+
     view = writable(records)
     if any(header.max_timestamp < header.base_timestamp for _, header in batches):
         return partial(_correct_times, view, batches)

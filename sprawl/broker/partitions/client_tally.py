@@ -10,8 +10,8 @@ from sprawl.base.contract.hotspots import SampledClient
 from sprawl.base.reporting.consumer_traffic import reader_id
 from sprawl.base.wire.dispatch import RequestContext
 
-_MAXIMUM: Final = 256
-_KEPT: Final = 16
+_MAX_CLIENTS: Final = 256
+_TOP_CLIENTS: Final = 16
 
 
 class PartitionTally:
@@ -23,16 +23,17 @@ class PartitionTally:
         self.read = SampledClient("", "", "", writes=False, bytes=0, batches=0)
 
     def add(self, context: RequestContext, size: int, *, writes: bool) -> None:
-        """Counts each connection of a consumer separately, because independent groups may share a client ID."""
+        """Counts one batch. Consumers are counted per connection, because independent groups may share a client ID."""
         reader = None if writes else reader_id(context)
         key = context.client_id[:LONGEST_NAME], context.principal.name, context.client_host, reader
         client = self._clients.get(key)
         if client is None:
-            if len(self._clients) >= _MAXIMUM:
+            if len(self._clients) >= _MAX_CLIENTS:
                 kept = set(map(id, self.largest()))
                 self._clients = {name: other for name, other in self._clients.items() if id(other) in kept}
             host = context.client_host.lstrip("/")
             client = self._clients[key] = SampledClient(key[0], str(context.principal), host, writes, 0, 0)
+
         for counts in (client, self.written if writes else self.read):
             counts.bytes += size
             counts.batches += 1
@@ -43,5 +44,7 @@ class PartitionTally:
         for writes in (True, False):
             side = [client for client in self._clients.values() if client.writes == writes]
             side.sort(key=lambda client: -client.bytes)
-            largest += side[:_KEPT] + nlargest(_KEPT, side[_KEPT:], key=lambda client: client.batches)
+            largest += side[:_TOP_CLIENTS] + nlargest(
+                _TOP_CLIENTS, side[_TOP_CLIENTS:], key=lambda client: client.batches
+            )
         return largest

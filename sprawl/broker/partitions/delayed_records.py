@@ -28,22 +28,22 @@ from sprawl_protocol.work_limit import WorkLimit
 AT: Final = "deliverAt"
 AFTER: Final = "deliverAfter"
 MOVED: Final = "sprawl.delayed.offset"
-"""Header of a record that was moved to the end of the log: the offset that it had first."""
+"""Header with the original offset of a record that was moved to the end of the log."""
 REFUSED: Final = "sprawl.delayed.refused"
-"""Header of a record that was postponed because the target refused it: the time of the first refusal."""
+"""Header with the time at which the target first rejected a postponed record."""
 _EARLIEST_MS: Final = 100_000_000_000
 _LATEST_MS: Final = 100_000_000_000_000
-"""Smaller and larger numbers are seconds or microseconds by mistake. They would be in 1973, and in the year 5138."""
-_DIGITS: Final = 15
-_USUAL_DIGITS: Final = 13
+"""Range of valid due times, from 1973 to the year 5138. Other values are seconds or microseconds by mistake."""
+_MAX_DIGITS: Final = 15
+_TIMESTAMP_DIGITS: Final = 13
 _ZERO: Final = ord("0")
-_ONLY_AT: Final = b"\x02\x12deliverAt" + bytes((2 * _USUAL_DIGITS,))
-"""Headers of a record that has only this one, up to its value."""
+_DELIVER_AT_PREFIX: Final = b"\x02\x12deliverAt" + bytes((2 * _TIMESTAMP_DIGITS,))
+"""The encoded headers of a record that has only `deliverAt`, up to its value."""
 _FIRST_RECORD: Final = bytes(3)
 """Attributes, time and offset of the first record of a batch."""
-_REFUSED_SINCE: Final = varint(len(REFUSED)) + REFUSED.encode() + varint(_USUAL_DIGITS)
-_RETRY_AT: Final = varint(len(AT)) + AT.encode() + varint(_USUAL_DIGITS)
-POSTPONEMENT_BYTES: Final = len(_REFUSED_SINCE) + len(_RETRY_AT) + 2 * _USUAL_DIGITS
+_REFUSED_SINCE: Final = varint(len(REFUSED)) + REFUSED.encode() + varint(_TIMESTAMP_DIGITS)
+_RETRY_AT: Final = varint(len(AT)) + AT.encode() + varint(_TIMESTAMP_DIGITS)
+POSTPONEMENT_BYTES: Final = len(_REFUSED_SINCE) + len(_RETRY_AT) + 2 * _TIMESTAMP_DIGITS
 """Size of the two headers at the end of a postponed record."""
 _DELAY_NAMES: Final = (AT.encode(), AFTER.encode())
 
@@ -65,6 +65,7 @@ def due_time(headers: Sequence[tuple[str, Buffer | None]], timestamp: int, after
             if after_ms > LONGEST_DELAY_MS:
                 raise WrongDelayError(f"{name}={after_ms} exceeds the maximum delay of {LONGEST_DELAY_MS} ms")
             break
+
     if timestamp < 0 and after_ms:
         raise WrongDelayError("the record has no timestamp to measure its delay from")
     return max(timestamp, 0) + after_ms
@@ -86,8 +87,11 @@ def without_delay_headers(record: bytes) -> bytes:
 
 
 def _require_delay_header(content: bytes, headers_at: int, end: int) -> None:
-    """Raises `WrongDelayError`, except for a record that the copier moves, which an older release may have accepted."""
-    if content.startswith(_ONLY_AT, headers_at):
+    """Checks that a record has a delay header. Raises `WrongDelayError`.
+
+    Records that the copier moves are exempt, because an older release may have accepted them.
+    """
+    if content.startswith(_DELIVER_AT_PREFIX, headers_at):
         return
     names = [name for name, _ in read_record_headers(memoryview(content), headers_at, end)[0]]
     if not {AT, AFTER, MOVED}.intersection(names):
@@ -113,7 +117,7 @@ def first_refusal_ms(record: bytes) -> int | None:
     at = len(record) - POSTPONEMENT_BYTES
     if at < 0 or not record.startswith(_REFUSED_SINCE, at):
         return None
-    digits = record[at + len(_REFUSED_SINCE) :][:_USUAL_DIGITS]
+    digits = record[at + len(_REFUSED_SINCE) :][:_TIMESTAMP_DIGITS]
     if not digits.isdigit():
         return None
     headers, _ = read_record_headers(memoryview(record), headers_start(record), len(record))
@@ -129,7 +133,7 @@ def headers_start(record: bytes) -> int:
 
 def _number(name: str, value: Buffer | None) -> int:
     text = bytes(value or b"")
-    if not text.isdigit() or len(text) > _DIGITS:
+    if not text.isdigit() or len(text) > _MAX_DIGITS:
         shown = text[:40].decode(errors="replace")
         raise WrongDelayError(f"{name} must be a number of milliseconds in decimal digits, not {shown!r}")
     return int(text)
@@ -140,7 +144,7 @@ def delayed_records(content: bytes, header: BatchHeader, after_ms: int) -> Itera
 
     A record with an invalid header is due immediately, because an import may have written it.
     """
-    for offset, timestamp, at, headers_at, end in _places(content, header):
+    for offset, timestamp, at, headers_at, end in _record_positions(content, header):
         try:
             due_ms = _due_time(content, headers_at, end, timestamp, after_ms)
         except WrongDelayError:
@@ -153,7 +157,7 @@ def check_delays(content: Buffer, header: BatchHeader, config: TopicConfig) -> N
     content = bytes(content)
     wrong: list[int] = []
     reason = ""
-    for index, (_, timestamp, key_at, headers_at, end) in enumerate(_places(content, header)):
+    for index, (_, timestamp, key_at, headers_at, end) in enumerate(_record_positions(content, header)):
         try:
             _due_time(content, headers_at, end, timestamp, config.sprawl_deliver_after_ms)
             if not config.sprawl_deliver_after_ms and (not config.compacts or _has_value(content, key_at)):
@@ -161,41 +165,44 @@ def check_delays(content: Buffer, header: BatchHeader, config: TopicConfig) -> N
         except WrongDelayError as problem:
             reason = reason or f"record {index} of the batch: {problem}"
             wrong.append(index)
+
     if wrong:
         raise RecordsRefused(ErrorCode.INVALID_RECORD, reason, tuple(wrong))
 
 
 def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: TopicConfig) -> None:
     """Raises `RecordsRefused` if the topic `name` would reject the copy of a produced record."""
-    harmless_bytes = min(target.max_batch_bytes, target.max_decompressed_message_bytes) // 2
-    if not target.compacts and len(content) <= harmless_bytes:
+    safe_bytes = min(target.max_batch_bytes, target.max_decompressed_message_bytes) // 2
+    if not target.compacts and len(content) <= safe_bytes:
         return
+
     content = bytes(content)
-    refusals: dict[int, ApiError] = {}
-    for index, (_, _, key_at, headers_at, end) in enumerate(_places(content, header)):
+    errors: dict[int, ApiError] = {}
+    for index, (_, _, key_at, headers_at, end) in enumerate(_record_positions(content, header)):
         lacks_key = target.compacts and read_varint(content, key_at)[0] < 0
-        if not lacks_key and end - key_at <= harmless_bytes:
+        if not lacks_key and end - key_at <= safe_bytes:
             continue
         headers, _ = read_record_headers(memoryview(content), headers_at, end)
         if header.is_transactional and any(header_name in (MOVED, REFUSED) for header_name, _ in headers):
-            continue  # the copier appends again what was taken before
+            continue  # the copier is re-appending a record that was already accepted
+
         if lacks_key:
-            refusals[index] = ApiError(
-                ErrorCode.INVALID_RECORD, "the target topic is compacted, so give every record a key"
-            )
+            reason = "the target topic is compacted, so give every record a key"
+            errors[index] = ApiError(ErrorCode.INVALID_RECORD, reason)
         elif header.codec_number and end - key_at + len(_FIRST_RECORD) > target.max_decompressed_message_bytes:
             reason = f"the record has {end - key_at} bytes: raise the target topic's max.decompressed.message.bytes"
-            refusals[index] = ApiError(ErrorCode.INVALID_RECORD, reason)
+            errors[index] = ApiError(ErrorCode.INVALID_RECORD, reason)
         elif not _fits(content[key_at:end], Codec(header.codec_number), target):
             reason = (
                 f"the record has {end - key_at} bytes, but the target topic limits batches to "
                 f"{target.max_batch_bytes} bytes"
             )
-            refusals[index] = ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{reason}: raise its max.message.bytes")
-    if refusals:
-        first = min(refusals)
-        message = f"record {first} of the batch could not be delivered to {name}: {refusals[first].message}"
-        raise RecordsRefused(refusals[first].code, message, tuple(refusals))
+            errors[index] = ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{reason}: raise its max.message.bytes")
+
+    if errors:
+        first = min(errors)
+        message = f"record {first} of the batch could not be delivered to {name}: {errors[first].message}"
+        raise RecordsRefused(errors[first].code, message, tuple(errors))
 
 
 def _fits(record: bytes, codec: Codec, target: TopicConfig) -> bool:
@@ -216,23 +223,26 @@ def _fits(record: bytes, codec: Codec, target: TopicConfig) -> bool:
     )
     if len(batch) > target.max_batch_bytes:
         return False
+
     stored, _, _ = check_records(memoryview(batch), read_header(batch), target.append_rules, 0, WorkLimit())
     return len(stored) <= target.max_batch_bytes
 
 
 def _due_time(content: bytes, headers_at: int, end: int, timestamp: int, after_ms: int) -> int:
-    """Raises `WrongDelayError`."""
+    """Returns a record's due time from its encoded headers. Raises `WrongDelayError`."""
     if not content[headers_at]:
         return due_time((), timestamp, after_ms)
-    value_at = headers_at + len(_ONLY_AT)
-    if value_at + _USUAL_DIGITS == end and content.startswith(_ONLY_AT, headers_at):  # saves half of the time
+    value_at = headers_at + len(_DELIVER_AT_PREFIX)
+    if value_at + _TIMESTAMP_DIGITS == end and content.startswith(
+        _DELIVER_AT_PREFIX, headers_at
+    ):  # saves half of the time
         text = content[value_at:end]
         if text.isdigit() and text[0] != _ZERO:
             return int(text)
     return due_time(read_record_headers(memoryview(content), headers_at, end)[0], timestamp, after_ms)
 
 
-def _places(content: bytes, header: BatchHeader) -> Iterator[tuple[int, int, int, int, int]]:
+def _record_positions(content: bytes, header: BatchHeader) -> Iterator[tuple[int, int, int, int, int]]:
     """Yields each record's offset and timestamp, and the positions of its key, its headers and its end."""
     at = 0
     try:

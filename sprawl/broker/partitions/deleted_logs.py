@@ -17,7 +17,7 @@ from sprawl.storage.manager import LogManager
 log = logging.getLogger("sprawl.partitions.deleted_logs")
 
 _POLL_SECONDS: Final = 0.5
-"""Time between two looks at the free space, while logs are kept."""
+"""Interval between checks of the free disk space, while logs are retained."""
 
 
 class DeletedLogs:
@@ -28,7 +28,10 @@ class DeletedLogs:
         image: Callable[[], MetadataImage],
         settled: Callable[[int], Awaitable[None]],
     ) -> None:
-        """`settled` returns once the changes up to a metadata offset have been applied on this broker."""
+        """Creates the cleanup service.
+
+        `settled` returns once the changes up to a metadata offset have been applied on this broker.
+        """
         self._node_id = node_id
         self._logs = logs
         self._image = image

@@ -14,13 +14,13 @@ from uuid import UUID
 from sprawl_protocol.field_io import uuid_of
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
 
-_LARGEST_EPOCH: Final = 2**31 - 1
-_AT_ONCE: Final = 256
-"""New partitions that one request names. The leader needs a few milliseconds for them."""
+_MAX_EPOCH: Final = 2**31 - 1
+_MAX_NEW_PARTITIONS: Final = 256
+"""Limit on new partitions per request. The leader needs a few milliseconds for that many."""
 
 
 FetchKey = tuple[int, int]
-"""A topic's id as a number, and a partition's index. A batch takes seven lookups, and a `UUID` hashes in Python."""
+"""A topic ID as an integer, and a partition index. A batch takes seven lookups, and hashing a `UUID` is slow."""
 
 
 def fetch_key(topic_id: UUID, index: int) -> FetchKey:
@@ -40,7 +40,7 @@ class FetchPace:
     max_bytes: int = 10 * 1024 * 1024
     partition_max_bytes: int = 1024 * 1024
     backoff: float = 0.2
-    """Seconds until a partition that could not be fetched is tried again, or a node that did not answer."""
+    """Seconds before a retry, after a partition error or an unanswered fetch."""
 
 
 class FetchRequests:
@@ -49,21 +49,20 @@ class FetchRequests:
         self._pace = pace
         self._session_id = 0
         self._epoch = 0
-        self._may_go_on = True
-        """False if the leader keeps no session. Then each request must name all."""
+        self._is_incremental = True
+        """False if the leader does not keep a session, so that each request must list all partitions."""
         self.places: dict[FetchKey, FetchPartition] = {}
-        """All that is fetched. Changed by `fetch_from` and `leave_out` only."""
+        """The fetch position of each partition. Only `fetch_from` and `leave_out` change it."""
         self._changed: dict[FetchKey, FetchPartition] = {}
-        """Later places of partitions in the session. The next request names all, or the leader would send their records
-        again."""
+        """Changed positions. The next request must list them all, or the leader would resend their records."""
         self._new: dict[FetchKey, FetchPartition] = {}
         """Partitions that are not in the session yet."""
-        self._gone: dict[FetchKey, None] = {}
-        """Partitions that the leader must take out of the session."""
+        self._forgotten: dict[FetchKey, None] = {}
+        """Partitions to remove from the leader's session."""
 
     def fetch_from(self, key: FetchKey, offset: int, leader_epoch: int, last_fetched_epoch: int, start: int) -> None:
         """Sets a partition's fetch position. `start` is this replica's log start (`Replica.start_for_leader`)."""
-        place = FetchPartition(
+        position = FetchPartition(
             partition=key[1],
             current_leader_epoch=leader_epoch,
             fetch_offset=offset,
@@ -72,20 +71,21 @@ class FetchRequests:
             partition_max_bytes=self._pace.partition_max_bytes,
         )
         before = self.places.get(key)
-        if before is not None and before == place:
+        if before is not None and before == position:
             return
-        self.places[key] = place
+
+        self.places[key] = position
         if before is None:
-            is_new = key not in self._gone
-            self._gone.pop(key, None)
+            is_new = key not in self._forgotten
+            self._forgotten.pop(key, None)
         else:
             is_new = bool(self._new) and key in self._new
-        (self._new if is_new else self._changed)[key] = place
+        (self._new if is_new else self._changed)[key] = position
 
     def leave_out(self, key: FetchKey) -> None:
         if self.places.pop(key, None) is not None and self._new.pop(key, None) is None:
             self._changed.pop(key, None)
-            self._gone[key] = None
+            self._forgotten[key] = None
 
     def asked(self, key: FetchKey) -> FetchPartition | None:
         """Returns the position that a response refers to, or None if the partition was not requested."""
@@ -93,30 +93,34 @@ class FetchRequests:
 
     def forget(self) -> None:
         """Starts a new session, because the old one is lost or the last request's outcome is unknown."""
-        self._session_id = self._epoch = 0
+        self._session_id = 0
+        self._epoch = 0
         self._new = dict(self.places)
         self._changed.clear()
-        self._gone.clear()
+        self._forgotten.clear()
 
     def request(self, broker_epoch: int) -> FetchRequest:
         """Returns a request with the changes since the last one. If not all of them fit, it does not long-poll."""
         topics: list[FetchTopic] = []
         latest = -1
         if self._new:
-            added = dict(islice(self._new.items(), _AT_ONCE if self._may_go_on else None))
+            added = dict(islice(self._new.items(), _MAX_NEW_PARTITIONS if self._is_incremental else None))
             self._changed.update(added)
             for key in added:
                 del self._new[key]
-        for key, place in self._changed.items():
+
+        for key, position in self._changed.items():
             if key[0] != latest:  # a topic may get several lists, which does no harm
                 latest = key[0]
                 topics.append(FetchTopic(topic_id=topic_id_of(key)))
-            topics[-1].partitions.append(place)
+            topics[-1].partitions.append(position)
+
         forgotten: dict[int, ForgottenTopic] = {}
-        for key in self._gone:
+        for key in self._forgotten:
             forgotten.setdefault(key[0], ForgottenTopic(topic_id=topic_id_of(key))).partitions.append(key[1])
+
         self._changed.clear()
-        self._gone.clear()
+        self._forgotten.clear()
         return FetchRequest(
             replica_state=ReplicaState(replica_id=self._replica_id, replica_epoch=broker_epoch),
             max_wait_ms=0 if self._new else self._pace.max_wait_ms,
@@ -130,10 +134,11 @@ class FetchRequests:
 
     def answered(self, session_id: int) -> None:
         """Records that the request was accepted, and that its response has been processed."""
-        self._may_go_on = session_id != 0
+        self._is_incremental = session_id != 0
         if session_id != self._session_id:
-            self._session_id, self._epoch = session_id, 0
+            self._session_id = session_id
+            self._epoch = 0
         if session_id == 0:
             self.forget()
         else:
-            self._epoch = 1 if self._epoch == _LARGEST_EPOCH else self._epoch + 1
+            self._epoch = 1 if self._epoch == _MAX_EPOCH else self._epoch + 1

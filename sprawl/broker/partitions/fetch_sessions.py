@@ -43,11 +43,11 @@ from sprawl_protocol.rows.base import keep_encoded
 NO_SESSION: Final = 0
 FINAL_EPOCH: Final = -1
 INITIAL_EPOCH: Final = 0
-UNTOLD: Final = -1
-"""In place of an offset that the client has not been told."""
+NOT_SENT: Final = -1
+"""Placeholder for an offset that has not been sent to the client."""
 UNCHECKED: Final = object()
 _MAX_RESTARTS: Final = 32
-_LARGEST: Final = 2**31 - 1
+_MAX_INT32: Final = 2**31 - 1
 
 
 class SessionTopic:
@@ -56,9 +56,9 @@ class SessionTopic:
     def __init__(self, name: str, topic_id: UUID) -> None:
         self.name = name
         self.id = topic_id
-        self.partitions: dict[int, Wanted] = {}
+        self.partitions: dict[int, SessionPartition] = {}
         self.traffic = TopicTraffic()
-        """Counts the responses. The handler puts the node's counts here when it looks the topic up."""
+        """The topic's counters. The handler replaces them with the broker's when it resolves the topic."""
 
 
 class FetchRestarts:
@@ -70,25 +70,25 @@ class FetchRestarts:
         self.at = -inf
 
 
-class Wanted(Watcher):
+class SessionPartition(Watcher):
     """One partition that a client fetches, and the state last sent to the client."""
 
     def __init__(self, session: FetchSession, topic: SessionTopic, place: FetchPartition) -> None:
         self.session = session
         self.topic = topic
         self.place = place
-        """The client's position and limit, as it named them last."""
-        self.told_high_watermark = UNTOLD
-        self.told_log_start = UNTOLD
+        """The fetch offset and size limit that the client last requested."""
+        self.sent_high_watermark = NOT_SENT
+        self.sent_log_start = NOT_SENT
         self.idle_row: PartitionData | None = None
-        """The row of a response that names all partitions, while this one has no news."""
+        """The cached row for full responses, valid while the partition is unchanged."""
         self.partition: Partition | None = None
-        """The partition, once the client was allowed to read it on the session's terms."""
+        """The resolved partition, once the client has been authorized to read it."""
         self.leadership: object = UNCHECKED
-        """The leader's `InSync` of the epoch in which `place` was found valid, or `UNCHECKED`."""
+        """The leader's `InSync` for the epoch in which `place` was validated, or `UNCHECKED`."""
         self.watched: Partition | None = None
         self.follower: FollowerState | None = None
-        """Set while a follower has everything, and each fetch in its session counts as one from here."""
+        """The state of a caught-up follower, while every fetch in its session implicitly covers this partition."""
 
     def watch(self, partition: Partition, *, commits: bool, appends: bool) -> None:
         """Subscribes to the partition's changes."""
@@ -99,7 +99,7 @@ class Wanted(Watcher):
 
     def leave(self) -> None:
         """Unsubscribes until the next scan."""
-        self._end_rest()
+        self._end_implicit_fetches()
         self.leadership = UNCHECKED
         if self.watched is not None:
             self.watched.watchers.remove(self)
@@ -109,18 +109,20 @@ class Wanted(Watcher):
         """Marks the partition as due, and resumes a waiting fetch at the end of the round."""
         session = self.session
         if self.follower is not None:
-            self._end_rest()
+            self._end_implicit_fetches()
         if session.resume is None:
             if session.due.get(self):
-                self.leave()  # the client may have gone, and its next fetch looks at the partition anyway
+                self.leave()  # the client may have disconnected, and its next fetch scans the partition anyway
         elif not session.has_news and self.watched is not None:
             self.watched.log.round.add(session.resume)
-        session.has_news = session.due[self] = True
+        session.has_news = True
+        session.due[self] = True
 
     def new_idle_row(self, version: int) -> PartitionData:
         """Returns the partition's state, which all responses reuse until the next change."""
         assert self.partition is not None, "a partition that was not found has a row with an error"
-        log, high_watermark = self.partition.log, self.partition.replica.high_watermark
+        log = self.partition.log
+        high_watermark = self.partition.replica.high_watermark
         row = self.idle_row = PartitionData(
             partition_index=self.place.partition,
             high_watermark=high_watermark,
@@ -130,9 +132,9 @@ class Wanted(Watcher):
         keep_encoded(row, version)
         return row
 
-    def _end_rest(self) -> None:
+    def _end_implicit_fetches(self) -> None:
         if self.follower is not None:
-            self.follower.has_news(self.session.latest_fetch)
+            self.follower.end_caught_up(self.session.latest_fetch)
             self.follower = None
 
 
@@ -149,33 +151,36 @@ class FetchSession:
         self.is_kept = session_id != NO_SESSION
         """False if the session ends with its request."""
         self.is_answering = False
-        self.partitions: dict[Wanted, None] = {}
-        """All partitions, in the order in which the client named them."""
-        self.due: dict[Wanted, bool] = {}
-        """Partitions to look at next, in turn; True for those that reported a change. The others watch for changes."""
+        self.partitions: dict[SessionPartition, None] = {}
+        """All partitions, in the order in which the client listed them."""
+        self.due: dict[SessionPartition, bool] = {}
+        """Partitions to scan next, in order, with True if they reported a change. All others are being watched."""
         self.has_news = False
-        """True if a partition has reported a change since the last look began."""
+        """True if a partition has reported a change since the last scan began."""
         self.resume: Callable[[], None] | None = None
-        """Continues the fetch that waits for news."""
-        self.sent_until: dict[Wanted, int] = {}
-        """Offsets behind the records of the latest response. Each request has a dictionary of its own."""
+        """Callback that resumes the waiting fetch, if there is one."""
+        self.sent_until: dict[SessionPartition, int] = {}
+        """The end offsets of the records in the latest response. Each request has its own dictionary."""
         self.leaders: Any = None
         """The `LeaderSessions` of a consumer that reads partitions of other nodes through this one."""
         self.consumer: ClientName | None = None
-        """None in the session of another node."""
+        """The consumer's client ID and host, or None in another broker's session."""
         self.restarts: dict[tuple[str, UUID, int], FetchRestarts] = {}
-        """The latest seeks back, by topic name, topic id and partition."""
+        """Recent backward seeks, by topic name, topic ID and partition."""
         self._topics: dict[str | int, SessionTopic] = {}
-        self._terms: object = None
+        self._parameters: object = None
 
     def take(self, topics: list[FetchTopic], *, is_full: bool) -> None:
         """Starts a request. If it `is_full`, the session drops the partitions that it does not list."""
         if self.is_answering:
             self.withdraw()
         self.is_answering = True
-        self.has_news = False  # the request looks at all that is due
-        before, due, sent_until = self.partitions, self.due, self.sent_until
-        named = self.partitions = {} if is_full else before
+        self.has_news = False  # this request scans all due partitions
+
+        before = self.partitions
+        due = self.due
+        sent_until = self.sent_until
+        requested = self.partitions = {} if is_full else before
         self.sent_until = {}
         added = 0
         for listed in topics:
@@ -187,7 +192,7 @@ class FetchSession:
             for place in listed.partitions:
                 wanted = known.get(place.partition)
                 if wanted is None:
-                    wanted = known[place.partition] = Wanted(self, topic, place)
+                    wanted = known[place.partition] = SessionPartition(self, topic, place)
                     added += 1
                     due[wanted] = False
                 elif not is_full or place != wanted.place:
@@ -201,22 +206,23 @@ class FetchSession:
                         due[wanted] = False
                         wanted.leadership = UNCHECKED
                         if place.fetch_offset <= earlier.fetch_offset:
-                            wanted.told_high_watermark = UNTOLD  # a replica passes over answers when epochs change
+                            wanted.sent_high_watermark = NOT_SENT  # a follower discards responses when epochs change
                             if place.fetch_offset < earlier.fetch_offset:
                                 self._record_restart(wanted)
-                named[wanted] = None
+                requested[wanted] = None
             if not known:
                 del self._topics[key]
-        for wanted in sent_until:  # the client has not taken these records
+
+        for wanted in sent_until:  # the client has not advanced past these records
             due[wanted] = False
         if is_full:
-            if len(named) - added < len(before):
-                for wanted in before.keys() - named.keys():
+            if len(requested) - added < len(before):
+                for wanted in before.keys() - requested.keys():
                     self._drop(wanted)
             if due:
-                self.due = {wanted: False for wanted in named if wanted in due}
+                self.due = {wanted: False for wanted in requested if wanted in due}
 
-    def _record_restart(self, wanted: Wanted) -> None:
+    def _record_restart(self, wanted: SessionPartition) -> None:
         key = wanted.topic.name, wanted.topic.id, wanted.place.partition
         restarts = self.restarts.pop(key, None)
         if restarts is None or restarts.offset != wanted.place.fetch_offset:
@@ -232,7 +238,7 @@ class FetchSession:
         if topic is not None and index in topic.partitions:
             self._drop(topic.partitions[index])
 
-    def _drop(self, wanted: Wanted) -> None:
+    def _drop(self, wanted: SessionPartition) -> None:
         wanted.leave()
         self.partitions.pop(wanted, None)
         self.due.pop(wanted, None)
@@ -241,18 +247,19 @@ class FetchSession:
         if not topic.partitions:
             del self._topics[topic.name or topic.id.int]
 
-    def agree_on(self, terms: object) -> None:
+    def set_parameters(self, parameters: object) -> None:
         """Resolves all partitions again if the client's fetch parameters have changed."""
-        if terms != self._terms:
-            self._terms = terms
+        if parameters != self._parameters:
+            self._parameters = parameters
             if self.leaders is not None:
                 self.leaders.close()
             for wanted in self.partitions:
                 wanted.leave()
-                wanted.partition = wanted.idle_row = None
+                wanted.partition = None
+                wanted.idle_row = None
                 self.due[wanted] = False
 
-    def take_due(self) -> list[Wanted]:
+    def take_due(self) -> list[SessionPartition]:
         """Starts a scan, and returns the due partitions in reverse order. Later changes make them due again."""
         due = list(self.due.keys())
         due.reverse()
@@ -266,7 +273,7 @@ class FetchSession:
         self.is_answering = False
         self.resume = None
         for wanted in self.partitions:
-            wanted.told_high_watermark = UNTOLD
+            wanted.sent_high_watermark = NOT_SENT
             self.due[wanted] = False
         if not self.is_kept:
             self.end()
@@ -277,7 +284,7 @@ class FetchSession:
             if wanted in self.due:
                 self.due[wanted] = self.due.pop(wanted)
 
-    def respond(self, rows: dict[Wanted, PartitionData], version: int, *, is_full: bool) -> FetchResponse:
+    def respond(self, rows: dict[SessionPartition, PartitionData], version: int, *, is_full: bool) -> FetchResponse:
         """Completes the request with a response of `rows`. If it `is_full`, it also lists all other partitions."""
         runs: list[tuple[SessionTopic, list[PartitionData]]] = []
         topic: SessionTopic | None = None
@@ -287,10 +294,12 @@ class FetchSession:
                 partitions: list[PartitionData] = []
                 runs.append((topic, partitions))
             partitions.append(rows.get(wanted) or wanted.idle_row or wanted.new_idle_row(version))
+
         topics: list[FetchableTopicResponse] = []
         for topic, partitions in runs:
             topic.traffic.fetches += len(partitions)
             topics.append(FetchableTopicResponse(topic=topic.name, topic_id=topic.id, partitions=partitions))
+
         self.is_answering = False
         self.resume = None
         if not self.is_kept:
@@ -304,6 +313,7 @@ class FetchSession:
             wanted.leave()
         for topic in self._topics.values():
             topic.partitions.clear()  # no cycle must be left for the garbage collector
+
         self.partitions = {}
         self.due = {}
         self.sent_until = {}
@@ -319,24 +329,24 @@ class FetchSessions:
         self._eviction_seconds = eviction_seconds
         self._rng = rng
         self._sessions: OrderedDict[int, FetchSession] = OrderedDict()
-        """Least recently used first."""
-        self._of_replicas: dict[int, int] = {}
-        """The latest session of each node that replicates partitions from here."""
-        self._of_connections: dict[FetchSession, None] = {}
+        """Sessions by ID, least recently used first."""
+        self._follower_sessions: dict[int, int] = {}
+        """The ID of each follower's latest session."""
+        self._implicit_sessions: dict[FetchSession, None] = {}
 
     def open_for_connection(self, now: float) -> FetchSession:
         """Returns an implicit session, which has no ID and takes no slot. Close it with `close_for_connection`."""
         session = FetchSession(NO_SESSION, by_topic_id=False, now=now)
         session.is_kept = True
-        self._of_connections[session] = None
+        self._implicit_sessions[session] = None
         return session
 
     def close_for_connection(self, session: FetchSession) -> None:
-        del self._of_connections[session]
+        del self._implicit_sessions[session]
         session.end()
 
     def kept(self) -> list[FetchSession]:
-        return [*self._sessions.values(), *self._of_connections]
+        return [*self._sessions.values(), *self._implicit_sessions]
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -349,19 +359,21 @@ class FetchSessions:
 
         Raises `ApiError` with FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH or FETCH_SESSION_TOPIC_ID_ERROR.
         """
-        session_id, epoch = request.session_id, request.session_epoch
+        session_id = request.session_id
+        epoch = request.session_epoch
         if epoch in (FINAL_EPOCH, INITIAL_EPOCH):
             self._end(session_id)
             if replica is not None:
-                self._end(self._of_replicas.pop(replica, NO_SESSION))
+                self._end(self._follower_sessions.pop(replica, NO_SESSION))
             kept = epoch == INITIAL_EPOCH and (self._make_room(now) or replica is not None)
             session = FetchSession(self._new_id() if kept else NO_SESSION, by_topic_id=by_topic_id, now=now)
             session.take(request.topics, is_full=True)
             if kept:
                 self._sessions[session.id] = session
                 if replica is not None:
-                    self._of_replicas[replica] = session.id
+                    self._follower_sessions[replica] = session.id
             return session
+
         known = self._sessions.get(session_id)
         if known is None:
             raise ApiError(
@@ -377,11 +389,12 @@ class FetchSessions:
                 ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
                 f"fetch session {session_id} was created {'with' if known.by_topic_id else 'without'} topic IDs",
             )
+
         known.take(request.topics, is_full=False)
         for topic in request.forgotten_topics_data:
             for index in topic.partitions:
                 known.forget(topic.topic, topic.topic_id, index)
-        known.epoch = 1 if epoch == _LARGEST else epoch + 1
+        known.epoch = 1 if epoch == _MAX_INT32 else epoch + 1
         known.latest_fetch.at = now
         known.latest_fetch.sent_after = known.answered_at
         self._sessions.move_to_end(session_id)
@@ -406,9 +419,9 @@ class FetchSessions:
             session.end()
 
     def _new_id(self) -> int:
-        session_id = self._rng.randint(1, _LARGEST)
+        session_id = self._rng.randint(1, _MAX_INT32)
         while session_id in self._sessions:
-            session_id = self._rng.randint(1, _LARGEST)
+            session_id = self._rng.randint(1, _MAX_INT32)
         return session_id
 
     def _make_room(self, now: float) -> bool:

@@ -42,18 +42,18 @@ log = logging.getLogger("sprawl.partitions.fetcher")
 
 CHANNEL: Final = "replicas"
 _TIMEOUT_MARGIN: Final = 2.0
-"""Seconds beyond what a fetch may wait until a leader counts as not answering."""
-_SHARED_SECONDS: Final = 5.0
-"""Time after records for in-sync partitions during which fetches stay small, because producers wait for each one."""
-_LONGEST_GAP: Final = 2**31 - 1
-"""Offsets that one empty batch can take."""
-_AT_ONCE: Final = 500
-"""Batches that are appended in one turn of the event loop: about 3 ms, however small they are."""
-_FEW_BATCHES: Final = _AT_ONCE * HEADER_SIZE
-"""Bytes of records that cannot hold more than `_AT_ONCE` batches."""
+"""Seconds beyond `max_wait_ms` after which a fetch times out."""
+_SMALL_FETCH_SECONDS: Final = 5.0
+"""Time for which fetches stay small after in-sync partitions got records, because producers wait for each fetch."""
+_MAX_GAP: Final = 2**31 - 1
+"""Maximum number of offsets that one empty batch can span."""
+_BATCHES_PER_ITERATION: Final = 500
+"""Number of batches appended per event loop iteration, which takes about 3 ms even if they are small."""
+_FAST_PATH_BYTES: Final = _BATCHES_PER_ITERATION * HEADER_SIZE
+"""A size up to which records cannot contain more than `_BATCHES_PER_ITERATION` batches."""
 _NO_DIVERGENCE: Final = PartitionData().diverging_epoch
-"""All rows without that tagged field share this object."""
-_METADATA_DIFFERS: Final = frozenset(
+"""The default `diverging_epoch`, which all rows without that tagged field share."""
+_STALE_METADATA_ERRORS: Final = frozenset(
     {
         ErrorCode.UNKNOWN_TOPIC_ID,
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -66,6 +66,8 @@ _METADATA_DIFFERS: Final = frozenset(
 
 
 class ReplicaFetcher:
+    """Replicates partitions from one leader."""
+
     def __init__(
         self,
         node_id: int,
@@ -86,15 +88,15 @@ class ReplicaFetcher:
         self._pace = pace
         self._requests = FetchRequests(node_id, pace)
         self._followed = FollowedPartitions[Partition](self._requests, clock, pace.backoff)
-        self._copying: dict[FetchKey, Partition] = {}
-        """Partitions that are not in sync yet. The throttle may hold them up."""
+        self._catching_up: dict[FetchKey, Partition] = {}
+        """Partitions that are not in the ISR yet, and may be throttled."""
         self._throttle_state = throttle.state
-        """The state at the last look. All of these are looked at again if it changes."""
+        """The throttle's state at the last check. A change rechecks all partitions in `_catching_up`."""
         self._full: set[FetchKey] = set()
-        """Partitions for whose records the disk had no space."""
+        """Partitions whose appends failed because the disk is full."""
         self._in_sync_bytes = 0
         self._in_sync_at = -inf
-        """Size and time of the last records for in-sync partitions, while others are being copied."""
+        """Size and time of the latest records for in-sync partitions, tracked while others are catching up."""
 
     def __len__(self) -> int:
         return len(self._followed.all)
@@ -107,7 +109,7 @@ class ReplicaFetcher:
     def remove(self, partition: Partition) -> None:
         key = fetch_key(partition.topic_id, partition.index)
         self._followed.remove(key)
-        self._copying.pop(key, None)
+        self._catching_up.pop(key, None)
         self._full.discard(key)
 
     def log_changed(self, key: FetchKey) -> None:
@@ -121,9 +123,11 @@ class ReplicaFetcher:
             if not requests.places:
                 await self._followed.back_off()
                 continue
+
             request = requests.request(NO_ROOM if self._full else self._broker_epoch())
-            if self._copying and self._clock.monotonic() - self._in_sync_at < _SHARED_SECONDS:
+            if self._catching_up and self._clock.monotonic() - self._in_sync_at < _SMALL_FETCH_SECONDS:
                 request.max_bytes = min(request.max_bytes, 2 * (SLICE_BYTES + self._in_sync_bytes))
+
             answer: FetchResponse | None
             try:
                 if undurable:
@@ -146,23 +150,22 @@ class ReplicaFetcher:
                     problem,
                 )
                 answer = None
+
             if answer is None:
                 requests.forget()
                 await self._followed.back_off()
                 continue
             if answer.error_code:
                 requests.forget()
-                if ErrorCode(answer.error_code) not in SESSION_LOST:
-                    log.warning(
-                        "leader %d rejects fetches, retrying: %s",
-                        self._leader,
-                        ErrorCode(answer.error_code).name,
-                    )
+                error = ErrorCode(answer.error_code)
+                if error not in SESSION_LOST:
+                    log.warning("leader %d rejects fetches, retrying: %s", self._leader, error.name)
                     await self._followed.back_off()
                 continue
+
             if answer.throttle_time_ms < 0:
                 self._window.record_leader_state(-answer.throttle_time_ms, self._clock.monotonic())
-            await self._take(answer)
+            await self._apply_response(answer)
             requests.answered(answer.session_id)
 
     def _check_changes(self) -> list[tuple[Partition, int]]:
@@ -172,23 +175,29 @@ class ReplicaFetcher:
         durable. A fetch from there would acknowledge them.
         """
         undurable: list[tuple[Partition, int]] = []
-        changes, paused = self._followed.take_changes(), self._followed.paused
-        if self._copying:
-            before, self._throttle_state = self._throttle_state, self._throttle.state
+        changes = self._followed.take_changes()
+        paused = self._followed.paused
+        if self._catching_up:
+            before = self._throttle_state
+            self._throttle_state = self._throttle.state
             if self._throttle_state != before:
-                changes = {**self._copying, **changes}
+                changes = {**self._catching_up, **changes}
+
         for key, partition in changes.items():
-            replica, log_ = partition.replica, partition.log
+            replica = partition.replica
+            log_ = partition.log
             if log_.full:
                 self._full.add(key)
             elif self._full:
                 self._full.discard(key)
+
             if not replica.in_isr:
-                if not self._copying:
+                if not self._catching_up:
                     self._throttle_state = self._throttle.state
-                self._copying[key] = partition
-            elif self._copying:
-                self._copying.pop(key, None)
+                self._catching_up[key] = partition
+            elif self._catching_up:
+                self._catching_up.pop(key, None)
+
             if (
                 replica.leader != self._leader
                 or (paused and key in paused)
@@ -197,6 +206,7 @@ class ReplicaFetcher:
             ):
                 self._requests.leave_out(key)
                 continue
+
             end = log_.log_end_offset
             self._requests.fetch_from(key, end, replica.leader_epoch, log_.last_epoch, replica.start_for_leader)
             if log_.durable_offset < end:
@@ -208,7 +218,8 @@ class ReplicaFetcher:
         durable = True
         for partition, end in fetched:
             if partition.log.durable_offset >= end and partition.log.failed is None:
-                continue  # one sync mostly serves all partitions
+                continue  # one fsync usually covers all partitions
+
             key = fetch_key(partition.topic_id, partition.index)
             try:
                 await partition.replica.until_durable()
@@ -222,48 +233,53 @@ class ReplicaFetcher:
             durable = False
         return durable
 
-    # -- taking what came -------------------------------------------------------------------------------------------
+    # -- processing responses ---------------------------------------------------------------------------------------
 
-    async def _take(self, answer: FetchResponse) -> None:
+    async def _apply_response(self, answer: FetchResponse) -> None:
         """Appends the batches of all partitions in one pass. Only appends that may wait take their replica's lock."""
         failed: dict[object, list[tuple[Partition, Exception]]] = {}
-        heard_ms = self._clock.expiry_ms()
-        steps = in_sync_bytes = 0
+        last_seen_ms = self._clock.expiry_ms()
+        steps = 0
+        in_sync_bytes = 0
         for key, partition, place, data in self._followed.answered(answer):
-            if self._copying and data.records:
-                if key in self._copying:
+            if self._catching_up and data.records:
+                if key in self._catching_up:
                     partition.log.flusher.is_catching_up = True
                 else:
                     in_sync_bytes += len(data.records)
-            if steps >= _AT_ONCE:
+
+            if steps >= _BATCHES_PER_ITERATION:
                 steps = 0
                 await sleep(0)
             steps += 2  # a partition takes as long as two batches
+
             try:
-                if not _only_appends(partition, data) or not self._is_as_asked(partition, place):
+                if not _only_appends(partition, data) or not self._matches_request(partition, place):
                     self._followed.changed(key)
                     async with partition.replica.lock:
-                        steps += await self._take_one(partition, place, data)
+                        steps += await self._apply_partition(partition, place, data)
                     continue
                 if data.records:  # a high watermark alone does not change what is fetched next
                     self._followed.changed(key)
                     self._throttle.took(partition, len(data.records))
-                    steps += _append_some(partition, data.records, 0, fills_gaps=False, heard_ms=heard_ms)[1]
+                    steps += _append_some(partition, data.records, 0, fills_gaps=False, last_seen_ms=last_seen_ms)[1]
                 partition.replica.take_offsets(data.high_watermark, data.log_start_offset)
             except (ApiError, ProtocolError, OSError, ValueError) as problem:
                 kind = problem.code if isinstance(problem, ApiError) else type(problem)
                 failed.setdefault(kind, []).append((partition, problem))
                 self._followed.changed(key)
                 self._followed.pause(key)
+
         if in_sync_bytes:
-            self._in_sync_bytes, self._in_sync_at = in_sync_bytes, self._clock.monotonic()
-        for what, alike in failed.items():  # thousands of lines would hold up the node
-            first, reason = alike[0]
-            others = f" and {len(alike) - 1} others" if len(alike) > 1 else ""
-            level = logging.INFO if what in _METADATA_DIFFERS else logging.WARNING
+            self._in_sync_bytes = in_sync_bytes
+            self._in_sync_at = self._clock.monotonic()
+        for cause, failures in failed.items():  # thousands of log lines would block the event loop
+            first, reason = failures[0]
+            others = f" and {len(failures) - 1} others" if len(failures) > 1 else ""
+            level = logging.INFO if cause in _STALE_METADATA_ERRORS else logging.WARNING
             log.log(level, "%s%s: fetch from the leader failed, retrying: %s", first, others, reason)
 
-    def _is_as_asked(self, partition: Partition, place: FetchPartition) -> bool:
+    def _matches_request(self, partition: Partition, place: FetchPartition) -> bool:
         """Returns False if the leader has changed since the request, or a full disk has rolled back records."""
         replica = partition.replica
         if (
@@ -274,16 +290,20 @@ class ReplicaFetcher:
             return False
         return partition.log.log_end_offset == place.fetch_offset
 
-    async def _take_one(self, partition: Partition, place: FetchPartition, data: PartitionData) -> int:
-        """Returns the number of batches that it has read. Raises `ApiError`, `ProtocolError`, `OSError`."""
-        if not self._is_as_asked(partition, place):
+    async def _apply_partition(self, partition: Partition, place: FetchPartition, data: PartitionData) -> int:
+        """Applies one partition's response, and returns its batch count.
+
+        Raises `ApiError`, `ProtocolError`, `OSError`.
+        """
+        if not self._matches_request(partition, place):
             return 0
         if data.error_code:
-            await self._refused(partition, data)
+            await self._handle_error(partition, data)
             return 0
         if data.diverging_epoch.epoch >= 0 or data.diverging_epoch.end_offset >= 0:
-            await self._cut(partition, data.diverging_epoch.epoch, data.diverging_epoch.end_offset)
+            await self._truncate(partition, data.diverging_epoch.epoch, data.diverging_epoch.end_offset)
             return 0
+
         batches = 0
         if data.records:
             self._throttle.took(partition, len(data.records))
@@ -296,17 +316,18 @@ class ReplicaFetcher:
         partition.replica.take_offsets(data.high_watermark, data.log_start_offset)
         return batches
 
-    async def _refused(self, partition: Partition, data: PartitionData) -> None:
-        """Raises `ApiError`, `OSError`."""
+    async def _handle_error(self, partition: Partition, data: PartitionData) -> None:
+        """Recovers from a partition's fetch error, if possible. Raises `ApiError`, `OSError`."""
         match ErrorCode(data.error_code):
             case ErrorCode.OFFSET_OUT_OF_RANGE:
                 await self._out_of_range(partition, data)
             case ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE:
-                await self._begin_behind_tier(partition, data)
+                await self._restart_at_tier_end(partition, data)
             case error:
                 raise ApiError(error, f"broker {self._leader} returned {error.name}")
 
-    async def _cut(self, partition: Partition, epoch: int, end_offset: int) -> None:
+    async def _truncate(self, partition: Partition, epoch: int, end_offset: int) -> None:
+        """Truncates the log where it diverges from the leader's, and first saves any committed records."""
         found, end = partition.whole_log.epoch_end(epoch)
         target = min(end, end_offset) if found == epoch else end
         target = max(min(target, partition.log.log_end_offset), partition.log.log_start_offset)
@@ -317,6 +338,7 @@ class ReplicaFetcher:
             lost,
             target,
         )
+
         if target < partition.high_watermark:
             leader_epoch = partition.leader_epoch
             is_damaged = partition.log.damaged is not None
@@ -331,6 +353,7 @@ class ReplicaFetcher:
                 partition.high_watermark,
                 copy,
             )
+
         await partition.replica.truncate_to(target)
 
     async def _out_of_range(self, partition: Partition, data: PartitionData) -> None:
@@ -339,19 +362,20 @@ class ReplicaFetcher:
         After an unclean election, the leader's log may instead end before this one starts. An empty log is restarted
         then too, because it would otherwise count as in sync without the records in between.
         """
-        may_begin_anew = partition.log.log_start_offset == partition.log.log_end_offset and data.log_start_offset >= 0
-        if data.log_start_offset <= partition.log.log_end_offset and not may_begin_anew:
+        may_restart = partition.log.log_start_offset == partition.log.log_end_offset and data.log_start_offset >= 0
+        if data.log_start_offset <= partition.log.log_end_offset and not may_restart:
             raise ApiError(
                 ErrorCode.OFFSET_OUT_OF_RANGE,
                 f"the leader does not have offset {partition.log.log_end_offset}, and did not report its log start "
                 "offset",
             )
+
         log.info(
             "%s: replaced by an empty log at offset %d, where the leader's log begins", partition, data.log_start_offset
         )
         await partition.replica.reset_to(data.log_start_offset)
 
-    async def _begin_behind_tier(self, partition: Partition, data: PartitionData) -> None:
+    async def _restart_at_tier_end(self, partition: Partition, data: PartitionData) -> None:
         """Continues at the end of the cloud tier, because the next records exist only there."""
         cold = partition.whole_log.cold
         beginning = None if cold is None else cold.beginning_now()
@@ -361,12 +385,14 @@ class ReplicaFetcher:
                 f"records after offset {partition.log.log_end_offset} are in the cloud tier; looking up the tier's "
                 "end offset",
             )
+
         start = max(partition.log.local_start_offset, data.log_start_offset)
         if cold is not None and not cold.can_replace(start, partition.high_watermark):
             raise ApiError(
                 ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE,
                 f"waiting until the cluster's bucket has the records from offset {start} onward",
             )
+
         log.info(
             "%s: starting at offset %d, because earlier records are in the cloud tier", partition, beginning.offset
         )
@@ -378,7 +404,7 @@ def _only_appends(partition: Partition, data: PartitionData) -> bool:
     log_ = partition.log
     if data.error_code or data.diverging_epoch is not _NO_DIVERGENCE or log_.full or partition.replica.lock.locked():
         return False
-    return not data.records or (len(data.records) <= _FEW_BATCHES and _has_records(log_, data.log_start_offset))
+    return not data.records or (len(data.records) <= _FAST_PATH_BYTES and _has_records(log_, data.log_start_offset))
 
 
 def _has_records(log_: Log, leader_start: int) -> bool:
@@ -407,38 +433,43 @@ async def append_fetched(partition: Partition, records: Buffer, *, fills_gaps: b
 
     Raises `ApiError` or `ProtocolError`, in which case the batches before the invalid one may have been appended.
     """
-    held = memoryview(records)  # the log copies batches that would keep much more memory alive
-    position = batches = 0
-    while position < len(held):
+    buffer = memoryview(records)  # the log copies batches that would keep much more memory alive
+    position = 0
+    batches = 0
+    while position < len(buffer):
         if position:
             end = partition.log.log_end_offset
             await sleep(0)
             if partition.log.log_end_offset != end:
-                break  # a full disk has taken records back: the next fetch brings them again
-        position, appended = _append_some(partition, held, position, fills_gaps=fills_gaps)
+                break  # a full disk has rolled records back, so the next fetch repeats them
+        position, appended = _append_some(partition, buffer, position, fills_gaps=fills_gaps)
         batches += appended
     return batches
 
 
 def _append_some(
-    partition: Partition, held: Buffer, position: int, *, fills_gaps: bool, heard_ms: int | None = None
+    partition: Partition, buffer: Buffer, position: int, *, fills_gaps: bool, last_seen_ms: int | None = None
 ) -> tuple[int, int]:
-    """Appends up to `_AT_ONCE` batches, skipping those below the log end. Returns the next position and the count.
+    """Appends up to `_BATCHES_PER_ITERATION` batches past the log end. Returns the next position and the count.
 
-    See `Log.append_batch` for `heard_ms`. Raises like `append_fetched`.
+    See `Log.append_batch` for `last_seen_ms`. Raises like `append_fetched`.
     """
     if fills_gaps:
-        fill_gap(partition, read_header(held, position).base_offset)
-    end, begin, leader_epoch = partition.log.log_end_offset, position, partition.leader_epoch
+        fill_gap(partition, read_header(buffer, position).base_offset)
+
+    end = partition.log.log_end_offset
+    begin = position
+    leader_epoch = partition.leader_epoch
     found: list[tuple[int, BatchHeader]] = []
-    due = end
-    while position < len(held) and len(found) < _AT_ONCE:
-        header = read_header(held, position)
-        if fills_gaps and header.base_offset > due:
+    expected = end
+    while position < len(buffer) and len(found) < _BATCHES_PER_ITERATION:
+        header = read_header(buffer, position)
+        if fills_gaps and header.base_offset > expected:
             break
+
         next_offset = header.next_offset
         is_new = next_offset > end or bool(found)
-        if is_new and not check_crc(held, position, header):
+        if is_new and not check_crc(buffer, position, header):
             raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
         if header.partition_leader_epoch > leader_epoch:
             # The sender follows another leader by now, and may have truncated records that are still here.
@@ -447,17 +478,20 @@ def _append_some(
                 f"the batch at offset {header.base_offset} has leader epoch {header.partition_leader_epoch}, which is "
                 "newer than the follower's current leader epoch",
             )
+
         if not found and header.base_offset < end < next_offset and _is_compacted_away(header):
             _append_rest(partition, header)
-            is_new, end = False, next_offset
+            is_new = False
+            end = next_offset
         if is_new:
             found.append((position - begin, header))
         else:
             begin = position + header.size
-        due = max(next_offset, end)
+        expected = max(next_offset, end)
         position += header.size
+
     if found:
-        partition.log.append_replicated(cut(held, begin, position), found, heard_ms=heard_ms)
+        partition.log.append_replicated(cut(buffer, begin, position), found, last_seen_ms=last_seen_ms)
         partition.replicated_batches += len(found)
         partition.replicated_bytes += position - begin
     return position, len(found)
@@ -467,7 +501,7 @@ def fill_gap(partition: Partition, offset: int) -> None:
     """Advances the log end to `offset` by appending an empty batch. Raises `ApiError`."""
     log_ = partition.log
     while log_.log_end_offset < offset:
-        end = min(offset, log_.log_end_offset + _LONGEST_GAP)
+        end = min(offset, log_.log_end_offset + _MAX_GAP)
         batch = memoryview(empty_batch(log_.log_end_offset, end, max(log_.last_epoch, 0)))
         log_.append_replicated(batch, [(0, read_header(batch, 0))])
 
@@ -490,7 +524,7 @@ class ReplicaFetchers:
     """Owns a broker's fetchers, one for each leader that it follows."""
 
     def __init__(self, node_id: int, new_fetcher: Callable[[int], ReplicaFetcher]) -> None:
-        """`new_fetcher` is called with the leader to follow."""
+        """Starts without fetchers. `new_fetcher` is called with the leader to follow."""
         self._node_id = node_id
         self._new_fetcher = new_fetcher
         self._running: dict[int, tuple[ReplicaFetcher, asyncio.Task[None]]] = {}

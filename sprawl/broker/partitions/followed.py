@@ -25,14 +25,14 @@ SESSION_LOST: Final = frozenset(
         ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
     }
 )
-"""Errors after which a new fetch session begins at once."""
-_PAUSE_EACH: Final = 0.001
-"""Seconds that a pause grows by with each other partition that pauses. One more attempt takes a tenth of it."""
+"""Errors after which a new fetch session starts without a backoff."""
+_BACKOFF_PER_PARTITION: Final = 0.001
+"""Additional backoff in seconds for each partition that is already paused. A retry costs a tenth of that."""
 
 
 class FollowedPartitions(Generic[P]):
     def __init__(self, requests: FetchRequests, clock: Clock, backoff: float) -> None:
-        """`backoff` is the delay in seconds after a failure."""
+        """Creates an empty set. `backoff` is the delay in seconds after a failure."""
         self._requests = requests
         self._clock = clock
         self._backoff = backoff
@@ -68,7 +68,7 @@ class FollowedPartitions(Generic[P]):
 
     def pause(self, key: FetchKey) -> None:
         """Retries a partition later. Retries are staggered, because a starting leader rejects thousands at once."""
-        self.paused[key] = self._clock.monotonic() + self._retry_delay() + len(self.paused) * _PAUSE_EACH
+        self.paused[key] = self._clock.monotonic() + self._retry_delay() + len(self.paused) * _BACKOFF_PER_PARTITION
         self.paused.move_to_end(key)
 
     def take_changes(self) -> dict[FetchKey, P]:
@@ -76,7 +76,8 @@ class FollowedPartitions(Generic[P]):
         self._added.clear()
         while self.paused and next(iter(self.paused.values())) <= self._clock.monotonic():
             self.changed(self.paused.popitem(last=False)[0])
-        changes, self._changes = self._changes, {}
+        changes = self._changes
+        self._changes = {}
         return changes
 
     async def back_off(self) -> None:
@@ -88,6 +89,7 @@ class FollowedPartitions(Generic[P]):
         for topic in answer.responses:
             for data in topic.partitions:
                 key = fetch_key(topic.topic_id, data.partition_index)
-                partition, place = self.all.get(key), self._requests.asked(key)
+                partition = self.all.get(key)
+                place = self._requests.asked(key)
                 if partition is not None and place is not None:
                     yield key, partition, place, data

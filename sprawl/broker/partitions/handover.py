@@ -33,7 +33,10 @@ class LeaderHandover:
     def __init__(
         self, moves: LeaderMoves, queued_appends: Set[asyncio.Future[None]], isr_due: Callable[[Replica], None]
     ) -> None:
-        """`queued_appends` has the broker's produce requests that have started, but are not appended yet."""
+        """Creates a broker's handover service.
+
+        `queued_appends` has the broker's produce requests that have started, but are not appended yet.
+        """
         self._moves = moves
         self._queued_appends = queued_appends
         self._isr_due = isr_due

@@ -28,9 +28,9 @@ from typing import Final
 
 NOT_FETCHED: Final = -1
 NO_ROOM: Final = -1
-"""The broker epoch in the fetches of a follower whose disk is full. The controller takes no such broker into an ISR."""
+"""The broker epoch that a follower sends while its disk is full. The controller admits no such broker to an ISR."""
 JOIN_SECONDS: Final = 0.5
-"""Longest time since the last fetch of a follower that is about to join."""
+"""Maximum age of a follower's last fetch for it to count as about to join the ISR."""
 _SAMPLE_SECONDS: Final = 0.5
 _MAX_SAMPLES: Final = 128
 """Resolution and number of the earlier log ends that are kept for a lagging follower."""
@@ -41,9 +41,9 @@ class LatestFetch:
     """The latest fetch in a follower's session."""
 
     at: float
-    """Time of its arrival, in seconds."""
+    """The arrival time, in seconds."""
     sent_after: float = -inf
-    """Time of the answer to the fetch before. The follower had that answer when it sent this fetch."""
+    """Time of the previous response, which the follower had received when it sent this fetch."""
 
 
 @dataclass(slots=True)
@@ -55,63 +55,66 @@ class FollowerState:
     broker_epoch: int = NO_ROOM
     last_fetch: float = 0.0
     last_caught_up: float = 0.0
-    leader_end_then: int = NOT_FETCHED
-    """End of the leader's log at the follower's last fetch. A fetch from there means that it had caught up by that
-    time."""
+    last_fetch_leader_end: int = NOT_FETCHED
+    """The leader's log end offset at the last fetch. Reaching it means that the follower was caught up as of then."""
     nearly_caught_up: bool = False
-    """True if the last fetch was from there, or from the leader's end."""
+    """True if the last fetch reached the leader's log end offset, either the current one or that of the fetch before.
+    """
     unreached_ends: list[tuple[int, float]] = field(default_factory=list)
     """Earlier ends of the leader's log with their times, oldest first. Unlike Kafka, the leader appends a producer's
     pipelined requests before the first is acknowledged, so a healthy follower can stay several fetches behind."""
-    has_everything: LatestFetch | None = None
-    """Set while the follower stays at the leader's end: all fetches in its session count here, and name only others."""
+    caught_up_session: LatestFetch | None = None
+    """The session's latest fetch while the follower is caught up. It counts even if it omits this partition."""
     followed_after: float = -inf
-    """The follower still followed this leader after that time. Noted only while requests wait for a proof."""
+    """A time after which the follower still followed this leader. Updated only while requests wait for a proof."""
 
     @property
     def caught_up_at(self) -> float:
-        return self.last_caught_up if self.has_everything is None else self.has_everything.at
+        return self.last_caught_up if self.caught_up_session is None else self.caught_up_session.at
 
-    def has_news(self, session: LatestFetch) -> None:
+    def end_caught_up(self, session: LatestFetch) -> None:
         """Records that the leader has new records for a follower that was caught up."""
-        if self.has_everything is session:
+        if self.caught_up_session is session:
             self.last_fetch = self.last_caught_up = session.at
-            self.has_everything = None
+            self.caught_up_session = None
 
     def fetched(self, offset: int, leader_end: int, now: float) -> None:
-        self.has_everything = None
+        self.caught_up_session = None
         self.nearly_caught_up = True
         if offset >= leader_end:
             self.last_caught_up = now
-        elif 0 <= self.leader_end_then <= offset:
+        elif 0 <= self.last_fetch_leader_end <= offset:
             self.last_caught_up = self.last_fetch
         else:
             self.nearly_caught_up = False
             self._track_lag(offset)
+
         if self.nearly_caught_up and self.unreached_ends:
             self.unreached_ends.clear()
         self.end_offset = offset
         self.last_fetch = now
-        self.leader_end_then = leader_end
+        self.last_fetch_leader_end = leader_end
 
     def _track_lag(self, offset: int) -> None:
         ends = self.unreached_ends
         while ends and ends[0][0] <= offset:
             self.last_caught_up = max(self.last_caught_up, ends.pop(0)[1])
-        if self.leader_end_then >= 0 and (not ends or self.last_fetch - ends[-1][1] >= _SAMPLE_SECONDS):
-            ends.append((self.leader_end_then, self.last_fetch))
+        if self.last_fetch_leader_end >= 0 and (not ends or self.last_fetch - ends[-1][1] >= _SAMPLE_SECONDS):
+            ends.append((self.last_fetch_leader_end, self.last_fetch))
             if len(ends) > _MAX_SAMPLES:
                 del ends[0]
 
 
 class InSync:
+    """One partition's ISR and follower states, during one leader epoch."""
+
     def __init__(self, me: int, replicas: Iterable[int], isr: Iterable[int], partition_epoch: int, now: float) -> None:
-        self._me = me
+        self._node_id = me
         self.isr = tuple(isr)
         """ISR that the controller last sent."""
         self.partition_epoch = partition_epoch
         self.eligible: tuple[int, ...] = ()
-        """Replicas outside of the ISR that may lead."""
+        """The eligible leader replicas outside the ISR (KIP-966)."""
         self.pending: tuple[int, ...] | None = None
         """ISR that this leader has requested. The controller may or may not have accepted it."""
         self.joining: tuple[int, ...]
@@ -126,18 +129,18 @@ class InSync:
         self.followers = {
             replica: self.followers.get(replica) or FollowerState(last_caught_up=now)
             for replica in replicas
-            if replica != self._me
+            if replica != self._node_id
         }
 
     def lost(self, followers: Iterable[int]) -> None:
         """Discards the fetch state of followers that lost their data, or whose logs cannot be opened."""
         now_lost = frozenset(followers)
-        for each in now_lost - self._lost:
-            if each in self.followers:
-                self.followers[each].end_offset = NOT_FETCHED
+        for replica in now_lost - self._lost:
+            if replica in self.followers:
+                self.followers[replica].end_offset = NOT_FETCHED
         self._lost = now_lost
 
-    # -- what followers do ----------------------------------------------------------------------------------------
+    # -- follower progress ----------------------------------------------------------------------------------------
 
     def fetched(
         self, follower: int, broker_epoch: int, offset: int, leader_end: int, now: float, start: int = 0
@@ -147,7 +150,7 @@ class InSync:
         state.start = start
         state.fetched(offset, leader_end, now)
 
-    def begun_everywhere(self, my_start: int) -> int:
+    def lowest_log_start(self, my_start: int) -> int:
         """Returns the lowest log start offset of all replicas."""
         return min([my_start, *(follower.start for follower in self.followers.values())])
 
@@ -159,13 +162,14 @@ class InSync:
     def committed(self, my_durable_offset: int) -> int:
         """Returns the lowest log end offset of the ISR, or 0 if a member has not fetched yet."""
         reached = my_durable_offset
-        if not self.followers:  # which is asked for every record of a topic that is not replicated
+        if not self.followers:  # fast path for unreplicated topics
             return reached
+
         members = self.isr
         if self.pending is not None or self.joining:
             members = (*members, *(self.pending or ()), *self.joining)
         for member in members:
-            if member != self._me:
+            if member != self._node_id:
                 state = self.followers.get(member)
                 if state is None or state.end_offset < reached:
                     reached = 0 if state is None or state.end_offset < 0 else state.end_offset
@@ -174,7 +178,7 @@ class InSync:
     @property
     def candidates(self) -> set[int]:
         """Returns the other replicas that the controller may elect."""
-        return {*self.isr, *self.eligible, *(self.pending or ())} - {self._me}
+        return {*self.isr, *self.eligible, *(self.pending or ())} - {self._node_id}
 
     def is_followed_after(self, time: float) -> bool:
         """Returns True if all candidates have confirmed that they followed this leader after `time`."""
@@ -200,13 +204,13 @@ class InSync:
         See `wanted` for `eligible`.
         """
         self.joining = tuple(
-            each
-            for each, state in self.followers.items()
+            replica
+            for replica, state in self.followers.items()
             if state.nearly_caught_up
             and now - state.last_fetch < JOIN_SECONDS
-            and each not in self.isr
-            and each not in self._lost
-            and eligible(each, state.broker_epoch)
+            and replica not in self.isr
+            and replica not in self._lost
+            and eligible(replica, state.broker_epoch)
         )
         return bool(self.joining)
 
@@ -226,13 +230,17 @@ class InSync:
         """
         if self.pending is not None:
             return None
-        kept = [replica for replica in self.isr if replica == self._me or self._keeps_up(replica, leader_end, lag, now)]
+
+        kept = [
+            replica for replica in self.isr if replica == self._node_id or self._keeps_up(replica, leader_end, lag, now)
+        ]
         minimum = max(high_watermark, epoch_start)
         joined = [
-            each
-            for each, state in self.followers.items()
-            if each not in self.isr and state.end_offset >= minimum and eligible(each, state.broker_epoch)
+            replica
+            for replica, state in self.followers.items()
+            if replica not in self.isr and state.end_offset >= minimum and eligible(replica, state.broker_epoch)
         ]
+
         wanted = (*kept, *joined)
         return wanted if set(wanted) != set(self.isr) else None
 
@@ -243,9 +251,10 @@ class InSync:
         """
         if self.pending is not None or self.eligible:
             return None
+
         rest = []
         for replica in self.isr:
-            if replica == self._me:
+            if replica == self._node_id:
                 if not leader_is_full:
                     rest.append(replica)
                 continue
@@ -258,12 +267,13 @@ class InSync:
             if behind and leader_is_full:
                 return None
             rest.append(replica)
+
         return tuple(rest) if max(min_isr, 1) <= len(rest) < len(self.isr) else None
 
     @property
-    def is_at_rest(self) -> bool:
+    def is_caught_up(self) -> bool:
         """Returns True in the common case that all followers are in sync and fully caught up."""
-        return self.is_complete and all(state.has_everything is not None for state in self.followers.values())
+        return self.is_complete and all(state.caught_up_session is not None for state in self.followers.values())
 
     @property
     def is_complete(self) -> bool:
@@ -271,9 +281,9 @@ class InSync:
         return len(self.isr) > len(self.followers)
 
     @property
-    def giving_up(self) -> bool:
+    def is_resigning(self) -> bool:
         """True if the leader has asked the controller to elect another replica."""
-        return self.pending is not None and self._me not in self.pending
+        return self.pending is not None and self._node_id not in self.pending
 
     def _keeps_up(self, follower: int, leader_end: int, lag: float, now: float) -> bool:
         state = self.followers.get(follower)
@@ -285,6 +295,7 @@ class InSync:
             return False
         if partition_epoch > self.partition_epoch:
             self.pending = None
+
         changed = (tuple(isr), partition_epoch) != (self.isr, self.partition_epoch)
         self.isr = tuple(isr)
         self.partition_epoch = partition_epoch

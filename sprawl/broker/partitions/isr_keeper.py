@@ -35,12 +35,12 @@ from sprawl_protocol.messages import (
 log = logging.getLogger("sprawl.partitions.isr_keeper")
 
 Ask = Callable[[AlterPartitionRequest], Awaitable[AlterPartitionResponse]]
-"""Raises `ApiError`, `ClientError`."""
-_RETRY: Final = 0.1
-_AT_ONCE: Final = 1000
-"""Changes in one request. If a controller had to do 10,000 at once, it might not answer in time, and never do so."""
-_NOT_MADE: Final = frozenset({ErrorCode.INELIGIBLE_REPLICA, ErrorCode.OPERATION_NOT_ATTEMPTED})
-_OUT_OF_DATE: Final = frozenset(
+"""Sends AlterPartition to the controller. Raises `ApiError`, `ClientError`."""
+_RETRY_SECONDS: Final = 0.1
+_MAX_CHANGES_PER_REQUEST: Final = 1000
+"""Limit on ISR changes per request. With 10,000, the controller might time out on every attempt."""
+_NOT_APPLIED_ERRORS: Final = frozenset({ErrorCode.INELIGIBLE_REPLICA, ErrorCode.OPERATION_NOT_ATTEMPTED})
+_STALE_METADATA_ERRORS: Final = frozenset(
     {
         ErrorCode.INVALID_UPDATE_VERSION,
         ErrorCode.FENCED_LEADER_EPOCH,
@@ -49,8 +49,10 @@ _OUT_OF_DATE: Final = frozenset(
         ErrorCode.INVALID_REQUEST,
     }
 )
-"""This node has older metadata than the controller. The image that corrects it is on its way, unless the controller has
-judged by a proposal, and loses its place before that is committed."""
+"""Errors that mean that this broker's metadata is older than the controller's.
+
+A newer image will follow, unless the controller decided from an uncommitted proposal and then lost its leadership.
+"""
 
 
 class IsrKeeper:
@@ -62,40 +64,44 @@ class IsrKeeper:
         broker_epoch_of: Callable[[int], int | None],
         lag: float,
     ) -> None:
-        """`broker_epoch_of` returns None for a broker that may not join an ISR. `lag` is in seconds."""
+        """Creates a broker's ISR service.
+
+        `broker_epoch_of` returns None for a broker that may not join an ISR. `lag` is in seconds.
+        """
         self._node_id = node_id
         self._replicas = replicas
-        self._ask = ask
+        self._alter_partition = ask
         self._broker_epoch_of = broker_epoch_of
         self._lag = lag
         self._due: dict[Replica, None] = {}
         self._unanswered: dict[Replica, None] = {}
         """Leaders whose requested change must be sent again."""
         self._outdated: list[Replica] = []
-        """Leaders whose change was refused as out of date. Without a newer image, they ask again at the next look."""
-        self._news = asyncio.Event()
+        """Leaders whose change was rejected as stale. Without a newer image, they retry at the next full check."""
+        self._wakeup = asyncio.Event()
         self._incomplete: dict[Replica, None] = {}
-        """Leaders with a follower that may join as soon as the controller would take its broker."""
+        """Leaders with a follower outside the ISR, which may join once its broker is eligible."""
         self._expecting: set[Replica] = set()
         """Leaders whose high watermark waits for followers that are about to join."""
         self._slow: frozenset[int] = frozenset()
-        """Brokers that have stepped aside for a slow disk. They join an ISR only where they are needed."""
+        """Brokers that were demoted because of a slow disk. They join an ISR only where they are needed."""
 
     def due(self, replica: Replica) -> None:
         """Schedules a check, because one of this leader's followers may have caught up or started lagging."""
         self._due[replica] = None
-        self._news.set()
+        self._wakeup.set()
         self._expect_joining(replica)
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
         """Rechecks the leaders whose followers could not join, because those brokers may be eligible now."""
-        slow_before, self._slow = self._slow, stepped_aside(new)
+        slow_before = self._slow
+        self._slow = stepped_aside(new)
         if self._incomplete and (old is None or old.brokers is not new.brokers or self._slow != slow_before):
-            self._examine(self._incomplete)
+            self._schedule_checks(self._incomplete)
 
-    def _examine(self, replicas: Iterable[Replica]) -> None:
+    def _schedule_checks(self, replicas: Iterable[Replica]) -> None:
         self._due.update(dict.fromkeys(replicas))
-        self._news.set()
+        self._wakeup.set()
 
     def _expect_joining(self, replica: Replica) -> None:
         """Schedules a recheck, because producers must not wait for a follower that stops fetching."""
@@ -112,36 +118,40 @@ class IsrKeeper:
         loop = asyncio.get_running_loop()
         all_due_at = loop.time() + self._lag / 2
         while True:
-            has_news = await set_within(self._news, max(all_due_at - loop.time(), 0.0))
+            was_woken = await set_within(self._wakeup, max(all_due_at - loop.time(), 0.0))
             candidates = list(self._due | self._unanswered)
-            if not has_news or loop.time() >= all_due_at:
+            if not was_woken or loop.time() >= all_due_at:
                 candidates = list(dict.fromkeys([*candidates, *self._replicas()]))
                 all_due_at = loop.time() + self._lag / 2
                 self._incomplete.clear()
                 self._unanswered.update(dict.fromkeys(self._outdated))
                 self._outdated.clear()
-            self._news.clear()
+            self._wakeup.clear()
             self._due.clear()
-            found = []
+
+            changing = []
             async for candidate in cooperatively(candidates):
-                if self._wanted(candidate) is not None:
-                    found.append(candidate)
+                if self._proposed_isr(candidate) is not None:
+                    changing.append(candidate)
                 self._mark_incomplete(candidate)
-            self._unanswered = {each: None for each in found if each in self._unanswered}
-            while found:
-                some, found = found[:_AT_ONCE], found[_AT_ONCE:]
+            self._unanswered = {leader: None for leader in changing if leader in self._unanswered}
+
+            while changing:
+                batch = changing[:_MAX_CHANGES_PER_REQUEST]
+                changing = changing[_MAX_CHANGES_PER_REQUEST:]
                 # Again, because the high watermark may have passed a new member while other tasks ran.
-                changes = [(each, wanted) for each in some if (wanted := self._wanted(each)) is not None]
-                for each in some:
-                    self._unanswered.pop(each, None)
+                changes = [(leader, wanted) for leader in batch if (wanted := self._proposed_isr(leader)) is not None]
+                for leader in batch:
+                    self._unanswered.pop(leader, None)
                 if changes:
                     await self._change(changes)
                     if changes[0][0] in self._unanswered:
                         break  # the controller does not answer
-            self._unanswered.update(dict.fromkeys(found))
+
+            self._unanswered.update(dict.fromkeys(changing))
             if self._unanswered:
-                await sleep(_RETRY)
-                self._news.set()
+                await sleep(_RETRY_SECONDS)
+                self._wakeup.set()
 
     def _mark_incomplete(self, replica: Replica) -> None:
         if replica.insync is None or replica.insync.is_complete:
@@ -149,82 +159,89 @@ class IsrKeeper:
         else:
             self._incomplete[replica] = None
 
-    def _wanted(self, replica: Replica) -> tuple[int, ...] | None:
+    def _proposed_isr(self, replica: Replica) -> tuple[int, ...] | None:
         if replica in self._unanswered and replica.insync is not None and replica.insync.pending is not None:
             return replica.insync.pending
         return replica.wanted_isr(self._lag, partial(self._eligible, replica))
 
     def _eligible(self, replica: Replica, broker: int, broker_epoch: int) -> bool:
-        """Returns True if the controller would accept the broker: it is live and has the current broker epoch
-        (KIP-903)."""
+        """Returns True if the controller would accept the broker: it is live, with a current epoch (KIP-903)."""
         if broker in self._slow and not replica.needs(broker):
             return False
         return self._broker_epoch_of(broker) == broker_epoch
 
     async def _change(self, changes: list[tuple[Replica, tuple[int, ...]]]) -> None:
+        """Sends one AlterPartition request, and applies the response or schedules a retry."""
         my_epoch = self._broker_epoch_of(self._node_id)
         if my_epoch is None:
             return  # fenced: the next image has the controller's decision
-        asked: dict[tuple[UUID, int], Replica] = {}
+
+        requested: dict[tuple[UUID, int], Replica] = {}
         topics: dict[UUID, AlterPartitionRequestTopicData] = {}
         for replica, isr in changes:
-            insync, topic_id, index = replica.insync, replica.log.topic_id, replica.log.partition
+            insync = replica.insync
+            topic_id = replica.log.topic_id
+            index = replica.log.partition
             if insync is None:
                 continue
             epochs = {
-                replica: my_epoch if replica == self._node_id else insync.followers[replica].broker_epoch
-                for replica in isr
+                member: my_epoch if member == self._node_id else insync.followers[member].broker_epoch for member in isr
             }
             data = AlterPartitionRequestPartitionData(
                 partition_index=index,
                 leader_epoch=replica.leader_epoch,
-                new_isr_with_epochs=[BrokerState(broker_id=replica, broker_epoch=epochs[replica]) for replica in isr],
+                new_isr_with_epochs=[BrokerState(broker_id=member, broker_epoch=epochs[member]) for member in isr],
                 partition_epoch=insync.partition_epoch,
             )
             topic = topics.setdefault(topic_id, AlterPartitionRequestTopicData(topic_id=topic_id))
             topic.partitions.append(data)
             insync.pending = isr
-            asked[topic_id, index] = replica
+            requested[topic_id, index] = replica
+
         request = AlterPartitionRequest(broker_id=self._node_id, broker_epoch=my_epoch, topics=list(topics.values()))
         try:
-            answer = await self._ask(request)
+            answer = await self._alter_partition(request)
         except (ApiError, ClientError) as problem:
             log.warning("cannot update the ISR, because the controller is unreachable; retrying: %s", problem)
-            self._unanswered.update(dict.fromkeys(asked.values()))
+            self._unanswered.update(dict.fromkeys(requested.values()))
             return
         if answer.error_code:
             log.warning("the controller rejected an ISR update; retrying: %s", ErrorCode(answer.error_code).name)
-            self._unanswered.update(dict.fromkeys(asked.values()))
+            self._unanswered.update(dict.fromkeys(requested.values()))
             return
-        self._settle(asked, answer)
+        self._apply_response(requested, answer)
 
-    def _settle(self, asked: dict[tuple[UUID, int], Replica], answer: AlterPartitionResponse) -> None:
+    def _apply_response(self, requested: dict[tuple[UUID, int], Replica], answer: AlterPartitionResponse) -> None:
         changed: list[tuple[Replica, list[int]]] = []
-        refused: dict[ErrorCode, list[Replica]] = {}
+        rejected: dict[ErrorCode, list[Replica]] = {}
         for topic in answer.topics:
             for data in topic.partitions:
-                replica = asked.get((topic.topic_id, data.partition_index))
+                replica = requested.get((topic.topic_id, data.partition_index))
                 if replica is not None and replica.log.full and not data.error_code and self._node_id not in data.isr:
                     log.warning("%s: disk full, leadership passed to broker %d", replica, data.leader_id)
                 if replica is None or replica.insync is None:
                     continue
+
                 error = ErrorCode(data.error_code)
                 if error is ErrorCode.NONE:
                     replica.isr_accepted(data.leader_epoch, data.partition_epoch)
                     changed.append((replica, data.isr))
-                elif error in _NOT_MADE or (error is ErrorCode.INVALID_REQUEST and replica.insync.giving_up):
-                    replica.isr_refused()
-                elif error in _OUT_OF_DATE:
+                elif error in _NOT_APPLIED_ERRORS or (
+                    error is ErrorCode.INVALID_REQUEST and replica.insync.is_resigning
+                ):
+                    replica.isr_rejected()
+                elif error in _STALE_METADATA_ERRORS:
                     self._outdated.append(replica)
                 else:
                     self._unanswered[replica] = None
                 if error is not ErrorCode.NONE:
-                    refused.setdefault(error, []).append(replica)
-        for error, replicas in refused.items():  # thousands of lines would hold up the node
+                    rejected.setdefault(error, []).append(replica)
+
+        for error, replicas in rejected.items():  # thousands of log lines would block the event loop
             others = f" and {len(replicas) - 1} others" if len(replicas) > 1 else ""
             log.info("%s%s: the controller rejected an ISR update: %s", replicas[0], others, error.name)
-            if error in _NOT_MADE:  # the image that allows them may have come while the request was under way
-                asyncio.get_running_loop().call_later(JOIN_SECONDS, self._examine, replicas)
+            if error in _NOT_APPLIED_ERRORS:  # the image that allows them may have arrived during the request
+                asyncio.get_running_loop().call_later(JOIN_SECONDS, self._schedule_checks, replicas)
         if changed:
             others = f"; {len(changed) - 1} other partitions have changed too" if len(changed) > 1 else ""
             log.info("%s: in-sync replicas are %s%s", *changed[0], others)

@@ -27,7 +27,7 @@ class RecentPartitions:
     def __init__(self, seconds: float) -> None:
         self.seconds = seconds
         self.added_at: dict[object, float] = {}
-        """Times by `partition_key`. The hot path skips its checks while this is empty."""
+        """Insertion times by `partition_key`. The hot path skips its checks while this is empty."""
         self._pruned_at = 0.0
 
     def add(self, name: str, topic_id: UUID, index: int, now: float) -> None:
@@ -56,7 +56,7 @@ class LeaderMoves:
         self.handing_over = RecentPartitions(_HANDOVER_SECONDS)
         """Partitions whose leadership this broker may be about to transfer."""
         self.deferred_holds = RecentPartitions(HOLD_SECONDS)
-        """Those of them that this broker was still taking over when their handover began."""
+        """Partitions that this broker was still taking over when their handover began."""
         self.handed_over = RecentPartitions(seconds=0.0)
         """Partitions that this broker has transferred. They expire after `sprawl.produce.forwarding.ms`."""
         self.elected = RecentPartitions(_PROPAGATION_SECONDS)

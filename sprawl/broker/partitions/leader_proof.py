@@ -21,7 +21,7 @@ from sprawl.broker.partitions.replica import Replica, unproven
 from sprawl_protocol.errors import ApiError
 
 PROOF_SECONDS: Final = 2.0
-"""Time for which a request waits for a proof. The election of a controller mostly takes less."""
+"""Timeout for a proof of leadership. A controller election usually takes less."""
 
 
 class LeaderProof:
@@ -43,10 +43,12 @@ class LeaderProof:
         """Waits for the proof. Raises `ApiError` with NOT_LEADER_OR_FOLLOWER on timeout."""
         if self.holds:
             return
+
         replica = self._replica
         replica.reject_unless_leading()
         if replica.leader_epoch != self._leader_epoch:
             raise unproven(replica)
+
         replica.seek_proof()
         try:
             async with asyncio.timeout(PROOF_SECONDS):
@@ -58,11 +60,11 @@ class LeaderProof:
 async def prove_all(proofs: Sequence[LeaderProof]) -> list[ApiError | None]:
     """Waits for all proofs concurrently. Returns the error for each one that failed."""
 
-    async def refusal_of(proof: LeaderProof) -> ApiError | None:
+    async def error_of(proof: LeaderProof) -> ApiError | None:
         try:
             await proof.wait()
-        except ApiError as refusal:
-            return refusal
+        except ApiError as error:
+            return error
         return None
 
-    return await asyncio.gather(*map(refusal_of, proofs))
+    return await asyncio.gather(*map(error_of, proofs))

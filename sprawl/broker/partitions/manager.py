@@ -45,20 +45,20 @@ T = TypeVar("T")
 _Assignments = dict[TopicIdPartition, tuple[TopicImage, PartitionImage]]
 
 _RETRY_SECONDS: Final = 5.0
-_AT_ONCE: Final = 8
-"""Logs that are opened side by side: most of it is waiting for the disk, which syncs several as fast as one."""
+_OPEN_CONCURRENCY: Final = 8
+"""Number of logs opened concurrently. Most of the time goes to fsyncs, and several take as long as one."""
 
 _MAX_DELETED: Final = 10_000
 
-_ROLES_AT_ONCE: Final = 64
-"""Partitions that change their role before other tasks have their turn: 3 ms."""
+_ROLES_PER_ITERATION: Final = 64
+"""Number of role changes per event loop iteration, which takes 3 ms."""
 
 
 class DisklessLeaders(Protocol):
     """Opens, leads and closes the partitions whose records are in the object store (`broker/diskless`)."""
 
     def assign(self, topic: TopicImage, wanted: PartitionImage, config: TopicConfig) -> None:
-        """Called for each changed partition, regardless of its leader."""
+        """Applies a changed partition, regardless of which broker leads it."""
 
     def remove(self, topic_id: UUID, index: int, why: ApiError) -> None: ...
 
@@ -86,8 +86,10 @@ class PartitionManager:
         diskless: Callable[[], DisklessLeaders | None] = lambda: None,
         config_from: Callable[[OwnTopicSettings], TopicConfig] = lambda own: own.in_force(None),
     ) -> None:
-        """`kept` lists topics that belong on this disk without being in the image, that is, the metadata log.
-        `fetchers` follow remote leaders, and `isr_due` is called with leaders whose ISR may need to change.
+        """Creates a manager without partitions.
+
+        `kept` lists topics that belong on this disk without being in the image, that is, the metadata log. `fetchers`
+        follow remote leaders, and `isr_due` is called with leaders whose ISR may need to change.
 
         `damaged` is called when a replica is damaged or cannot be opened, when a damaged replica's role changes, and
         when the controller still considers an open replica unopenable. `cold` returns a partition's part in the cloud
@@ -101,6 +103,7 @@ class PartitionManager:
         self._config_from = config_from
         self._kept = kept
         self._fetchers = fetchers
+
         self.moves = LeaderMoves(node_id)
         self.queued_appends: set[asyncio.Future[None]] = set()
         """The produce requests that are waiting in an `AppendQueue`."""
@@ -112,25 +115,27 @@ class PartitionManager:
         self._cold = cold
         self._holds_lease = holds_lease
         self._diskless = diskless
+
         self._unconfirmed: dict[Replica, None] = {}
-        """Partitions with requests that wait until this node surely leads."""
+        """Replicas with requests that are waiting for the leader lease."""
         self.open_partitions = OpenPartitions()
         self._unopenable: dict[tuple[UUID, int], ApiError] = {}
         self._awaited: dict[TopicIdPartition, asyncio.Future[None]] = {}
-        """Partitions with requests that wait until this node leads them."""
+        """Partitions that requests are waiting for, which are opened first."""
         self._rejected_early: dict[TopicIdPartition, RejectedBatches] = {}
         """Batches that were rejected because their partitions were not open yet."""
         self._deleted: dict[str | UUID, None] = {}
-        """Names and ids of the latest deleted topics."""
+        """Names and IDs of recently deleted topics."""
+
         self._applied: MetadataImage | None = None
-        self._wanted: MetadataImage | None = None
+        self._latest_image: MetadataImage | None = None
         self._changed = asyncio.Event()
-        self._told = asyncio.Event()
-        """Set with the next image."""
+        self._next_image = asyncio.Event()
+        """An event that is set, and replaced, when the next image arrives."""
         self._settled = asyncio.Condition()
         self._worker: asyncio.Task[None] | None = None
 
-    # -- finding --------------------------------------------------------------------------------------------
+    # -- lookups --------------------------------------------------------------------------------------------
 
     def find(self, topic: str, index: int) -> Partition | None:
         return self.open_partitions.find(topic, index)
@@ -142,7 +147,7 @@ class PartitionManager:
         """Returns whether a topic with this name or ID was deleted recently."""
         return topic in self._deleted
 
-    def why_not_here(self, topic_id: UUID, index: int) -> ApiError | None:
+    def open_error(self, topic_id: UUID, index: int) -> ApiError | None:
         """Returns the client error for a partition that failed to open, or None if it did not fail."""
         return self._unopenable.get((topic_id, index))
 
@@ -151,20 +156,18 @@ class PartitionManager:
         """Replicas that could not be opened."""
         return self._unopenable.keys()
 
-    def counted_on_in_vain(self) -> list[tuple[UUID, int]]:
-        """Returns the replicas that cannot be opened here, have other copies, and that the controller still
-        relies on.
-        """
-        image = self._wanted
-        found = []
+    def unreported_offline(self) -> list[tuple[UUID, int]]:
+        """Returns the replicas that failed to open and have other copies, if the controller still relies on them."""
+        image = self._latest_image
+        unreported = []
         for topic_id, index in self._unopenable:
             partition = image.partition(topic_id, index) if image is not None else None
             if partition is None or partition.replicas == (self._node_id,):
                 continue
             if self._node_id in (*partition.lost, *partition.offline):
                 continue
-            found.append((topic_id, index))
-        return found
+            unreported.append((topic_id, index))
+        return unreported
 
     def __iter__(self) -> Iterator[Partition]:
         return iter(list(self.open_partitions.all.values()))
@@ -213,10 +216,11 @@ class PartitionManager:
         raise OSError(f"this broker cannot apply metadata changes to its partitions: {reason}")
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
-        self._wanted = new
+        self._latest_image = new
         self._changed.set()
-        told, self._told = self._told, asyncio.Event()
-        told.set()
+        arrived = self._next_image
+        self._next_image = asyncio.Event()
+        arrived.set()
 
     @property
     def applied_offset(self) -> int:
@@ -233,7 +237,8 @@ class PartitionManager:
 
     def leadership_confirmed(self) -> None:
         """Completes the requests that were waiting for the leader lease."""
-        unconfirmed, self._unconfirmed = self._unconfirmed, {}
+        unconfirmed = self._unconfirmed
+        self._unconfirmed = {}
         for replica in unconfirmed:
             replica.leadership_confirmed()
 
@@ -244,7 +249,9 @@ class PartitionManager:
             partition = self.find_by_id(topic_id, index)
             if partition is not None and partition.leading:
                 leaders.append(partition.replica)
-            elif self._wanted is not None and (topic := self._wanted.topics_by_id.get(topic_id)) is not None:
+            elif (
+                self._latest_image is not None and (topic := self._latest_image.topics_by_id.get(topic_id)) is not None
+            ):
                 self._handover.hold_once_leading(topic.name, topic_id, index)
 
         undrained = await self._handover.drain(leaders)
@@ -252,8 +259,12 @@ class PartitionManager:
 
     async def give_up_lost_leaderships(self) -> None:
         """Redirects clients to the new leaders while changes are waiting for the disk, for example to create a log."""
-        async for partition in cooperatively(self if self._applied is not self._wanted else ()):
-            wanted = None if self._wanted is None else self._wanted.partition(partition.topic_id, partition.index)
+        async for partition in cooperatively(self if self._applied is not self._latest_image else ()):
+            wanted = (
+                None
+                if self._latest_image is None
+                else self._latest_image.partition(partition.topic_id, partition.index)
+            )
             if wanted is None or not partition.leading or partition.config.diskless_enable:
                 continue
             is_replaced = wanted.leader != self._node_id and wanted.leader_epoch > partition.leader_epoch
@@ -267,12 +278,12 @@ class PartitionManager:
         async with self._settled:
             await self._settled.wait_for(lambda: self._applied is not None and self._applied.offset >= offset)
 
-    async def until_told(self, find: Callable[[], T | None], seconds: float) -> T | None:
+    async def until_in_image(self, find: Callable[[], T | None], seconds: float) -> T | None:
         """Returns the result of `find` for this or a later image, or None after `seconds`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while find() is None:
-                    await self._told.wait()
+                    await self._next_image.wait()
         return find()
 
     async def until_open(self, topic_id: UUID, index: int, seconds: float) -> None:
@@ -282,7 +293,7 @@ class PartitionManager:
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + seconds
-        if self._applied is not self._wanted:
+        if self._applied is not self._latest_image:
             opened = self._awaited.setdefault((topic_id, index), loop.create_future())
             await asyncio.wait({opened}, timeout=seconds)
         if (leaders := self._diskless()) is not None:
@@ -294,9 +305,7 @@ class PartitionManager:
             opened.set_result(None)
 
     async def served(self, offset: int) -> None:
-        """Like `settled`, but also waits for partitions that are loading from the object store, which may take
-        longer.
-        """
+        """Waits like `settled`, and then for partitions that are still loading from the object store."""
         await self.settled(offset)
         if (leaders := self._diskless()) is not None:
             await leaders.until_led()
@@ -316,14 +325,15 @@ class PartitionManager:
         while True:
             if not await set_within(self._changed, _RETRY_SECONDS if self._unopenable else None):
                 log_.debug("reopening %d logs", len(self._unopenable))  # the disk may have been full, for example
+
             self._changed.clear()
-            image = self._wanted
+            image = self._latest_image
             assert image is not None
             await self._apply(image)
             async with self._settled:
                 self._applied = image
                 self._settled.notify_all()
-            if self._wanted is image:
+            if self._latest_image is image:
                 self._wake_all()
 
     def _wake_all(self) -> None:
@@ -331,21 +341,24 @@ class PartitionManager:
             self._wake(key)
 
     async def _apply(self, image: MetadataImage) -> None:
+        """Applies the differences between the last applied image and this one."""
         before = self._applied
         if before is None:
             await self._set_stray_logs_aside(image)
-        settings_changed = before is not None and image.revision(ConfigKind.BROKER) is not before.revision(
-            ConfigKind.BROKER
-        )
+
+        broker_settings = image.revision(ConfigKind.BROKER)
+        settings_changed = before is not None and broker_settings is not before.revision(ConfigKind.BROKER)
         changed = image.topics.keys() if settings_changed else image.changed_topics(before)
         if grown := changed_minima(before, image):
             changed = dict.fromkeys([*changed, *grown]).keys()
+
         for name in changed:
             former = None if before is None else before.topics.get(name)
             present = image.topics.get(name)
             if former is not None and (present is None or present.id != former.id):
                 await self._remove_topic(image, former)
-        mine: list[tuple[TopicImage, PartitionImage]] = []
+
+        assigned: list[tuple[TopicImage, PartitionImage]] = []
         moved_away: list[Partition] = []
         topics = [image.topics[name] for name in changed if name in image.topics]
         for topic in topics:
@@ -357,33 +370,37 @@ class PartitionManager:
             for topic in topics
             for partition in (topic.partitions if topic.name in diskless else _changed_partitions(known, image, topic))
         )
+
         async for topic, partition in cooperatively(partitions):
             if topic.name in diskless:
                 if (leaders := self._diskless()) is not None:
                     leaders.assign(topic, partition, self._config_of(image, topic.name))
             elif self._node_id in partition.replicas:
-                mine.append((topic, partition))
+                assigned.append((topic, partition))
             else:
                 why = f"{topic.name}-{partition.index} has moved to other brokers"
                 closed = self._close(topic, partition.index, ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, why))
                 if closed is not None:
                     moved_away.append(closed)
-        named = {(topic.id, partition.index) for topic, partition in mine} if self._unopenable else ()
+
+        named = {(topic.id, partition.index) for topic, partition in assigned} if self._unopenable else ()
         for topic_id, index in self._unopenable:
-            holds = image.topics_by_id.get(topic_id)
-            if holds is not None and (topic_id, index) not in named:
-                mine.append((holds, holds.partitions[index]))
+            current = image.topics_by_id.get(topic_id)
+            if current is not None and (topic_id, index) not in named:
+                assigned.append((current, current.partitions[index]))
 
         # Roles change before any disk I/O, because a handover holds producers until then.
-        to_open = await self._change_roles(image, mine)
+        to_open = await self._change_roles(image, assigned)
         for removed in moved_away:
             await self._delete(removed, may_return=True)
         await self._open_all(image, to_open)
 
-    async def _change_roles(self, image: MetadataImage, mine: list[tuple[TopicImage, PartitionImage]]) -> _Assignments:
+    async def _change_roles(
+        self, image: MetadataImage, assigned: list[tuple[TopicImage, PartitionImage]]
+    ) -> _Assignments:
         """Applies the roles of open partitions. Returns the partitions that must wait for the disk."""
         to_open: _Assignments = {}
-        async for topic, partition in cooperatively(mine, _ROLES_AT_ONCE):
+        async for topic, partition in cooperatively(assigned, _ROLES_PER_ITERATION):
             key = (topic.id, partition.index)
             known = self.find_by_id(*key)
             if known is None or known.replica.lock.locked():
@@ -402,7 +419,7 @@ class PartitionManager:
                 await self._ensure(image, *to_open.pop(first))
 
         async with asyncio.TaskGroup() as group:
-            for _ in range(min(len(to_open), _AT_ONCE)):
+            for _ in range(min(len(to_open), _OPEN_CONCURRENCY)):
                 group.create_task(work(), name="open logs")
 
     async def _ensure(self, image: MetadataImage, topic: TopicImage, wanted: PartitionImage) -> None:
@@ -410,11 +427,13 @@ class PartitionManager:
         self._wake((topic.id, wanted.index))
 
     async def _open_or_change(self, image: MetadataImage, topic: TopicImage, wanted: PartitionImage) -> None:
-        key, config = (topic.id, wanted.index), self._config_of(image, topic.name)
+        key = (topic.id, wanted.index)
+        config = self._config_of(image, topic.name)
         partition = self.find_by_id(*key)
         if partition is not None:
             await self._take_role(partition, wanted, config)
             return
+
         try:
             opened = await self._logs.open(topic.id, topic.name, wanted.index, config)
         except (ApiError, OSError) as error:
@@ -430,6 +449,7 @@ class PartitionManager:
                 error,
             )
             return
+
         self._unopenable.pop(key, None)
         opened.damage.check_epochs(wanted.leader_epoch)
         replica = Replica(
@@ -444,9 +464,7 @@ class PartitionManager:
         await self._take_role(partition, wanted, config)
 
     async def _take_role(self, partition: Partition, wanted: PartitionImage, config: TopicConfig) -> None:
-        """Applies settings and role atomically, because min.insync.replicas and the ISR are only consistent
-        together.
-        """
+        """Applies settings and role atomically, because min.insync.replicas and the ISR must be consistent."""
         async with partition.replica.lock:
             if partition.log.config != config:
                 self._logs.apply_config(partition.log, config)
@@ -457,6 +475,7 @@ class PartitionManager:
                 self._handover.role_changed(partition.replica)
             else:
                 partition.follow(wanted)
+
         if self._fetchers is not None:
             self._fetchers.update(partition)
         if partition.log.damaged is not None or partition.replica.offline:
@@ -467,9 +486,10 @@ class PartitionManager:
         self._deleted |= {topic.name: None, topic.id: None}
         while len(self._deleted) > _MAX_DELETED:
             del self._deleted[next(iter(self._deleted))]
+
         gone = ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {topic.name} has been deleted")
         to_keep: list[Partition] = []
-        async for index in cooperatively(range(len(topic.partitions)), _ROLES_AT_ONCE):
+        async for index in cooperatively(range(len(topic.partitions)), _ROLES_PER_ITERATION):
             if (leaders := self._diskless()) is not None:
                 leaders.remove(topic.id, index, gone)
             partition = self._close(topic, index, gone)
@@ -487,7 +507,7 @@ class PartitionManager:
                     await self._logs.keep(partition.log)
 
         async with asyncio.TaskGroup() as group:
-            for _ in range(min(len(to_keep), _AT_ONCE)):
+            for _ in range(min(len(to_keep), _OPEN_CONCURRENCY)):
                 group.create_task(keep(), name="keep logs")
 
     def _may_return_here(self, image: MetadataImage, topic_id: UUID, index: int) -> bool:
@@ -518,13 +538,17 @@ class PartitionManager:
         directories = await self._logs.on_disk()
         copies = Counter((directory.topic_id, directory.partition) for directory in directories)
         for directory in directories:
-            topic_id, index = directory.topic_id, directory.partition
+            topic_id = directory.topic_id
+            index = directory.partition
             if index in self._logs.kept(topic_id):
-                await self._logs.free_kept(topic_id, [index])  # the replica has begun anew since
-            known, deleted = image.topics_by_id.get(topic_id), find_kept(image, topic_id)
+                await self._logs.free_kept(topic_id, [index])  # the replica has been recreated since
+
+            known = image.topics_by_id.get(topic_id)
+            deleted = find_kept(image, topic_id)
             config = None if deleted is None else self._config_from(deleted.settings)
             if known is not None:
                 config = self._config_of(image, known.name)
+
             if directory.topic in self._kept:
                 continue
             if config is None:
@@ -534,9 +558,10 @@ class PartitionManager:
             elif not self._may_return_here(image, topic_id, index):
                 await self._logs.set_aside(directory)
             elif known is None or known.name != directory.topic:
-                await (
-                    self._keep(directory, config) if copies[topic_id, index] == 1 else self._logs.set_aside(directory)
-                )
+                if copies[topic_id, index] == 1:
+                    await self._keep(directory, config)
+                else:
+                    await self._logs.set_aside(directory)
 
     async def _keep(self, directory: PartitionDirectory, config: TopicConfig) -> None:
         """Retains the log of a topic that was deleted while this broker was offline.

@@ -10,9 +10,9 @@ from sprawl.broker.partitions.partition import Partition
 class OpenPartitions:
     def __init__(self) -> None:
         self._topics: dict[str | int, dict[int, Partition]] = {}
-        """By name, and by the number of the id, because the interpreter hashes and compares a `UUID`."""
+        """Partitions by topic name and by integer topic ID, because hashing and comparing a `UUID` is slow."""
         self.all: dict[tuple[int, int], Partition] = {}
-        """By the number of the topic's id and the index, in the order in which they were opened."""
+        """Partitions by integer topic ID and index, in the order in which they were opened."""
 
     def of_topic(self, name: str, topic_id: UUID) -> dict[int, Partition]:
         """Returns a topic's partitions by index. The ID is used if there is no name.

@@ -32,34 +32,41 @@ READ_COMMITTED: Final = 1
 
 class Partition:
     def __init__(self, replica: Replica, clock: Clock, cold: RemoteLog | None = None) -> None:
-        """`cold` has the records that exist only in the cloud tier, and is None without a tier."""
+        """Wraps a replica. `cold` has the records that exist only in the cloud tier, and is None without a tier."""
         log = replica.log
         self.topic = log.topic
         self.topic_id = log.topic_id
         self.index = log.partition
         self.replica = replica
         self.log = log
-        """The part of the log that is on this node."""
+        """The local log, without the cloud tier."""
         self.whole_log = UnifiedLog(log, cold)
         self.waiting = replica.waiting
-        """Requests that wait until their records are safe."""
+        """Requests that are waiting for records to be committed or durable."""
         self.watchers = replica.watchers
         self.verifications = Verifications()
-        """Producers that wait for their first transactional append here."""
-        self._led_from = 0
-        """End offset of the log when this node began to lead in the present epoch."""
+        """Transaction verifications of producers that have not yet appended in their transaction."""
+
+        self._epoch_start_offset = 0
+        """The log end offset at which this broker started leading in the current epoch."""
         self._inherited: dict[int, Producer] = {}
-        """The states at that offset of the producers that have written since."""
-        self.appends = self.records_in = self.bytes_in = 0
-        """Appends of producers since this object was made."""
-        self.reads = self.bytes_out = 0
-        """Answers to fetches since then, and their bytes."""
-        self.replicated_batches = self.replicated_bytes = 0
-        """Batches appended as a follower since then, and their bytes."""
+        """Producer states as of `_epoch_start_offset`, for the producers that have written since."""
+
+        self.appends = 0
+        self.records_in = 0
+        self.bytes_in = 0
+        """Produce counters since the partition was opened."""
+        self.reads = 0
+        self.bytes_out = 0
+        """Fetch counters since the partition was opened."""
+        self.replicated_batches = 0
+        self.replicated_bytes = 0
+        """Counters of follower appends since the partition was opened."""
         self.tally: PartitionTally | None = None
-        """Set while the clients of a hotspot are sampled."""
+        """Traffic by client, while the partition is being sampled as a hotspot."""
         self.latest_producer = 0
-        """Id of the connection that the latest request with a single batch came by. 0: none yet."""
+        """The connection ID of the latest single-batch produce request, or 0."""
+
         self.trimmed_until = 0
         """The highest offset of a DeleteRecords request to this replica."""
         self._clock = clock
@@ -98,10 +105,11 @@ class Partition:
         """Becomes or remains the leader, according to the metadata image."""
         if not self.replica.leads_in(image.leader_epoch):
             self.verifications = Verifications()
-            self._led_from = self.log.log_end_offset
+            self._epoch_start_offset = self.log.log_end_offset
             self._inherited.clear()
-            diskless, others = self.config.diskless_enable, len(image.replicas) > 1
-            # The same leader may begin a diskless partition anew, also in its first epoch.
+            diskless = self.config.diskless_enable
+            others = len(image.replicas) > 1
+            # The same leader may reopen a diskless partition, even in its first epoch.
             if (image.leader_epoch and (others or diskless)) or (diskless and self.log.log_end_offset):
                 self.rejected.took_over(self._clock.monotonic())
         self.replica.lead(image)
@@ -116,34 +124,38 @@ class Partition:
     # -- appending ------------------------------------------------------------------------------------------
 
     def append(
-        self, batch: Buffer, header: BatchHeader, *, all_replicas: bool, heard_ms: int | None = None
+        self, batch: Buffer, header: BatchHeader, *, all_replicas: bool, last_seen_ms: int | None = None
     ) -> Appended:
-        """Appends a validated batch, and returns immediately. See `Log.append_batch` for `heard_ms`.
+        """Appends a validated batch, and returns immediately. See `Log.append_batch` for `last_seen_ms`.
 
         The result completes once the high watermark has passed the last record or, unless `all_replicas`, once the
         batch is durable locally and this broker holds the leader lease. A duplicate batch is not appended again; it
         waits for the original, and returns its offsets. A batch that opens a transaction must have been verified
         (`TransactionGuard.admit`). Raises `ApiError` if nothing was appended.
         """
-        log, replica = self.log, self.replica
+        log = self.log
+        replica = self.replica
         if not replica.takes_records(all_replicas=all_replicas):
             self._reject(header)
-        if header.producer_id >= 0 and (duplicate := self._earlier(header)) is not None:
-            return self._repeated(duplicate, all_replicas=all_replicas)
+        if header.producer_id >= 0 and (duplicate := self._find_duplicate(header)) is not None:
+            return self._acknowledge_duplicate(duplicate, all_replicas=all_replicas)
+
         now_ms = self._clock.agreed_ms() if log.rules.log_append_time else -1
-        log.append_batch(batch, header, replica.leader_epoch, now_ms, heard_ms)
+        log.append_batch(batch, header, replica.leader_epoch, now_ms, last_seen_ms)
         if self.rejected.refused:
             self.rejected.taken(header)
         if header.attributes & TRANSACTIONAL:
             self.verifications.appended(header.producer_id)
+
         self.appends += 1
         self.records_in += header.last_offset_delta + 1
         self.bytes_in += header.size
+
         appended = Appended(header.base_offset, log.log_end_offset - 1, now_ms, log.log_start_offset)
         replica.settle_when_safe(appended, all_replicas=all_replicas)
         return appended
 
-    def _repeated(self, duplicate: Batch, *, all_replicas: bool) -> Appended:
+    def _acknowledge_duplicate(self, duplicate: Batch, *, all_replicas: bool) -> Appended:
         """Returns the original offsets of a batch that the producer has retried."""
         time_ms = duplicate.timestamp if self.config.log_append_time else -1
         appended = Appended(duplicate.base_offset, duplicate.last_offset, time_ms, self.log.log_start_offset)
@@ -153,33 +165,33 @@ class Partition:
     def _reject(self, header: BatchHeader) -> NoReturn:
         """Raises the `ApiError` for a replica that cannot accept records now."""
         if self.leading:
-            self.replica.reject_if_mirror()  # other clusters may take what a mirror refuses, so this is not noted
+            self.replica.reject_if_mirror()  # not recorded, because another cluster may accept the batch
         try:
             self.replica.reject_unless_leading()
-            self.replica.reject_if_too_few()
-        except ApiError as refusal:
-            self.rejected.observe(header, refusal, self._clock.monotonic())
+            self.replica.reject_if_under_min_isr()
+        except ApiError as error:
+            self.rejected.observe(header, error, self._clock.monotonic())
             raise
         raise AssertionError("expected the replica to reject the batch")
 
-    def _earlier(self, header: BatchHeader) -> Batch | None:
+    def _find_duplicate(self, header: BatchHeader) -> Batch | None:
         """Returns the batch's offsets if it is a duplicate. Raises `ApiError`."""
         producers = self.log.producers
         try:
-            earlier = producers.check(header)
+            duplicate = producers.check(header)
             if (producer := producers.get(header.producer_id)) is not None:
                 self._remember_inherited(header.producer_id, producer)
             elif header.base_sequence or self.rejected.refused:
                 self._reject_unless_first(header)
-            if earlier is None and header.attributes & TRANSACTIONAL:
+            if duplicate is None and header.attributes & TRANSACTIONAL:
                 self._check_verified(header)
-            return earlier
+            return duplicate
         except ApiError as problem:
-            # If the broker refused the batch before, the gap is not the producer's (`rejected_batches.py`).
+            # If the broker rejected the previous batch, it caused the gap itself (`rejected_batches.py`).
             self.log.check_appendable()
             is_gap = problem.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-            if is_gap and (earlier := self._inherited_batch(header)) is not None:
-                return earlier
+            if is_gap and (duplicate := self._inherited_batch(header)) is not None:
+                return duplicate
             if is_gap and (reason := self.rejected.reason_for_gap(header, self._clock.monotonic())) is not None:
                 raise ApiError(
                     reason.code, f"an earlier batch of this producer was rejected: {reason.message}"
@@ -187,7 +199,7 @@ class Partition:
             raise
 
     def _remember_inherited(self, producer_id: int, producer: Producer) -> None:
-        if 0 <= producer.last_offset < self._led_from:
+        if 0 <= producer.last_offset < self._epoch_start_offset:
             self._inherited[producer_id] = producer.sealed()
 
     def _inherited_batch(self, header: BatchHeader) -> Batch | None:
@@ -204,7 +216,7 @@ class Partition:
     def _reject_unless_first(self, header: BatchHeader) -> None:
         """Raises `ApiError` if a new producer's first batch was rejected, because the log cannot detect that gap."""
         reason = self.rejected.reason_for_first(header, self._clock.monotonic())
-        if reason is not None and reason.code.retriable:  # otherwise it does not come again
+        if reason is not None and reason.code.retriable:  # otherwise the producer does not retry it
             raise ApiError(reason.code, f"the first batch of this producer was rejected: {reason.message}")
 
     def _check_verified(self, header: BatchHeader) -> None:
@@ -214,9 +226,9 @@ class Partition:
             return
         try:
             self.verifications.check(header, known=header.producer_id in producers)
-        except ApiError as refusal:
-            if refusal.code is not ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
-                self.rejected.observe(header, refusal, self._clock.monotonic())
+        except ApiError as error:
+            if error.code is not ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
+                self.rejected.observe(header, error, self._clock.monotonic())
             raise
 
     def must_verify(self, header: BatchHeader) -> bool:
@@ -224,18 +236,22 @@ class Partition:
 
         A batch with a stale epoch needs no verification, because `append` rejects it anyway.
         """
-        producers, producer_id, epoch = self.log.producers, header.producer_id, header.producer_epoch
+        producers = self.log.producers
+        producer_id = header.producer_id
+        epoch = header.producer_epoch
         if producer_id in producers and producers[producer_id].epoch > epoch:
             return False
         return not self._continues_transaction(header) and not self.verifications.is_verified(producer_id, epoch)
 
     def _continues_transaction(self, header: BatchHeader) -> bool:
-        """Returns False for the first batch in a leader epoch, because the open transaction may have ended while the
-        topic was deleted."""
+        """Returns True if the batch continues a transaction that is open in this log.
+
+        The first batch in a leader epoch does not, because the transaction may have ended while the topic was deleted.
+        """
         if not self.log.producers.in_transaction(header.producer_id, header.producer_epoch):
             return False
         producer = self.log.producers[header.producer_id]
-        return not producer.batch_count or producer.last_offset >= self._led_from
+        return not producer.batch_count or producer.last_offset >= self._epoch_start_offset
 
     def append_marker(
         self, producer_id: int, producer_epoch: int, coordinator_epoch: int, *, commit: bool, transaction_version: int
@@ -248,12 +264,15 @@ class Partition:
         """
         self.replica.reject_unless_leading()
         self.replica.reject_if_mirror()
-        self.replica.reject_if_too_few()
+        self.replica.reject_if_under_min_isr()
         self.log.producers.check_marker(producer_id, producer_epoch, coordinator_epoch, transaction_version)
-        marker, now_ms = TransactionMarker(commit, coordinator_epoch), self._clock.wall_ms()
+
+        marker = TransactionMarker(commit, coordinator_epoch)
+        now_ms = self._clock.wall_ms()
         batch = memoryview(build_marker(marker, producer_id, producer_epoch, now_ms))
         info = self.log.append(batch, headers(batch), self.leader_epoch, now_ms)
         self.verifications.ended(producer_id, producer_epoch)
+
         appended = Appended(info.base_offset, info.last_offset, info.log_append_time_ms, self.log.log_start_offset)
         self.replica.settle_when_safe(appended, all_replicas=True)
         return appended
@@ -262,8 +281,11 @@ class Partition:
         """Appends batches that passed `check_import` at their own offsets, with acks=all. Raises like `append`."""
         self.replica.reject_unless_leading()
         self.replica.reject_if_mirror()
-        self.replica.reject_if_too_few()
-        log, first, leader_epoch = self.log, batches[0][1].base_offset, self.replica.leader_epoch
+        self.replica.reject_if_under_min_isr()
+
+        log = self.log
+        first = batches[0][1].base_offset
+        leader_epoch = self.replica.leader_epoch
         for position, header in batches:
             stamp(buffer, position, header.base_offset, leader_epoch)
             header.partition_leader_epoch = leader_epoch
@@ -271,6 +293,7 @@ class Partition:
             log.append_replicated(buffer, batches)
         except ValueError as problem:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, str(problem)) from None
+
         self.appends += 1
         self.records_in += sum(header.record_count for _, header in batches)
         self.bytes_in += len(buffer)
@@ -337,6 +360,7 @@ class Partition:
                 ErrorCode.OFFSET_OUT_OF_RANGE,
                 f"{self}: records can be deleted only up to the high watermark {high_watermark}, not up to {target}",
             )
+
         self.trimmed_until = max(self.trimmed_until, target)
         if target > self.log.log_start_offset:
             self.log.start.advance(target)

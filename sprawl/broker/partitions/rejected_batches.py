@@ -21,10 +21,10 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
 
 WAIT_LIMIT_SECONDS: Final = 10.0
-"""Seconds in which a client repeats refused batches. After that it is told of the gap."""
-LATECOMERS: Final = 30.0
-"""Seconds for which a new leader expects them: as long as clients wait for an answer from its predecessor."""
-_MAXIMUM: Final = 1000
+"""Time in which a client is expected to retry rejected batches. Afterwards, a sequence gap is reported as such."""
+TAKEOVER_GRACE_SECONDS: Final = 30.0
+"""Seconds for which a new leader expects such retries, which is the clients' timeout for its predecessor."""
+_MAX_PRODUCERS: Final = 1000
 _NEW_LEADER: Final = ApiError(
     ErrorCode.NOT_ENOUGH_REPLICAS,
     "the partition has a new leader, and an earlier batch from this producer may still be in flight",
@@ -32,35 +32,37 @@ _NEW_LEADER: Final = ApiError(
 
 
 @dataclass(frozen=True, slots=True)
-class _Refused:
+class _Rejection:
     epoch: int
     first: int
     last: int
-    """Base sequences of the first batch that was refused, and of the last."""
+    """Base sequences of the first and the last rejected batch."""
     reason: ApiError
     at: float
 
 
 class RejectedBatches:
     def __init__(self) -> None:
-        self.refused: dict[int, _Refused] = {}
-        """Refused batches by producer id, the latest last. Empty if there are none."""
-        self._took_over = -inf
+        self.refused: dict[int, _Rejection] = {}
+        """Rejected batches by producer ID, oldest first."""
+        self._took_over_at = -inf
 
     def took_over(self, now: float) -> None:
         """Records that this broker has taken over from another leader."""
-        self._took_over = now
+        self._took_over_at = now
 
     def observe(self, header: BatchHeader, reason: ApiError, now: float) -> None:
         if header.producer_id < 0:
             return
         first = last = header.base_sequence
-        before = self._known(header, now)
+        before = self._recent_rejection(header, now)
         if before is not None:
-            first, last = earlier(before.first, first), later(before.last, last)
+            first = earlier(before.first, first)
+            last = later(before.last, last)
+
         self.refused.pop(header.producer_id, None)
-        self.refused[header.producer_id] = _Refused(header.producer_epoch, first, last, reason, now)
-        if len(self.refused) > _MAXIMUM:
+        self.refused[header.producer_id] = _Rejection(header.producer_epoch, first, last, reason, now)
+        if len(self.refused) > _MAX_PRODUCERS:
             del self.refused[next(iter(self.refused))]
 
     def taken(self, header: BatchHeader) -> None:
@@ -74,7 +76,7 @@ class RejectedBatches:
         """Records that a batch was forwarded to another cluster, so that the next one may follow."""
         self.taken(header)
         if (refused := self.refused.get(header.producer_id)) is not None:
-            first = later(refused.first, (header.last_sequence + 1) & _LAST)
+            first = later(refused.first, (header.last_sequence + 1) & _MAX_SEQUENCE)
             self.refused[header.producer_id] = replace(refused, first=first)
 
     def reason_for_gap(self, header: BatchHeader, now: float) -> ApiError | None:
@@ -83,7 +85,7 @@ class RejectedBatches:
         This batch is then rejected with the same error.
         """
         reason = self.reason_before(header, now)
-        if reason is None and now - self._took_over < LATECOMERS:
+        if reason is None and now - self._took_over_at < TAKEOVER_GRACE_SECONDS:
             return _NEW_LEADER
         return reason
 
@@ -99,25 +101,25 @@ class RejectedBatches:
 
     def reason_before(self, header: BatchHeader, now: float) -> ApiError | None:
         """Returns the error of an earlier batch that was rejected here and has not been retried yet."""
-        refused = self._known(header, now)
+        refused = self._recent_rejection(header, now)
         if refused is None or not is_later(header.base_sequence, refused.first):
             return None
         self.refused[header.producer_id] = replace(refused, last=later(refused.last, header.base_sequence))
         return refused.reason
 
-    def _known(self, header: BatchHeader, now: float) -> _Refused | None:
+    def _recent_rejection(self, header: BatchHeader, now: float) -> _Rejection | None:
         refused = self.refused.get(header.producer_id)
         if refused is None or refused.epoch != header.producer_epoch or now - refused.at > WAIT_LIMIT_SECONDS:
             return None
         return refused
 
 
-_LAST: Final = 2**31 - 1
+_MAX_SEQUENCE: Final = 2**31 - 1
 
 
 def is_later(sequence: int, other: int) -> bool:
     """Returns whether the producer sent `sequence` after `other`, given that both batches are in flight."""
-    return 0 < (sequence - other) & _LAST <= _LAST // 2
+    return 0 < (sequence - other) & _MAX_SEQUENCE <= _MAX_SEQUENCE // 2
 
 
 def earlier(sequence: int, other: int) -> int:

@@ -40,7 +40,7 @@ from sprawl_protocol.records import BatchHeader, headers
 
 log_ = logging.getLogger("sprawl.partitions.repair")
 
-_PAUSE: Final = 1.0
+_RETRY_SECONDS: Final = 1.0
 """Seconds until a failed report or repair is tried again."""
 
 
@@ -51,7 +51,10 @@ class Repair:
         report: Callable[[], Awaitable[bool]],
         patching: SegmentRepair,
     ) -> None:
-        """`report` sends the state of this broker's replicas to the controller, and returns False on failure."""
+        """Creates the repair service.
+
+        `report` sends the state of this broker's replicas to the controller, and returns False on failure.
+        """
         self._partitions = partitions
         self._report = report
         self._patching = patching
@@ -68,27 +71,27 @@ class Repair:
             for partition in self._partitions():
                 if partition.log.damaged is not None and partition.replica.alone:
                     partition.log.damage.update_markers(only_replica_in=partition.leader_epoch)
-            for last in [partition for partition in self._partitions() if _is_last(partition)]:
+            for last in [partition for partition in self._partitions() if _is_last_in_sync(partition)]:
                 await self._patching.patch(last)
-            done = await self._report() and await self._mend()
-            await set_within(self._due, None if done else _PAUSE)
+            done = await self._report() and await self._repair_all()
+            await set_within(self._due, None if done else _RETRY_SECONDS)
 
-    async def _mend(self) -> bool:
+    async def _repair_all(self) -> bool:
         """Truncates the damaged replicas that can no longer be elected. Returns False if any must be retried."""
-        well = True
+        succeeded = True
         for partition in self._partitions():
-            if not _may_be_cut(partition) or await self._patching.patch(partition):
+            if not _may_truncate(partition) or await self._patching.patch(partition):
                 continue
             try:
                 async with partition.replica.lock:
-                    if _may_be_cut(partition):
-                        await self._cut(partition)
+                    if _may_truncate(partition):
+                        await self._truncate(partition)
             except (ApiError, OSError) as problem:
                 log_.error("%s: repair failed, retrying: %s", partition, problem)
-                well = False
-        return well
+                succeeded = False
+        return succeeded
 
-    async def _cut(self, partition: Partition) -> None:
+    async def _truncate(self, partition: Partition) -> None:
         start = partition.log.damaged_from
         log_.warning(
             "%s: truncated at offset %d because of damage; fetching later records from broker %d",
@@ -99,18 +102,18 @@ class Repair:
         await partition.replica.truncate_to(start)
 
 
-def _is_last(partition: Partition) -> bool:
+def _is_last_in_sync(partition: Partition) -> bool:
     """Returns True for a damaged leader without another in-sync replica that could lead."""
     insync = partition.replica.insync
     return is_unreported_damage(partition) and insync is not None and len(insync.isr) == 1
 
 
-def _may_be_cut(partition: Partition) -> bool:
+def _may_truncate(partition: Partition) -> bool:
     replica = partition.replica
     return partition.log.damaged is not None and replica.lost and not partition.leading and replica.leader != NO_LEADER
 
 
-_SAID: Final = {
+_STATE_MESSAGES: Final = {
     LOST: "damaged replicas, excluded until they are repaired: %s",
     OFFLINE: "replicas that cannot be opened, excluded until they recover: %s",
 }
@@ -135,8 +138,11 @@ class DirectoryReports:
         ask: AskController,
         broker_epoch: Callable[[], int],
     ) -> None:
-        """`directory` is the ID of this broker's data directory. `unopenable` returns the replicas that cannot be
-        opened, have other copies, and that the controller may still rely on."""
+        """Creates a broker's reporter.
+
+        `directory` is the ID of this broker's data directory. `unopenable` returns the replicas that cannot be opened,
+        have other copies, and that the controller may still rely on.
+        """
         self._node_id = node_id
         self._directory = directory
         self._partitions = partitions
@@ -147,18 +153,20 @@ class DirectoryReports:
 
     async def send(self) -> bool:
         """Reports the replica states that the controller does not have yet. Returns False on failure."""
-        news: dict[UUID, dict[TopicIdPartition, str]] = {}
+        changes: dict[UUID, dict[TopicIdPartition, str]] = {}
         for key, name, directory in self._states():
-            news.setdefault(directory, {}).setdefault(key, name)
-        if not news:
+            changes.setdefault(directory, {}).setdefault(key, name)
+        if not changes:
             return True
-        for directory, replicas in news.items():
-            log_.warning(_SAID.get(directory, _OPEN_AGAIN), ", ".join(sorted(replicas.values())))
+
+        for directory, replicas in changes.items():
+            log_.warning(_STATE_MESSAGES.get(directory, _OPEN_AGAIN), ", ".join(sorted(replicas.values())))
         request = AssignReplicasToDirsRequest(
             broker_id=self._node_id,
             broker_epoch=self._broker_epoch(),
-            directories=[_in_directory(directory, replicas) for directory, replicas in news.items()],
+            directories=[_in_directory(directory, replicas) for directory, replicas in changes.items()],
         )
+
         try:
             answer = await self._ask(request)
         except (ApiError, ClientError) as problem:
@@ -168,7 +176,8 @@ class DirectoryReports:
 
     def _states(self) -> Iterator[tuple[TopicIdPartition, str, UUID]]:
         for partition in self._partitions():
-            replica, key = partition.replica, (partition.topic_id, partition.index)
+            replica = partition.replica
+            key = (partition.topic_id, partition.index)
             if is_unreported_damage(partition):
                 yield key, str(partition), LOST
             elif replica.offline and partition.log.damaged is None:
@@ -177,20 +186,21 @@ class DirectoryReports:
             yield (topic_id, index), f"{topic_id}-{index}", self._offline
 
     def _accepted(self, answer: AssignReplicasToDirsResponse) -> bool:
-        refused = [(LOST, answer.error_code)] if answer.error_code else []
-        refused += [
+        errors = [(LOST, answer.error_code)] if answer.error_code else []
+        errors += [
             (at.id, partition.error_code)
             for at in answer.directories
             for topic in at.topics
             for partition in topic.partitions
             if partition.error_code
         ]
-        if (OFFLINE, ErrorCode.LOG_DIR_NOT_FOUND) in refused:
+
+        if (OFFLINE, ErrorCode.LOG_DIR_NOT_FOUND) in errors:
             self._offline = LOST  # a controller of an earlier release does not know the state OFFLINE
-        if refused:
-            names = ", ".join(sorted({ErrorCode(code).name for _, code in refused}))
+        if errors:
+            names = ", ".join(sorted({ErrorCode(code).name for _, code in errors}))
             log_.warning("the controller rejected the replica state report, retrying: %s", names)
-        return not refused
+        return not errors
 
 
 def is_unreported_damage(partition: Partition) -> bool:
@@ -207,12 +217,12 @@ def _in_directory(directory: UUID, replicas: Iterable[TopicIdPartition]) -> Assi
     return AssignReplicasToDirsRequestDirectoryData(id=directory, topics=list(topics.values()))
 
 
-_MINIMUM: Final = 1
-"""Bytes to ask for: one batch comes, whatever its size. Twice as many each time that the next one is bad, too."""
-_MAXIMUM: Final = 1024 * 1024
+_MIN_FETCH_BYTES: Final = 1
+"""Initial fetch size, which returns one batch of any size. It doubles while the next batch is also damaged."""
+_MAX_FETCH_BYTES: Final = 1024 * 1024
 
 _Batches = tuple[memoryview, list[tuple[int, BatchHeader]]]
-"""Bytes, and where in them which batch begins."""
+"""A buffer, and the position and header of each batch in it."""
 
 
 class SegmentRepair:
@@ -222,8 +232,8 @@ class SegmentRepair:
     must have the leader epoch that this log has at its offset.
     """
 
-    def __init__(self, elsewhere: ReplicaReader) -> None:
-        self._elsewhere = elsewhere
+    def __init__(self, reader: ReplicaReader) -> None:
+        self._reader = reader
 
     async def patch(self, partition: Partition) -> bool:
         """Repairs the damaged batches. Returns True if the log is now intact."""
@@ -232,6 +242,7 @@ class SegmentRepair:
             return True
         if log.is_cut_short:
             return False
+
         try:
             for base in sorted(log.damaged_segments):
                 segment = log.segments[log.segments.holding(base)]
@@ -250,11 +261,11 @@ class SegmentRepair:
         log = partition.log
         new = log.replacement.begin([segment])
         try:
-            async for data, found in self._whole(partition, segment):
-                for _, header in found:
+            async for data, batches in self._intact_batches(partition, segment):
+                for _, header in batches:
                     new.record_batch(header, log.index, log.config.index_interval_bytes)
-                await log.replacement.write(new, [data[at : at + header.size] for at, header in found])
-                await sleep(0)  # others have their turn
+                await log.replacement.write(new, [data[at : at + header.size] for at, header in batches])
+                await sleep(0)  # yield to other tasks
             await new.segment.file.sync()
             _check_markers(log, segment, new.markers)
         except BaseException:
@@ -262,19 +273,21 @@ class SegmentRepair:
             raise
         return await log.replacement.swap([segment], new, heals=True)
 
-    async def _whole(self, partition: Partition, segment: Segment) -> AsyncIterator[_Batches]:
+    async def _intact_batches(self, partition: Partition, segment: Segment) -> AsyncIterator[_Batches]:
         """Yields all batches of the segment. After a fetched batch, reading resumes at the position that follows it."""
-        position, due, wanted = 0, segment.base_offset, _MINIMUM
+        position = 0
+        due = segment.base_offset
+        fetch_bytes = _MIN_FETCH_BYTES
         while due < segment.next_offset:
             try:
-                data, found = await partition.log.reader.batches_for_repair(segment, position, due)
-                wanted = _MINIMUM
+                data, batches = await partition.log.reader.batches_for_repair(segment, position, due)
+                fetch_bytes = _MIN_FETCH_BYTES
             except DamagedError:
-                data, found = await self._fetched(partition, segment, due, wanted)
-                wanted = min(2 * max(wanted, len(data)), _MAXIMUM)
-            yield data, found
-            position += sum(header.size for _, header in found)
-            due = found[-1][1].next_offset
+                data, batches = await self._fetched(partition, segment, due, fetch_bytes)
+                fetch_bytes = min(2 * max(fetch_bytes, len(data)), _MAX_FETCH_BYTES)
+            yield data, batches
+            position += sum(header.size for _, header in batches)
+            due = batches[-1][1].next_offset
 
     async def _fetched(self, partition: Partition, segment: Segment, due: int, size: int) -> _Batches:
         """Fetches one batch.
@@ -283,18 +296,20 @@ class SegmentRepair:
         """
         # Compaction may have removed the markers of aborted transactions here, whose records another replica still has.
         compacted = partition.log.config.compacts and due < partition.log.index.compacted_until()
-        read = await self._elsewhere.read(partition, due, size, committed=compacted)
+        read = await self._reader.read(partition, due, size, committed=compacted)
         data = memoryview(read.buffers[0])
-        found = [(at, header) for at, header in headers(data) if header.base_offset < segment.next_offset]
-        for _, header in found:
+        batches = [(at, header) for at, header in headers(data) if header.base_offset < segment.next_offset]
+
+        for _, header in batches:
             epoch = partition.log.epochs.epoch_of(header.base_offset)
             fits = due <= header.base_offset and header.next_offset <= segment.next_offset
             if not fits or epoch not in (-1, header.partition_leader_epoch):
                 raise ProtocolError(f"other replicas have a different batch at offset {header.base_offset}")
-        if not found:
+        if not batches:
             raise ProtocolError(f"no other replica has offsets {due} to {segment.next_offset}")
-        log_.warning("%s: offsets %d to %d repaired from another replica", partition, due, found[-1][1].last_offset)
-        return data, found
+
+        log_.warning("%s: offsets %d to %d repaired from another replica", partition, due, batches[-1][1].last_offset)
+        return data, batches
 
 
 def _check_markers(log: Log, segment: Segment, markers: Collection[int]) -> None:
@@ -302,6 +317,6 @@ def _check_markers(log: Log, segment: Segment, markers: Collection[int]) -> None
 
     Another replica may have removed the marker, because its compaction is further ahead.
     """
-    for each in log.aborted_transactions(segment.base_offset, segment.next_offset):
-        if segment.base_offset <= each.last_offset < segment.next_offset and each.last_offset not in markers:
-            raise ProtocolError(f"no other replica has the transaction marker at offset {each.last_offset}")
+    for aborted in log.aborted_transactions(segment.base_offset, segment.next_offset):
+        if segment.base_offset <= aborted.last_offset < segment.next_offset and aborted.last_offset not in markers:
+            raise ProtocolError(f"no other replica has the transaction marker at offset {aborted.last_offset}")

@@ -43,15 +43,15 @@ class ReplicaEvents:
     """The callbacks from a broker's replicas to its services."""
 
     unconfirmed: Callable[[Replica], None] = lambda _: None
-    """Requests wait until this node surely leads. `Replica.leadership_confirmed` answers them then."""
+    """Called when requests are waiting for the leader lease. `Replica.leadership_confirmed` completes them."""
     isr_due: Callable[[Replica], None] = lambda _: None
-    """The in-sync set might have to change."""
+    """Called when the ISR may have to change."""
     damaged: Callable[[], None] = lambda: None
-    """A read found damage in a log."""
+    """Called when a read has found damage in a log."""
     log_changed: Callable[[Replica], None] = lambda _: None
-    """The log changed in a way that leaders and followers tell each other (`LogOwner.log_changed`)."""
+    """Called after a log change that leaders and followers report to each other (`LogOwner.log_changed`)."""
     handover_due: Callable[[Replica], None] = lambda _: None
-    """The next ISR change may complete a reassignment that removes this leader, so it must be drained first."""
+    """Called to drain a leader whose next ISR change may complete a reassignment that removes it."""
 
 
 class Replica(LogOwner):
@@ -66,55 +66,62 @@ class Replica(LogOwner):
         holds_lease: Callable[[], bool],
         events: ReplicaEvents | None = None,
     ) -> None:
-        """`holds_lease` returns True while the broker holds its lease, so that no other broker can lead yet."""
+        """Takes ownership of a log.
+
+        `holds_lease` returns True while the broker holds its lease, so that no other broker can lead yet.
+        """
         self.log = log
         self.waiting = WaitingRoom(log.round)
         self.watchers = Watchers()
+
         self.high_watermark = max(log.local_start_offset, log.high_watermark)
-        """Exclusive: records below it are committed. Only this object moves it."""
+        """The offset below which records are committed. Only this object changes it."""
         self.leader = NO_LEADER
         self.leader_epoch = -1
         self.epoch_start = 0
-        """End of the log when this leader began to serve: in its epoch, or after a doubt."""
+        """The log end offset when this leader's epoch began, or when it was last put in doubt."""
         self.in_doubt = False
-        """True on a leader that hears neither the controller nor its in-sync replicas. It may have a successor."""
+        """True on a leader that has lost contact with the controller and its ISR, and may have been replaced."""
+
         self.insync: InSync | None = None
         """The leader's view of its followers; None on a follower."""
         self.accepting: InSync | None = None
-        """The same, but also None on the leader of a mirror, which takes no records of producers, and while these are
-        held."""
+        """`insync` while produced records are accepted. None on a mirror, in doubt, or if `holds_producers`."""
         self.may_commit = False
         """True on a leader with enough in-sync replicas."""
         self.holds_producers = False
-        """True while another object keeps new records, because the partition's home changes (`features/links`)."""
+        """True while a link holds new records, because the partition's home is changing (`features/links`)."""
+
         self.in_isr = False
         """True if the last image has this replica in the ISR."""
         self.lost = False
-        """True if the controller knows that this replica lost its data. No node counts on it, so it may be repaired."""
+        """True if the controller has recorded this replica's data loss. Nothing relies on it, so it may be repaired."""
         self.offline = False
-        """True if the controller believes that this log does not open."""
+        """True if the controller has recorded that this log cannot be opened."""
         self.alone = True
         """True if there is no other replica."""
-        self._leaves = False
-        """True if the present move removes this replica."""
+        self._is_removing = False
+        """True if the current reassignment removes this replica."""
         self._adding: tuple[int, ...] = ()
-        """Replicas that the present move adds."""
+        """Replicas that the current reassignment adds."""
+
         self.hold: asyncio.Event | None = None
-        """Exists while a handover holds new batches, and is set when the hold ends."""
+        """The event for the end of a handover's hold on new batches, or None without a hold."""
         self._hold_timer: asyncio.TimerHandle | None = None
         self._lease_suspended_until = 0.0
         """Time until which a handover may replace this leader, so that acks=1 also waits for the ISR."""
         self._drain_offset: int | None = None
         """Log end offset at the start of the latest handover, if a reassignment was removing this replica then."""
+
         self.lock = asyncio.Lock()
-        """Held while the log is truncated or replaced, and while the role changes."""
+        """The lock for truncating or replacing the log, and for changing the role."""
         self._node_id = node_id
         self._clock = clock
         self._holds_lease = holds_lease
         self._events = events or ReplicaEvents()
         self._closed: ApiError | None = None
         self._announced_end = log.servable_offset
-        """End of the records that followers could read when fetches last heard of new ones."""
+        """The log's `servable_offset` when follower fetches were last notified."""
         log.transactions_replicated(self.high_watermark)
         log.owner = self
 
@@ -129,46 +136,52 @@ class Replica(LogOwner):
     def lead(self, image: PartitionImage) -> None:
         """Becomes the leader in `image.leader_epoch`, or continues leading with new replicas or a new ISR."""
         self._observe(image)
-        now, self.in_isr = self._clock.monotonic(), True
+        now = self._clock.monotonic()
+        self.in_isr = True
+
         insync = self.insync
         if insync is not None and image.leader_epoch == self.leader_epoch:
             insync.assign(image.replicas, now)
             insync.lost((*image.lost, *image.offline))
             insync.settle(image.isr, image.partition_epoch)
             insync.eligible = image.eligible_leader_replicas
-            self._accept()
+
+            self._update_append_checks()
             self._advance()
             self.watchers.changed()
             if not insync.is_complete:
                 self._events.isr_due(self)
         else:
             assert image.leader_epoch > self.leader_epoch, "leader epochs only grow"
-            if not self.leads_in(image.leader_epoch - 1):  # otherwise no other node has led, and records only wait on
-                self.waiting.reject(_moved(self, image.leader_epoch))
+            if not self.leads_in(image.leader_epoch - 1):  # otherwise no other broker has led, so commits keep waiting
+                self.waiting.reject(_leader_changed_error(self, image.leader_epoch))
+
             self.insync = InSync(self._node_id, image.replicas, image.isr, image.partition_epoch, now)
             self.insync.eligible = image.eligible_leader_replicas
             self.in_doubt = False
-            self._accept()
+            self._update_append_checks()
             self.leader = self._node_id
             self.leader_epoch = image.leader_epoch
             self._lease_suspended_until = 0.0
             self.end_hold()
+
             self.epoch_start = self.log.log_end_offset
             self.log.epochs.assign(image.leader_epoch, self.epoch_start)
             self.high_watermark = max(self.high_watermark, self.log.local_start_offset)
             self.log.transactions_replicated(self.high_watermark)
+
             self._advance()
             self.watchers.changed()
 
     def hold_producers(self, hold: bool) -> None:
         """Pauses or resumes the leader's acceptance of produced records."""
         self.holds_producers = hold
-        self._accept()
+        self._update_append_checks()
 
-    def _accept(self) -> None:
+    def _update_append_checks(self) -> None:
         """Precomputes the checks that are the same for every batch, after each change of role, ISR or settings."""
-        refuses = self.in_doubt or self.holds_producers or bool(self.log.config.sprawl_link)
-        self.accepting = None if refuses else self.insync
+        rejects = self.in_doubt or self.holds_producers or bool(self.log.config.sprawl_link)
+        self.accepting = None if rejects else self.insync
         self.may_commit = self.has_enough_in_sync()
 
     def follow(self, image: PartitionImage) -> None:
@@ -178,34 +191,35 @@ class Replica(LogOwner):
         if (image.leader, image.leader_epoch) == (self.leader, self.leader_epoch) and self.insync is None:
             self.watchers.changed()
             return
+
         self.insync = None
         self.in_doubt = False
-        self._accept()
+        self._update_append_checks()
         self.leader = image.leader
         self.leader_epoch = image.leader_epoch
         self.end_hold()
-        self.waiting.reject(_moved(self, image.leader_epoch))
+        self.waiting.reject(_leader_changed_error(self, image.leader_epoch))
         self.watchers.changed()
 
     def _observe(self, image: PartitionImage) -> None:
         self.lost = self._node_id in image.lost
         self.offline = self._node_id in image.offline
         self.alone = image.replicas == (self._node_id,)
-        self._leaves = self._node_id in image.removing_replicas
+        self._is_removing = self._node_id in image.removing_replicas
         self._adding = image.adding_replicas
 
     def close(self, reason: ApiError) -> None:
         """Rejects pending and future requests with `reason`, because this broker no longer hosts the replica."""
         self._closed = reason
         self.insync = None
-        self._accept()
+        self._update_append_checks()
         self.log.owner = LogOwner()
         self.end_hold()
         self.waiting.reject(reason)
         self.waiting.recheck()
         self.watchers.changed()
 
-    # -- what clients may do ------------------------------------------------------------------------------------
+    # -- request checks -----------------------------------------------------------------------------------------
 
     def reject_if_closed(self) -> None:
         """Raises the `ApiError` with which the replica was closed."""
@@ -238,7 +252,7 @@ class Replica(LogOwner):
         if self.log.config.sprawl_link:
             raise reject_producer(self.log.topic, self.log.config)
 
-    def reject_if_too_few(self) -> None:
+    def reject_if_under_min_isr(self) -> None:
         """Raises `ApiError` NOT_ENOUGH_REPLICAS on a leader that cannot commit records now."""
         assert self.insync is not None, "only a leader is asked"
         if self.may_commit:
@@ -268,7 +282,7 @@ class Replica(LogOwner):
         return self.insync is not None and self.high_watermark >= self.epoch_start and not self.in_doubt
 
     def has_enough_in_sync(self) -> bool:
-        """Returns the value that `may_commit` must have."""
+        """Returns True on a leader whose ISR is large enough to commit. `may_commit` caches the result."""
         return self.insync is not None and not self.insync.eligible and len(self.insync.isr) >= self.min_isr
 
     @property
@@ -282,7 +296,7 @@ class Replica(LogOwner):
 
         That is when they are committed or, unless `all_replicas`, when they are durable locally under the leader lease.
         """
-        if commit.last_offset < (self.high_watermark if all_replicas else self._safe_here):
+        if commit.last_offset < (self.high_watermark if all_replicas else self._leader_ack_offset):
             commit.settle(None)
         elif all_replicas:
             commit.by_replicas = self.insync is not None and len(self.insync.isr) > 1
@@ -301,7 +315,7 @@ class Replica(LogOwner):
 
     def acknowledge_writes(self) -> None:
         """Responds to the acks=1 producers whose records are safe to acknowledge now."""
-        self.waiting.written(self._safe_here)
+        self.waiting.written(self._leader_ack_offset)
         if self.waiting.writes and not self.has_leader_lease:
             self._events.unconfirmed(self)
 
@@ -313,7 +327,7 @@ class Replica(LogOwner):
         self.watchers.changed()
 
     @property
-    def _safe_here(self) -> int:
+    def _leader_ack_offset(self) -> int:
         """Returns the offset below which the leader may acknowledge acks=1 records."""
         return self.log.durable_offset if self.has_leader_lease else min(self.high_watermark, self.log.durable_offset)
 
@@ -328,7 +342,7 @@ class Replica(LogOwner):
         if self._lease_suspended_until and self._clock.monotonic() < self._lease_suspended_until:
             return False
         insync = self.insync
-        may_end = insync is not None and insync.pending is not None and (self._leaves or insync.giving_up)
+        may_end = insync is not None and insync.pending is not None and (self._is_removing or insync.is_resigning)
         return self._holds_lease() and not may_end
 
     def has_led_until(self, time: float) -> bool:
@@ -349,10 +363,8 @@ class Replica(LogOwner):
         self.waiting.proven(self.has_led_until)
         return max(self.waiting.proofs.values()) < state.followed_after
 
-    def is_deserted(self, since: float) -> bool:
-        """Returns True if a replica that may have been elected has not fetched from this leader since the given
-        time.
-        """
+    def has_silent_candidate(self, since: float) -> bool:
+        """Returns True if a possible successor has not fetched since the given time, and there is no lease."""
         return self.insync is not None and not self.has_leader_lease and self.insync.misses_candidate(since)
 
     def set_doubt(self, in_doubt: bool) -> None:
@@ -361,7 +373,7 @@ class Replica(LogOwner):
         Rejected records stay in the log, and may still be committed.
         """
         self.in_doubt = in_doubt
-        self._accept()
+        self._update_append_checks()
         if in_doubt:
             self.epoch_start = self.log.log_end_offset
             self.waiting.reject(unproven(self))
@@ -375,7 +387,7 @@ class Replica(LogOwner):
         The result completes once the appended records are committed, or immediately if the ISR cannot commit any.
         """
         self._lease_suspended_until = self._clock.monotonic() + HANDED_OVER_SECONDS
-        self._drain_offset = self.log.log_end_offset if self._leaves else None
+        self._drain_offset = self.log.log_end_offset if self._is_removing else None
 
         has_successor = not self.alone or self.log.config.diskless_enable
         if self.insync is not None and has_successor:
@@ -418,12 +430,13 @@ class Replica(LogOwner):
                 ErrorCode.UNKNOWN_LEADER_EPOCH,
                 f"broker {follower} is not a replica of {self} in this broker's metadata yet: retry",
             )
+
         self.insync.fetched(follower, broker_epoch, offset, self.log.log_end_offset, self._clock.monotonic(), start)
         self._advance()
         if follower not in self.insync.isr or self.log.full or broker_epoch == NO_ROOM:
             self._events.isr_due(self)
 
-    def has_everything(self, follower: int, session: LatestFetch) -> FollowerState | None:
+    def mark_caught_up(self, follower: int, session: LatestFetch) -> FollowerState | None:
         """Counts every fetch in a follower's session for this partition, if it has all records and they are committed.
 
         Returns None if the follower must keep fetching this partition explicitly.
@@ -434,16 +447,17 @@ class Replica(LogOwner):
         state = insync.followers.get(follower)
         if state is None or state.end_offset != self.high_watermark:
             return None
-        state.has_everything = session
+        state.caught_up_session = session
         return state
 
     def wanted_isr(self, lag: float, eligible: Callable[[int, int], bool]) -> tuple[int, ...] | None:
         """Returns the ISR that the controller should set, or None if the current one is correct."""
         if self.insync is None or (not self.insync.followers and len(self.insync.isr) == 1):
-            return None  # asked for each partition every few seconds, of which thousands may have one replica
+            return None  # fast path, because thousands of unreplicated partitions may be checked every few seconds
         log = self.log
-        if self.insync.is_at_rest and self.high_watermark == log.log_end_offset and not log.full:
+        if self.insync.is_caught_up and self.high_watermark == log.log_end_offset and not log.full:
             return None
+
         wanted = self.insync.wanted(
             high_watermark=self.high_watermark,
             epoch_start=self.epoch_start,
@@ -454,11 +468,12 @@ class Replica(LogOwner):
         )
         if wanted is not None:
             isr = self.insync.isr
-            staying = tuple(each for each in wanted if each in isr)
+            staying = tuple(member for member in wanted if member in isr)
             completes_move = len(staying) < len(wanted) and set(self._adding) <= set(wanted)
-            if not (self._leaves and completes_move and self.may_commit) or self._is_ready_for_transfer():
+            if not (self._is_removing and completes_move and self.may_commit) or self._is_ready_for_transfer():
                 return wanted
             return staying if len(staying) < len(isr) else None
+
         return self.insync.with_room(
             leader_end=self.log.log_end_offset, leader_is_full=self.log.full, min_isr=self.min_isr
         )
@@ -472,11 +487,11 @@ class Replica(LogOwner):
         insync = self.insync
         if insync is None:
             return False
-        had_some = bool(insync.joining)
-        has_some = insync.expect_joining(self._clock.monotonic(), eligible)
-        if had_some:
+        had_joining = bool(insync.joining)
+        has_joining = insync.expect_joining(self._clock.monotonic(), eligible)
+        if had_joining:
             self._advance()  # one of them may have gone silent
-        return has_some
+        return has_joining
 
     def isr_accepted(self, leader_epoch: int, partition_epoch: int) -> None:
         """Completes a requested ISR change if the controller had nothing to change.
@@ -489,16 +504,17 @@ class Replica(LogOwner):
             insync.pending = None
             self._advance()
 
-    def isr_refused(self) -> None:
+    def isr_rejected(self) -> None:
         """Abandons an ISR change that the controller rejected, so that the high watermark stops waiting for it."""
         if self.insync is not None:
-            self.insync.pending, self.insync.joining = None, ()
+            self.insync.pending = None
+            self.insync.joining = ()
             self._advance()
 
     @property
     def lowest_local_start(self) -> int:
         """Returns the lowest local log start offset of all replicas, or 0 if a follower has not reported its own."""
-        return 0 if self.insync is None else self.insync.begun_everywhere(self.log.local_start_offset)
+        return 0 if self.insync is None else self.insync.lowest_log_start(self.log.local_start_offset)
 
     @property
     def low_watermark(self) -> int:
@@ -523,12 +539,9 @@ class Replica(LogOwner):
         any disk has older records.
         """
         config = self.log.config
-        in_tier = config.compacts and config.remote_storage_enable
-        return (
-            max(self.log.stored_start_offset, self.log.segments[0].base_offset)
-            if in_tier
-            else self.log.stored_start_offset
-        )
+        if config.compacts and config.remote_storage_enable:
+            return max(self.log.stored_start_offset, self.log.segments[0].base_offset)
+        return self.log.stored_start_offset
 
     def take_offsets(self, high_watermark: int, log_start_offset: int) -> None:
         """Adopts the leader's high watermark and log start offset."""
@@ -567,7 +580,7 @@ class Replica(LogOwner):
         target = self.log.log_end_offset
         while self.log.durable_offset < min(target, self.log.log_end_offset):
             self.reject_if_closed()
-            # A full disk may have taken records back meanwhile, so that the log ends earlier.
+            # A full disk may have rolled records back meanwhile, so that the log ends earlier.
             await self.waiting.until_durable(min(target, self.log.log_end_offset))
         if self.log.failed is not None:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {self.log.failed}")
@@ -585,9 +598,11 @@ class Replica(LogOwner):
     def _raise_high_watermark(self, committed: int) -> None:
         if committed <= self.high_watermark:
             return
+
         self.high_watermark = self.log.high_watermark = committed
         if self.log.producers.unstable.first_offset is not None:
             self.log.transactions_replicated(committed)
+
         self.watchers.committed()
         self.waiting.committed(committed, established=self.established)
         if self.waiting.writes:
@@ -595,11 +610,13 @@ class Replica(LogOwner):
 
     def log_advanced(self) -> None:
         """Called when the log's durable offset has advanced, or the log has failed."""
-        log, waiting = self.log, self.waiting
+        log = self.log
+        waiting = self.waiting
         if log.failed is not None:
             waiting.recheck()
             waiting.reject(ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {log.failed}"))
             return
+
         if waiting.durables:
             waiting.durable(log.durable_offset)
         self._advance()
@@ -638,7 +655,7 @@ def unproven(replica: Replica) -> ApiError:
     )
 
 
-def _moved(replica: Replica, epoch: int) -> ApiError:
+def _leader_changed_error(replica: Replica, epoch: int) -> ApiError:
     return ApiError(
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
         f"{replica}: a new leader was elected in epoch {epoch} before the records were committed: retry",

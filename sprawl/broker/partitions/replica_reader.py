@@ -46,12 +46,13 @@ class ReplicaReader:
         image = self._image()
         known = image.partition(partition.topic_id, partition.index)
         others = [] if known is None else [replica for replica in known.replicas if replica != self._node_id]
+
         for node_id in brokers or others:
             broker = image.brokers.get(node_id)
             if broker is None or not broker.active:
                 continue
             try:
-                found = await self._ask(node_id, partition, offset, max_bytes, committed)
+                found = await self._fetch(node_id, partition, offset, max_bytes, committed)
             except (ApiError, ClientError, ProtocolError) as problem:
                 log.info(
                     "%s: the replica on broker %d could not serve offset %d: %s", partition, node_id, offset, problem
@@ -61,7 +62,7 @@ class ReplicaReader:
                 return found
         raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{partition}: no other replica has offset {offset}")
 
-    async def _ask(self, node_id: int, partition: Partition, offset: int, max_bytes: int, committed: bool) -> LogRead:
+    async def _fetch(self, node_id: int, partition: Partition, offset: int, max_bytes: int, committed: bool) -> LogRead:
         wanted = FetchPartition(
             partition=partition.index,
             fetch_offset=offset,
@@ -80,14 +81,14 @@ class ReplicaReader:
         )
         timeout = _WAIT_MS / 1000 + _TIMEOUT_MARGIN
         answer = await self._peers.request(node_id, request, expect=FetchResponse, timeout=timeout, channel=_CHANNEL)
+
         data = answer.responses[0].partitions[0] if answer.responses else None
         code = ErrorCode(answer.error_code if data is None else data.error_code or answer.error_code)
         if data is None or code is not ErrorCode.NONE:
             raise ApiError(code, f"broker {node_id} returned {code.name}")
+
         found = _checked(bytes(data.records or b""), offset)
-        aborted = [
-            (transaction.first_offset, transaction.producer_id) for transaction in data.aborted_transactions or ()
-        ]
+        aborted = [(entry.first_offset, entry.producer_id) for entry in data.aborted_transactions or ()]
         if committed and aborted:
             found.buffers = [without_aborted(found.buffers[0], aborted)]
             found.size = len(found.buffers[0])
@@ -99,11 +100,13 @@ def without_aborted(batches: Buffer, aborted: Iterable[tuple[int, int]]) -> byte
 
     `aborted` has first offsets and producer IDs, as in a fetch response.
     """
-    coming, skipped = sorted(aborted, reverse=True), set[int]()
-    out, view = bytearray(), memoryview(batches)
+    upcoming = sorted(aborted, reverse=True)
+    skipped = set[int]()
+    out = bytearray()
+    view = memoryview(batches)
     for position, header in headers(batches):
-        while coming and coming[-1][0] <= header.last_offset:
-            skipped.add(coming.pop()[1])
+        while upcoming and upcoming[-1][0] <= header.last_offset:
+            skipped.add(upcoming.pop()[1])
         if header.is_control:
             marker = read_marker(batches, position, header)
             if marker is not None and not marker.commit:
@@ -116,15 +119,18 @@ def without_aborted(batches: Buffer, aborted: Iterable[tuple[int, int]]) -> byte
 
 
 def _checked(records: bytes, offset: int) -> LogRead:
-    """Raises `ProtocolError`."""
-    begin, following = len(records), offset
+    """Verifies the checksums and order of fetched batches, and skips those below `offset`. Raises `ProtocolError`."""
+    begin = len(records)
+    next_offset = offset
     for position, header in headers(records):
         if not check_crc(records, position, header):
             raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
         if header.next_offset <= offset:
             continue
-        if header.next_offset <= following:
-            raise ProtocolError(f"a batch starts at offset {header.base_offset} instead of {following}")
-        begin, following = min(begin, position), header.next_offset
+        if header.next_offset <= next_offset:
+            raise ProtocolError(f"a batch starts at offset {header.base_offset} instead of {next_offset}")
+        begin = min(begin, position)
+        next_offset = header.next_offset
+
     data = memoryview(records)[begin:]
-    return LogRead([data] if len(data) else [], len(data), following)
+    return LogRead([data] if len(data) else [], len(data), next_offset)

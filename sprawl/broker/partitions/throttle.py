@@ -19,18 +19,18 @@ from typing import Final
 
 from sprawl.broker.partitions.partition import Partition
 
-_EVERY: Final = "*"
+_WILDCARD: Final = "*"
 UNLIMITED: Final = 2**63 - 1
-_ALLOWANCE: Final = 1.0
-"""Seconds that may be owed."""
+_BURST_SECONDS: Final = 1.0
+"""Debt, in seconds at the configured rate, that is allowed before transfers are delayed."""
 
 
 @dataclass(slots=True)
 class _Budget:
     rate: Callable[[], int]
-    """Bytes a second. It may change at any time, and then counts for all bytes that are still owed."""
-    _owed: float = 0.0
-    """Bytes that were owed at `_spent_at`."""
+    """Returns the rate in bytes/s. A change also applies to the existing debt."""
+    _debt: float = 0.0
+    """The debt in bytes at `_spent_at`."""
     _spent_at: float = 0.0
 
     @property
@@ -38,13 +38,14 @@ class _Budget:
         return self.rate() != UNLIMITED
 
     def exhausted(self, now: float) -> bool:
-        return self._owes(now) > max(self.rate(), 1) * _ALLOWANCE
+        return self._debt_at(now) > max(self.rate(), 1) * _BURST_SECONDS
 
     def spend(self, size: int, now: float) -> None:
-        self._owed, self._spent_at = self._owes(now) + size, now
+        self._debt = self._debt_at(now) + size
+        self._spent_at = now
 
-    def _owes(self, now: float) -> float:
-        return max(self._owed - max(self.rate(), 1) * (now - self._spent_at), 0.0)
+    def _debt_at(self, now: float) -> float:
+        return max(self._debt - max(self.rate(), 1) * (now - self._spent_at), 0.0)
 
 
 class ReplicationThrottle:
@@ -53,17 +54,22 @@ class ReplicationThrottle:
     def __init__(
         self, node_id: int, rate: Callable[[], int], now: Callable[[], float], rebuild_rate: int = UNLIMITED
     ) -> None:
-        """`rate` applies to a topic's throttled replicas, and `rebuild_rate` to all others. Both are in bytes/s."""
+        """Creates the follower's budgets.
+
+        `rate` applies to a topic's throttled replicas, and `rebuild_rate` to all others. Both are in bytes/s.
+        """
         self._node_id = node_id
         self._now = now
-        self._named = _Budget(rate)
-        self._others = _Budget(lambda: rebuild_rate)
+        self._listed = _Budget(rate)
+        self._rebuild = _Budget(lambda: rebuild_rate)
 
     @property
     def state(self) -> tuple[bool, bool]:
         """Returns which budgets are exhausted. The results of `holds` change only when this does."""
         now = self._now()
-        return self._named.limited and self._named.exhausted(now), self._others.limited and self._others.exhausted(now)
+        return self._listed.limited and self._listed.exhausted(now), self._rebuild.limited and self._rebuild.exhausted(
+            now
+        )
 
     def holds(self, partition: Partition) -> bool:
         budget = self._budget_of(partition)
@@ -77,8 +83,8 @@ class ReplicationThrottle:
     def _budget_of(self, partition: Partition) -> _Budget | None:
         if partition.replica.in_isr:
             return None
-        named = _names(partition.config.follower_replication_throttled_replicas, partition, self._node_id)
-        budget = self._named if named else self._others
+        is_listed = _is_listed(partition.config.follower_replication_throttled_replicas, partition, self._node_id)
+        budget = self._listed if is_listed else self._rebuild
         return budget if budget.limited else None
 
 
@@ -86,28 +92,28 @@ class LeaderThrottle:
     """Limits the rate at which followers fetch from this broker."""
 
     def __init__(self, node_id: int, rate: Callable[[], int], now: Callable[[], float]) -> None:
-        """The rate is in bytes/s."""
+        """Creates the leader's budget, with a rate in bytes/s."""
         self._node_id = node_id
         self._now = now
         self._budget = _Budget(rate)
 
     def room(self, partition: Partition, follower: int) -> int:
         """Returns the bytes that `follower` may fetch now, which is either none or one second's worth."""
-        if not self._counts(partition, follower):
+        if not self._is_throttled(partition, follower):
             return UNLIMITED
         return 0 if self._budget.exhausted(self._now()) else max(self._budget.rate(), 1)
 
     def gave(self, partition: Partition, follower: int, size: int) -> None:
-        if size and self._counts(partition, follower):
+        if size and self._is_throttled(partition, follower):
             self._budget.spend(size, self._now())
 
-    def _counts(self, partition: Partition, follower: int) -> bool:
+    def _is_throttled(self, partition: Partition, follower: int) -> bool:
         insync = partition.replica.insync
         if insync is None or follower in insync.isr:
             return False
         throttled = partition.config.leader_replication_throttled_replicas
-        return _names(throttled, partition, self._node_id) and self._budget.limited
+        return _is_listed(throttled, partition, self._node_id) and self._budget.limited
 
 
-def _names(throttled: Collection[str], partition: Partition, node_id: int) -> bool:
-    return _EVERY in throttled or f"{partition.index}:{node_id}" in throttled
+def _is_listed(throttled: Collection[str], partition: Partition, node_id: int) -> bool:
+    return _WILDCARD in throttled or f"{partition.index}:{node_id}" in throttled

@@ -16,8 +16,13 @@ class TopicTraffic:
     __slots__ = ("bytes_in", "bytes_out", "failed_fetches", "failed_produces", "fetches", "produces", "records_in")
 
     def __init__(self) -> None:
-        self.bytes_in = self.records_in = self.produces = self.failed_produces = 0
-        self.bytes_out = self.fetches = self.failed_fetches = 0
+        self.bytes_in = 0
+        self.records_in = 0
+        self.produces = 0
+        self.failed_produces = 0
+        self.bytes_out = 0
+        self.fetches = 0
+        self.failed_fetches = 0
 
 
 class TrafficByTopic:
@@ -26,7 +31,7 @@ class TrafficByTopic:
         self._max_topics = max_topics
         self.topics: dict[str, TopicTraffic] = {}
         self.to_nodes = TopicTraffic()
-        """Fetches of other nodes, from all topics."""
+        """Counters for the fetches of other brokers, across all topics."""
         self.consumers = ConsumerTraffic()
 
     def of(self, name: str, topic_id: UUID) -> TopicTraffic:

@@ -31,10 +31,10 @@ if TYPE_CHECKING:
     from sprawl.broker.partitions.partition import Partition
 
 TopicPartition = tuple[str, int, UUID]
-"""Name of the topic, number of the partition, and id of the topic."""
+"""A topic name, a partition index, and the topic ID."""
 
-_MAXIMUM: Final = 10_000
-"""Producers of one partition that may wait for their first append."""
+_MAX_VERIFICATIONS: Final = 10_000
+"""Limit on pending verifications per partition."""
 _UNAVAILABLE: Final = frozenset(
     {
         ErrorCode.BROKER_NOT_AVAILABLE,
@@ -71,7 +71,7 @@ class TransactionSupport(Enum):
     VERIFIED = auto()
     """The client adds partitions itself; the broker verifies that."""
     VERIFIED_ABORTABLE = auto()
-    """The client also knows the error TRANSACTION_ABORTABLE."""
+    """Like `VERIFIED`, but the client also supports TRANSACTION_ABORTABLE."""
     ADDED = auto()
     """The broker adds partitions for the client (transaction version 2)."""
 
@@ -88,11 +88,11 @@ class Verification:
 
     producer_epoch: int
     lowest_sequence: int
-    """First sequence of the batches that wait. No later one may be appended before it."""
+    """The lowest sequence among the waiting batches, which must be appended first."""
     support: TransactionSupport
     verified: bool = False
     refusal: ApiError | None = None
-    """Reason of the last answer, until the next one: an earlier batch may still be on its way to `Partition.append`."""
+    """The coordinator's last error, kept until its next response because an earlier batch may not be appended yet."""
 
 
 class Verifications:
@@ -112,7 +112,7 @@ class Verifications:
             known = Verification(header.producer_epoch, header.base_sequence, support)
         known.lowest_sequence = earlier(known.lowest_sequence, header.base_sequence)
         self._by_producer[header.producer_id] = known
-        if len(self._by_producer) > _MAXIMUM:
+        if len(self._by_producer) > _MAX_VERIFICATIONS:
             del self._by_producer[next(iter(self._by_producer))]
         return known
 
@@ -127,12 +127,14 @@ class Verifications:
                 f"producer {header.producer_id} has no open transaction in this partition, and the transaction "
                 "coordinator has not confirmed a new one",
             )
+
         if known:
             return  # the log has checked the sequence, and the lowest one here may be that of a repeated batch
         first = found.lowest_sequence
         overtakes = is_later(header.base_sequence, first)
         if found.support is TransactionSupport.ADDED:
-            first, overtakes = 0, header.base_sequence > 0
+            first = 0
+            overtakes = header.base_sequence > 0
         if overtakes:
             raise ApiError(
                 ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
@@ -145,7 +147,10 @@ class Verifications:
         self._by_producer.pop(producer_id, None)
 
     def ended(self, producer_id: int, marker_epoch: int) -> None:
-        """Called after a marker. In version 2, it has the next transaction's epoch, which may already be verified."""
+        """Clears the verification after a marker.
+
+        In transaction version 2, the marker has the next transaction's epoch, whose verification is kept.
+        """
         known = self._by_producer.get(producer_id)
         if known is None or (known.support is TransactionSupport.ADDED and known.producer_epoch == marker_epoch):
             return
@@ -167,19 +172,23 @@ class TransactionGuard:
 
         `Partition.append` then accepts each of them, or rejects it with the coordinator's error.
         """
-        wanted = [
+        pending = [
             (partition, partition.verifications, partition.verifications.begin(header, support), header)
             for partition, header in batches
             if partition.must_verify(header)
         ]
-        if not wanted:
+        if not pending:
             return
-        header = wanted[0][3]
-        refused: Mapping[TopicPartition, ErrorCode] = {}
+
+        header = pending[0][3]
+        errors: Mapping[TopicPartition, ErrorCode] = {}
         if support is TransactionSupport.ADDED or self._settings().transaction_partition_verification_enable:
-            partitions = [(partition.topic, partition.index, partition.topic_id) for partition, *_ in wanted]
-            refused = await self._ask(transactional_id, header, partitions, add=support is TransactionSupport.ADDED)
-        for partition, verifications, verification, header in wanted:
+            partitions = [(partition.topic, partition.index, partition.topic_id) for partition, *_ in pending]
+            errors = await self._verify_with_retries(
+                transactional_id, header, partitions, add=support is TransactionSupport.ADDED
+            )
+
+        for partition, verifications, verification, header in pending:
             if partition.verifications is not verifications:
                 # Another leader may have ended the transaction meanwhile, so the answer may be out of date.
                 partition.verifications.begin(header, support).refusal = ApiError(
@@ -187,11 +196,11 @@ class TransactionGuard:
                     f"{partition}: a new leader epoch began before the transaction coordinator responded: retry",
                 )
                 continue
-            code = refused.get((partition.topic, partition.index, partition.topic_id), ErrorCode.NONE)
+            code = errors.get((partition.topic, partition.index, partition.topic_id), ErrorCode.NONE)
             verification.verified = code is ErrorCode.NONE
-            verification.refusal = None if verification.verified else _refusal(code, support, partition)
+            verification.refusal = None if verification.verified else _client_error(code, support, partition)
 
-    async def _ask(
+    async def _verify_with_retries(
         self, transactional_id: str, header: BatchHeader, partitions: Sequence[TopicPartition], *, add: bool
     ) -> Mapping[TopicPartition, ErrorCode]:
         """Retries adding partitions while the coordinator is completing the previous transaction, which is quick."""
@@ -199,26 +208,27 @@ class TransactionGuard:
         deadline = self._clock.monotonic() + settings.add_partitions_to_txn_retry_backoff_max_ms / 1000
         while True:
             try:
-                refused = await self._verifier.verify(
+                errors = await self._verifier.verify(
                     transactional_id, header.producer_id, header.producer_epoch, partitions, add=add
                 )
             except ApiError as error:
-                refused = dict.fromkeys(partitions, error.code)
-            busy = add and ErrorCode.CONCURRENT_TRANSACTIONS in refused.values()
+                errors = dict.fromkeys(partitions, error.code)
+
+            busy = add and ErrorCode.CONCURRENT_TRANSACTIONS in errors.values()
             if not busy or self._clock.monotonic() >= deadline:
-                return refused
+                return errors
             await sleep(settings.add_partitions_to_txn_retry_backoff_ms / 1000)
 
 
-def _refusal(code: ErrorCode, support: TransactionSupport, partition: Partition) -> ApiError:
+def _client_error(code: ErrorCode, support: TransactionSupport, partition: Partition) -> ApiError:
     """Returns an error that the client handles correctly. Old ones retry NOT_ENOUGH_REPLICAS without new metadata."""
-    told = code
+    client_code = code
     if code in _UNAVAILABLE or (code is ErrorCode.CONCURRENT_TRANSACTIONS and support is not TransactionSupport.ADDED):
-        told = ErrorCode.NOT_ENOUGH_REPLICAS
+        client_code = ErrorCode.NOT_ENOUGH_REPLICAS
     elif code is ErrorCode.PRODUCER_FENCED:
-        told = ErrorCode.INVALID_PRODUCER_EPOCH
+        client_code = ErrorCode.INVALID_PRODUCER_EPOCH
     elif code is ErrorCode.CLUSTER_AUTHORIZATION_FAILED or (
         code is ErrorCode.TRANSACTION_ABORTABLE and support is TransactionSupport.VERIFIED
     ):
-        told = ErrorCode.INVALID_TXN_STATE
-    return ApiError(told, f"{partition}: the transaction coordinator rejects this partition: {code.name}")
+        client_code = ErrorCode.INVALID_TXN_STATE
+    return ApiError(client_code, f"{partition}: the transaction coordinator rejects this partition: {code.name}")

@@ -21,14 +21,15 @@ class UnifiedLog:
         self._log = log
         self._reader = log.reader
         self.cold = cold
-        """The part that the cloud tier has; None without a tier."""
+        """The part of the log in the cloud tier, or None without a tier."""
 
     def is_cold(self, offset: int) -> bool:
         """Returns whether a record is no longer on the local disk."""
         return self._cold_at(offset) is not None
 
     def _cold_at(self, offset: int) -> RemoteLog | None:
-        cold, log = self.cold, self._log
+        cold = self.cold
+        log = self._log
         return cold if cold is not None and log.log_start_offset <= offset < log.local_start_offset else None
 
     # -- by offset ------------------------------------------------------------------------------------------------
@@ -46,9 +47,10 @@ class UnifiedLog:
             if with_aborted and found is not None:
                 self._add_aborted(found, offset)
             return found
+
         read = cold.read_now(offset, max_bytes, until, minimum_one)
-        behind_gap = read is not None and not read.size and read.next_offset != offset
-        return None if behind_gap else read
+        skips_gap = read is not None and not read.size and read.next_offset != offset
+        return None if skips_gap else read
 
     def part_now(
         self, offset: int, max_bytes: int, until: int, now_ms: int, minimum_one: bool, with_aborted: bool, verify: bool
@@ -76,10 +78,11 @@ class UnifiedLog:
                     if not self.is_cold(offset):
                         raise
                     continue  # it left the disk meanwhile
+
             read = await cold.read(offset, max_bytes, until, minimum_one)
             if read.size or read.next_offset == offset:
                 return read
-            offset = read.next_offset  # behind a gap
+            offset = read.next_offset  # skip a gap
 
     async def as_part(self, read: LogRead) -> LogPart | LogRead:
         """Converts records that were just read to a file region, which takes no memory, if possible."""
@@ -90,7 +93,10 @@ class UnifiedLog:
         return read if aside is None else LogPart([aside], read.size, read.next_offset, read.aborted)
 
     def _add_aborted(self, found: LogRead | LogPart, offset: int) -> None:
-        """Must run in the same event loop iteration as the read, because retention discards aborted transactions."""
+        """Adds the aborted transactions to a read.
+
+        It must run in the same event loop iteration as the read, because retention discards them.
+        """
         found.aborted = self._log.aborted_transactions(offset, found.next_offset)
 
     def expect(self, offset: int, max_bytes: int) -> None:
@@ -118,26 +124,28 @@ class UnifiedLog:
 
     async def max_timestamp_offset(self) -> Located | None:
         """Returns the first record with the largest timestamp."""
-        start, here = self._log.log_start_offset, await self._reader.max_timestamp_offset()
+        start = self._log.log_start_offset
+        local = await self._reader.max_timestamp_offset()
         cold = self._cold_at(start)
         found = None if cold is None else await cold.newest(start)
-        return found if found is not None and (here is None or found.timestamp >= here.timestamp) else here
+        return found if found is not None and (local is None or found.timestamp >= local.timestamp) else local
 
     # -- by leader epoch ------------------------------------------------------------------------------------------
 
     def epoch_end(self, epoch: int) -> tuple[int, int]:
         """Returns the largest epoch not above `epoch` and its end offset, or (-1, -1) if there is none (KIP-101)."""
-        self._know_epochs()
+        self._load_tiered_epochs()
         return self._log.epochs.end_offset_for(epoch, self._log.log_end_offset)
 
     def epoch_of(self, offset: int) -> int:
         """The leader epoch that wrote the record at `offset`."""
-        self._know_epochs()
+        self._load_tiered_epochs()
         return self._log.epochs.epoch_of(offset)
 
-    def _know_epochs(self) -> None:
+    def _load_tiered_epochs(self) -> None:
         """Loads from the tier the epochs that a replica did not write itself, or lost with its index."""
-        log, cold = self._log, self.cold
+        log = self._log
+        cold = self.cold
         if cold is not None and log.log_start_offset < log.local_start_offset:
             known = log.epochs.entries
             if not known or known[0][1] > log.log_start_offset:

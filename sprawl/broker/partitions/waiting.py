@@ -35,7 +35,7 @@ class Commit:
     def __init__(self, last_offset: int) -> None:
         self.last_offset = last_offset
         self.by_replicas = False
-        """True if other replicas must have the records too."""
+        """True if the commit also waits for other replicas."""
         self.settled = False
         self.error: ApiError | None = None
         self.waiter: Waiter | None = None
@@ -45,6 +45,7 @@ class Commit:
         assert not self.settled, "a commit is settled once"
         self.settled = True
         self.error = error
+
         waiter = self.waiter
         if waiter is None:
             return
@@ -52,6 +53,7 @@ class Commit:
         waiter.open_commits -= 1
         if waiter.open_commits:
             return
+
         if in_round is None:
             waiter.resume()
         else:
@@ -96,18 +98,18 @@ class WaitingRoom:
     def __init__(self, node_round: Round) -> None:
         self._round = node_round
         self.commits: list[Commit] = []
-        """Commits that wait for the high watermark. Empty if there are none."""
+        """Commits that are waiting for the high watermark (acks=all)."""
         self.writes: list[Commit] = []
-        """Commits of producers that wait for this replica only (acks=1). Empty if there are none."""
+        """Commits that are waiting only for this replica (acks=1)."""
         self.durables: list[tuple[int, asyncio.Future[None]]] = []
-        """Requests that wait until an offset is durable here. Empty if there are none."""
+        """Requests that are waiting for an offset to become durable locally."""
         self._established: list[asyncio.Future[None]] = []
         self.deletions: list[tuple[int, asyncio.Future[None]]] = []
-        """Requests that wait for a deletion. Empty if there are none."""
+        """DeleteRecords requests that are waiting for the low watermark."""
         self.proofs: dict[asyncio.Future[None], float] = {}
-        """Requests that wait for a proof of the leadership, with the times of their arrival."""
+        """Requests that are waiting for a proof of leadership, with their arrival times."""
 
-    # -- arriving ---------------------------------------------------------------------------------------------
+    # -- waiting ----------------------------------------------------------------------------------------------
 
     async def until_durable(self, offset: int) -> None:
         """Returns when all records below `offset` are durable, or when the log has lost some of them."""
@@ -116,19 +118,19 @@ class WaitingRoom:
         await waiting
 
     async def until_established(self) -> None:
-        """Raises the `ApiError` of `reject`."""
+        """Waits until the high watermark reaches this leader's epoch. Raises the `ApiError` of `reject`."""
         waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._established.append(waiting)
         await waiting
 
     async def until_deleted(self, before_offset: int) -> None:
-        """Raises the `ApiError` of `reject`."""
+        """Waits until the low watermark reaches `before_offset`. Raises the `ApiError` of `reject`."""
         waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.deletions.append((before_offset, waiting))
         await waiting
 
     async def until_proven(self, arrived: float) -> None:
-        """Raises the `ApiError` of `reject`."""
+        """Waits for a proof of leadership at the time `arrived`. Raises the `ApiError` of `reject`."""
         waiting: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.proofs[waiting] = arrived
         waiting.add_done_callback(self._forget_proof)
@@ -137,14 +139,15 @@ class WaitingRoom:
     def _forget_proof(self, waiting: asyncio.Future[None]) -> None:
         del self.proofs[waiting]
 
-    # -- answering --------------------------------------------------------------------------------------------
+    # -- completing -------------------------------------------------------------------------------------------
 
     def committed(self, high_watermark: int, *, established: bool) -> None:
         self.commits = self._settle_below(self.commits, high_watermark)
         if established and self._established:
-            waiting, self._established = self._established, []
-            for each in waiting:
-                _wake(each)
+            waiting = self._established
+            self._established = []
+            for future in waiting:
+                _wake(future)
 
     def proven(self, has_led_until: Callable[[float], bool]) -> None:
         for waiting, arrived in self.proofs.items():
@@ -176,11 +179,11 @@ class WaitingRoom:
 
     def rejected(self, first_offset: int, reason: ApiError) -> None:
         """Fails the commits of the records that were rolled back, from `first_offset` onward."""
-        self.commits = self._without_refused(self.commits, first_offset, reason)
-        self.writes = self._without_refused(self.writes, first_offset, reason)
+        self.commits = self._fail_from(self.commits, first_offset, reason)
+        self.writes = self._fail_from(self.writes, first_offset, reason)
         self.recheck()
 
-    def _without_refused(self, waiting: list[Commit], first_offset: int, reason: ApiError) -> list[Commit]:
+    def _fail_from(self, waiting: list[Commit], first_offset: int, reason: ApiError) -> list[Commit]:
         kept: list[Commit] = []
         for commit in waiting:
             if commit.last_offset < first_offset:
@@ -191,22 +194,25 @@ class WaitingRoom:
 
     def recheck(self) -> None:
         """Wakes the requests that are waiting for records to become durable, because those may have been removed."""
-        durable, self.durables = self.durables, []
+        durable = self.durables
+        self.durables = []
         for _, future in durable:
             _wake(future)
 
     def reject(self, reason: ApiError) -> None:
         """Fails all requests that only a leader can complete."""
-        refused = [*self.commits, *self.writes]
+        pending = [*self.commits, *self.writes]
         self.commits.clear()
         self.writes.clear()
-        for commit in refused:
+        for commit in pending:
             commit.settle(reason, self._round)
-        asked = [*self._established, *self.proofs, *(waiting for _, waiting in self.deletions)]
-        self._established, self.deletions = [], []
-        for each in asked:
-            if not each.done():
-                each.set_exception(ApiError(reason.code, reason.message))
+
+        futures = [*self._established, *self.proofs, *(waiting for _, waiting in self.deletions)]
+        self._established = []
+        self.deletions = []
+        for future in futures:
+            if not future.done():
+                future.set_exception(ApiError(reason.code, reason.message))
 
 
 def _wake(future: asyncio.Future[None]) -> None:

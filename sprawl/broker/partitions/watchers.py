@@ -31,38 +31,38 @@ class WatchCallback(Watcher):
 class Watchers:
     """The readers of one partition, in arrival order."""
 
-    __slots__ = ("_of_appends", "_of_commits")
+    __slots__ = ("_append_watchers", "_commit_watchers")
 
     def __init__(self) -> None:
-        self._of_commits: dict[Watcher, None] = {}
-        self._of_appends: dict[Watcher, None] = {}
+        self._commit_watchers: dict[Watcher, None] = {}
+        self._append_watchers: dict[Watcher, None] = {}
 
     def __len__(self) -> int:
-        return len(self._of_commits | self._of_appends)
+        return len(self._commit_watchers | self._append_watchers)
 
     def add(self, watcher: Watcher, *, commits: bool = True, appends: bool = False) -> None:
         if commits:
-            self._of_commits[watcher] = None
+            self._commit_watchers[watcher] = None
         if appends:
-            self._of_appends[watcher] = None
+            self._append_watchers[watcher] = None
 
     def remove(self, watcher: Watcher) -> None:
-        self._of_commits.pop(watcher, None)
-        self._of_appends.pop(watcher, None)
+        self._commit_watchers.pop(watcher, None)
+        self._append_watchers.pop(watcher, None)
 
     def committed(self) -> None:
         """Reports a higher high watermark."""
-        for watcher in list(self._of_commits.keys()):
+        for watcher in list(self._commit_watchers.keys()):
             watcher.wake()
 
     def appended(self) -> None:
         """Reports records that followers may read."""
-        for watcher in list(self._of_appends.keys()):
+        for watcher in list(self._append_watchers.keys()):
             watcher.wake()
 
     def changed(self) -> None:
         """Reports any other change: of the role, the ISR, the log start offset or the log's health."""
-        for watcher in self._of_commits | self._of_appends:
+        for watcher in self._commit_watchers | self._append_watchers:
             watcher.wake()
 
 
@@ -76,11 +76,11 @@ class FetchWait(Watcher):
                 ...read, and stop if there is enough...
     """
 
-    __slots__ = ("_has_news", "_waiting", "_watched")
+    __slots__ = ("_has_changed", "_waiting", "_watched")
 
     def __init__(self, watched: Collection[Watchers]) -> None:
         self._watched = watched
-        self._has_news = False
+        self._has_changed = False
         self._waiting: asyncio.Future[None] | None = None
 
     def __enter__(self) -> FetchWait:
@@ -93,22 +93,24 @@ class FetchWait(Watcher):
             watchers.remove(self)
 
     def wake(self) -> None:
-        self._has_news = True
+        self._has_changed = True
         self._end_wait()
 
     async def within(self, seconds: float) -> bool:
         """Returns True as soon as anything has changed since the last call, or False after `seconds`."""
-        if not self._has_news:
+        if not self._has_changed:
             loop = asyncio.get_running_loop()
             waiting = self._waiting = loop.create_future()
-            # No `asyncio.timeout`: it ends by an exception, which took a sixth of a poll that finds nothing.
+            # Not `asyncio.timeout`, whose exception took a sixth of the time of an empty poll.
             timer = loop.call_later(seconds, self._end_wait)
             try:
                 await waiting
             finally:
                 timer.cancel()
-        has_news, self._has_news = self._has_news, False
-        return has_news
+
+        has_changed = self._has_changed
+        self._has_changed = False
+        return has_changed
 
     def _end_wait(self) -> None:
         if self._waiting is not None and not self._waiting.done():

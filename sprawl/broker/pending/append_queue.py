@@ -13,7 +13,7 @@ from sprawl.base.runtime.cooperative import InThread
 from sprawl_protocol.errors import ApiError
 
 Work = Callable[[], Any]
-"""Part of a check that would hold up the event loop."""
+"""A validation step that is too slow for the event loop."""
 
 
 class Wait(NamedTuple):
@@ -24,11 +24,11 @@ class Wait(NamedTuple):
 
 Step = Work | Wait
 
-_AT_ONCE: Final = 8
-"""Requests that are appended in one turn of the event loop: 2 ms for the largest."""
+_REQUESTS_PER_ITERATION: Final = 8
+"""Number of requests appended per event loop iteration, which takes 2 ms for the largest."""
 
 
-class _Waiting(NamedTuple):
+class _QueuedRequest(NamedTuple):
     appending: Generator[Step, Any, None]
     step: Step | None
     """The first step to await, if the request has begun."""
@@ -47,7 +47,7 @@ class AppendQueue:
 
     def __init__(self, in_thread: InThread) -> None:
         self._in_thread = in_thread
-        self._waiting: deque[_Waiting] = deque()
+        self._waiting: deque[_QueuedRequest] = deque()
         self._task: asyncio.Task[None] | None = None
 
     @property
@@ -58,18 +58,19 @@ class AppendQueue:
     def add(self, appending: Generator[Step, Any, None], step: Step | None = None) -> asyncio.Future[None]:
         """Queues a request, and returns a future for its completion. Cancelling the future drops the records."""
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiting.append(_Waiting(appending, step, done))
+        self._waiting.append(_QueuedRequest(appending, step, done))
         if not self.busy:
             self._task = asyncio.create_task(self._run(), name="append")
         return done
 
     async def _run(self) -> None:
-        at_once = 0
+        since_yield = 0
         while self._waiting:
-            if at_once == _AT_ONCE:
-                at_once = 0
+            if since_yield == _REQUESTS_PER_ITERATION:
+                since_yield = 0
                 await sleep(0)
-            at_once += 1
+            since_yield += 1
+
             waiting = self._waiting.popleft()
             try:
                 await self._append(waiting)
@@ -79,18 +80,20 @@ class AppendQueue:
             if not waiting.done.done():
                 waiting.done.set_result(None)
 
-    async def _append(self, waiting: _Waiting) -> None:
+    async def _append(self, waiting: _QueuedRequest) -> None:
         appending, step, done = waiting
         with suppress(StopIteration):
             while not done.cancelled():
                 if step is None:
                     step = next(appending)
                     continue
-                result, refusal = None, None
+
+                result = None
+                error = None
                 try:
                     result = await (step.begin() if isinstance(step, Wait) else self._in_thread(step))
                 except ApiError as problem:
-                    refusal = problem
+                    error = problem
                 if not done.cancelled():
-                    step = appending.send(result) if refusal is None else appending.throw(refusal)
+                    step = appending.send(result) if error is None else appending.throw(error)
         appending.close()

@@ -22,7 +22,7 @@ from sprawl.base.security.access import Authorizer
 from sprawl.base.wire.dispatch import Later, RequestContext
 from sprawl.base.wire.memory import INITIAL_WINDOW, AnswerMemory
 from sprawl.base.wire.produce_window import ProduceWindow
-from sprawl.broker.partitions.fetch_sessions import INITIAL_EPOCH, UNTOLD, FetchSession, Wanted
+from sprawl.broker.partitions.fetch_sessions import INITIAL_EPOCH, NOT_SENT, FetchSession, SessionPartition
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.throttle import LeaderThrottle
 from sprawl.broker.partitions.topic_traffic import TrafficByTopic
@@ -39,11 +39,11 @@ from sprawl_protocol.primitives import Buffer
 
 _STORAGE_ERROR_SINCE: Final = 6
 _SCAN_BYTES: Final = PASS_BYTES // ITEMS_PER_ITERATION
-"""A look at a partition counts as so many bytes of a turn."""
+"""The cost of scanning one partition, as bytes of `PASS_BYTES`."""
 BATCH_PREFIX: Final = struct.Struct(">qI")
-"""An offset, and the size of the batch's rest. A relay gets only this of a batch that exceeds its window."""
+"""A batch's offset and length fields. A relay gets only these if the batch exceeds its window."""
 Work = Callable[[], Awaitable[None]]
-"""Something that must be awaited before a fetch goes on."""
+"""A step that must be awaited before a fetch continues."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,22 +76,26 @@ class PendingFetch(Later):
         self.context = context
         self.request = request
         self.session = session
-        self.max_bytes = self.max_from_memory = min(request.max_bytes, node.max_response_bytes)
-        """Limits of the response, and of one partition's records that come straight from memory."""
+
+        self.max_bytes = min(request.max_bytes, node.max_response_bytes)
+        """Size limit of the response."""
+        self.max_from_memory = self.max_bytes
+        """Size limit of one partition's records on the fast path, which reads from memory."""
         self.size = 0
-        self.with_aborted = self.is_urgent = False
-        """A fetch is urgent if the client must hear of something at once, or if the limits keep records back."""
-        self.rows: dict[Wanted, PartitionData] = {}
-        """The rows with news."""
+        self.with_aborted = False
+        self.is_urgent = False
+        """True if the response must not wait, because it has an error or a state change, or has reached a limit."""
+        self.rows: dict[SessionPartition, PartitionData] = {}
+        """The response rows of the partitions that have changed."""
         self.sent_until = session.sent_until
-        """The session has another dictionary once a later request has superseded this one."""
-        self._turn_ends = PASS_BYTES
-        """Size at which other requests get their turn."""
+        """The end offsets of the fetched records. If the session's is another object, this fetch is superseded."""
+        self._yield_at_size = PASS_BYTES
+        """The response size at which the fetch yields to other requests."""
         self._slow: SlowReads | None = None
         self._timeout: RequestTimeout | None = None
-        """Set while the fetch waits without a task."""
+        """The `max_wait_ms` timeout, while the fetch is waiting without a task."""
 
-    # -- what the kinds of readers decide ---------------------------------------------------------------------------
+    # -- implemented for consumers and followers --------------------------------------------------------------------
 
     def begin_scan(self) -> None:
         """Prepares a scan of all due partitions."""
@@ -100,7 +104,7 @@ class PendingFetch(Later):
     def throttle_time_ms(self) -> int:
         return 0
 
-    def examine(self, wanted: Wanted) -> Work | None:
+    def examine(self, wanted: SessionPartition) -> Work | None:
         """Adds one partition's changes to the response, or returns the work that does. Raises `ApiError`.
 
         A partition that needs another scan without having changed must be marked as due again.
@@ -117,7 +121,7 @@ class PendingFetch(Later):
         partition.bytes_out += size
         partition.reads += is_first
 
-    # -- looking and waiting ----------------------------------------------------------------------------------------
+    # -- scanning and waiting ---------------------------------------------------------------------------------------
 
     def begin(self) -> FetchResponse | Awaitable[FetchResponse] | Later:
         return self.begin_with_wait(self.request.max_wait_ms)
@@ -157,6 +161,7 @@ class PendingFetch(Later):
         session = self.session
         if session.sent_until is not self.sent_until:
             return FetchResponse(session_id=session.id)
+
         if session.due:
             self.begin_scan()
             due = session.take_due()
@@ -165,7 +170,8 @@ class PendingFetch(Later):
                 return self._proceed_slowly(due, work, session.latest_fetch.at + self.request.max_wait_ms / 1000)
         if is_last or self.size >= self.request.min_bytes or self.size >= self.max_bytes or self.is_urgent:
             return self._respond()
-        self._turn_ends = self.size + PASS_BYTES
+
+        self._yield_at_size = self.size + PASS_BYTES
         if self.size:
             self._hold_memory()
         session.resume = self._resume
@@ -173,9 +179,10 @@ class PendingFetch(Later):
             asyncio.get_running_loop().call_soon(self._resume)
         return None
 
-    async def _proceed_slowly(self, due: list[Wanted], first_work: Work, deadline: float) -> FetchResponse:
+    async def _proceed_slowly(self, due: list[SessionPartition], first_work: Work, deadline: float) -> FetchResponse:
         """Continues in a task, whose time is charged to the client's request quota."""
-        session, news = self.session, asyncio.Event()
+        session = self.session
+        changed = asyncio.Event()
         enough = min(self.request.min_bytes, self.max_bytes)
         work: Work | None = first_work
         is_last = False
@@ -184,14 +191,15 @@ class PendingFetch(Later):
                 slow = self._hold_memory()
                 if work is not None:
                     await work()
-                elif is_last or self.size >= enough or self.is_urgent or slow.waited_in_vain:
+                elif is_last or self.size >= enough or self.is_urgent or slow.has_timed_out:
                     break
                 elif not session.has_news:
-                    session.resume = news.set
-                    await set_within(news, deadline - self.node.clock.monotonic())
-                    news.clear()
-                    self._turn_ends = self.size + PASS_BYTES
+                    session.resume = changed.set
+                    await set_within(changed, deadline - self.node.clock.monotonic())
+                    changed.clear()
+                    self._yield_at_size = self.size + PASS_BYTES
                     is_last = not session.has_news
+
                 if session.sent_until is not self.sent_until:
                     return FetchResponse(session_id=session.id)
                 is_last = is_last or self.node.clock.monotonic() >= deadline
@@ -199,18 +207,19 @@ class PendingFetch(Later):
                     self.begin_scan()
                     due = session.take_due()
                 work = self._scan(due)
+
             if slow.is_behind:
-                await self.node.read_scheduler.reader_may()  # to send old records takes as long as to read them
+                await self.node.read_scheduler.acquire()  # sending old records costs as much as reading them
             return self._respond() if session.sent_until is self.sent_until else FetchResponse(session_id=session.id)
         finally:
             self._abandon()
 
-    def _scan(self, due: list[Wanted]) -> Work | None:
+    def _scan(self, due: list[SessionPartition]) -> Work | None:
         """Scans partitions until none is left, one needs a slow read, or it is time to yield to other requests."""
         while due:
-            self._turn_ends -= _SCAN_BYTES
-            if self.size >= self._turn_ends:
-                return self._give_turn
+            self._yield_at_size -= _SCAN_BYTES
+            if self.size >= self._yield_at_size:
+                return self._yield_to_others
             wanted = due.pop()
             try:
                 work = self.examine(wanted)
@@ -220,9 +229,9 @@ class PendingFetch(Later):
                 self.reject(wanted, error.code)
         return None
 
-    async def _give_turn(self) -> None:
+    async def _yield_to_others(self) -> None:
         await sleep(0)
-        self._turn_ends = self.size + PASS_BYTES
+        self._yield_at_size = self.size + PASS_BYTES
 
     def _hold_memory(self) -> SlowReads:
         """Charges the records that were read from memory, because the fetch holds them while it waits."""
@@ -232,18 +241,21 @@ class PendingFetch(Later):
 
     # -- reading ----------------------------------------------------------------------------------------------------
 
-    def read(self, wanted: Wanted, partition: Partition, until: int) -> Work | None:
+    def read(self, wanted: SessionPartition, partition: Partition, until: int) -> Work | None:
         """Adds the records from the client's position up to `until`, or returns the work that adds some of them."""
-        log, place = partition.log, wanted.place
+        log = partition.log
+        place = wanted.place
         room = min(place.partition_max_bytes, self.max_bytes - self.size, self.max_from_memory)
         if self.size >= self.max_bytes > 0 and wanted not in self.sent_until:
             self.session.due[wanted] = False
             self.is_urgent = True
-            self.tell_state(wanted, partition)
+            self.put_changed_offsets(wanted, partition)
             return None
+
         records = log.tail.newest(place.fetch_offset, until, room)
         if records is None or place.fetch_offset < log.log_start_offset or wanted in self.sent_until:
             return partial(self.read_slowly, wanted, partition, until, self.max_bytes)
+
         row = self._put_row(wanted, partition, records)
         if self.with_aborted:
             row.aborted_transactions = aborted_of(log.aborted_transactions(place.fetch_offset, until))
@@ -254,17 +266,20 @@ class PendingFetch(Later):
         self.count_read(partition, size, is_first=True)
         return None
 
-    async def read_slowly(self, wanted: Wanted, partition: Partition, until: int, max_bytes: int) -> None:
+    async def read_slowly(self, wanted: SessionPartition, partition: Partition, until: int, max_bytes: int) -> None:
         """Adds the records that follow those already fetched, within the fetch's limits and `max_bytes`."""
-        session, slow = self.session, self._hold_memory()
+        session = self.session
+        slow = self._hold_memory()
         if session.sent_until is not self.sent_until:
             return
+
         offset = self.sent_until.get(wanted, wanted.place.fetch_offset)
         gathered = slow.gathered_of(wanted, self.rows.get(wanted))
         room = min(wanted.place.partition_max_bytes - gathered.size, self.max_bytes - self.size, max_bytes)
         if self.context.has_window and not gathered.size and room < min(self.size, wanted.place.partition_max_bytes):
-            self.max_bytes = self.size  # for the small rest of a piece, the partition would lose a whole turn
+            self.max_bytes = self.size  # otherwise the partition would spend its turn on a small remainder
             room = 0
+
         if offset != until and (room > 0 or not self.size):
             try:
                 read = await slow.read(partition, offset, until, room, self.size)
@@ -274,10 +289,11 @@ class PendingFetch(Later):
                 return
             if session.sent_until is not self.sent_until:
                 return
+
             if self.context.has_window and read.size > max(self.request.max_bytes, INITIAL_WINDOW):
                 self._put_row(wanted, partition, BATCH_PREFIX.pack(offset, read.size - BATCH_PREFIX.size))
                 self.size = self.max_bytes  # so that this batch stays first in line
-            elif read.next_offset > offset:  # also behind a gap without records
+            elif read.next_offset > offset:  # also true after a gap without records
                 wanted.topic.traffic.bytes_out += read.size
                 self.count_slow_read(partition, read.size, is_first=wanted not in self.sent_until)
                 gathered.add(read.buffers, read.size, aborted_of(read.aborted))
@@ -285,30 +301,31 @@ class PendingFetch(Later):
                 offset = self.sent_until[wanted] = min(read.next_offset, until)
                 self.size += read.size
                 if isinstance(read, LogPart):  # the kernel sends it
-                    self._turn_ends += read.size
+                    self._yield_at_size += read.size
             if self.context.has_window and offset != until and self.size and room < wanted.place.partition_max_bytes:
-                self.max_bytes = self.size  # to search all other logs for a batch that fits takes longer than a piece
+                self.max_bytes = self.size  # searching the other logs for a batch that fits costs more than a new piece
+
         if offset != until:
             session.due[wanted] = False
             self.is_urgent = self.is_urgent or self.size > 0  # waiting would not bring the rest
-        self.tell_state(wanted, partition)
+        self.put_changed_offsets(wanted, partition)
 
     # -- rows and the response --------------------------------------------------------------------------------------
 
-    def tell_state(self, wanted: Wanted, partition: Partition) -> None:
+    def put_changed_offsets(self, wanted: SessionPartition, partition: Partition) -> None:
         """Adds a row without records, unless the client already has the partition's state."""
         if (
-            partition.replica.high_watermark != wanted.told_high_watermark
-            or partition.log.log_start_offset != wanted.told_log_start
+            partition.replica.high_watermark != wanted.sent_high_watermark
+            or partition.log.log_start_offset != wanted.sent_log_start
         ):
             if wanted in self.sent_until:
                 self._hold_memory().gathered_of(wanted, self.rows[wanted])
             self._put_row(wanted, partition, b"")
 
-    def _put_row(self, wanted: Wanted, partition: Partition, records: Buffer) -> PartitionData:
+    def _put_row(self, wanted: SessionPartition, partition: Partition, records: Buffer) -> PartitionData:
         wanted.idle_row = None
-        wanted.told_high_watermark = high_watermark = partition.replica.high_watermark
-        wanted.told_log_start = log_start = partition.log.log_start_offset
+        wanted.sent_high_watermark = high_watermark = partition.replica.high_watermark
+        wanted.sent_log_start = log_start = partition.log.log_start_offset
         self.rows[wanted] = row = PartitionData(
             partition_index=wanted.place.partition,
             high_watermark=high_watermark,
@@ -318,26 +335,27 @@ class PendingFetch(Later):
         )
         return row
 
-    def put_verdict(self, wanted: Wanted, error: ErrorCode = ErrorCode.NONE) -> PartitionData:
+    def put_status_row(self, wanted: SessionPartition, error: ErrorCode = ErrorCode.NONE) -> PartitionData:
         """Returns a row that replaces the partition's records. Every scan repeats it while its cause persists."""
         self.sent_until.pop(wanted, None)
         if self._slow is not None:
             self._slow.gathered.pop(wanted, None)
         self.session.due[wanted] = False
+
         if wanted.partition is None:
             row = self.rows[wanted] = PartitionData(partition_index=wanted.place.partition)
         else:
             row = self._put_row(wanted, wanted.partition, b"")
         if error is not ErrorCode.NONE:
             row.error_code = int(error)
-            row.high_watermark = wanted.told_high_watermark = UNTOLD
+            row.high_watermark = wanted.sent_high_watermark = NOT_SENT
         return row
 
-    def reject(self, wanted: Wanted, error: ErrorCode) -> None:
+    def reject(self, wanted: SessionPartition, error: ErrorCode) -> None:
         """Responds immediately with an error. Old clients get a retriable one instead of KAFKA_STORAGE_ERROR."""
         if error is ErrorCode.KAFKA_STORAGE_ERROR and self.context.api_version < _STORAGE_ERROR_SINCE:
             error = ErrorCode.NOT_LEADER_OR_FOLLOWER
-        self.put_verdict(wanted, error)
+        self.put_status_row(wanted, error)
         wanted.topic.traffic.failed_fetches += 1
         self.is_urgent = True
 
@@ -346,6 +364,7 @@ class PendingFetch(Later):
             self._slow.finish(self.rows)
         if self.is_urgent:
             self.session.move_served_to_end()
+
         is_full = self.request.session_epoch <= INITIAL_EPOCH
         self.session.answered_at = self.node.clock.monotonic()
         response = self.session.respond(self.rows, self.context.api_version, is_full=is_full)

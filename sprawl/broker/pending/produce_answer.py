@@ -26,8 +26,8 @@ The error code does not show that, because appended batches also fail with NOT_L
 _TIMED_OUT: Final = ApiError(
     ErrorCode.REQUEST_TIMED_OUT, "the records were appended, but not replicated within the request's timeout"
 )
-_SHORTEST_TIMEOUT: Final = 0.05
-"""Seconds. Replicas get them also if a request names no timeout, because each retry of it would append again."""
+_MIN_TIMEOUT: Final = 0.05
+"""Minimum replication timeout in seconds, even if a request specifies none, because each retry would append again."""
 
 
 class ProduceAnswer(Later):
@@ -63,16 +63,18 @@ class ProduceAnswer(Later):
         self._timeout: RequestTimeout | None = None
 
     def reject_batch(self, error: ApiError) -> None:
-        error.__traceback__ = error.__context__ = None  # their frames would keep this answer in a cycle
-        refused = Appended(NOT_APPENDED, -1, -1, -1)
-        refused.settle(error)
-        self.batches.append(refused)
+        error.__traceback__ = None
+        error.__context__ = None  # their frames would keep this answer in a cycle
+        rejected = Appended(NOT_APPENDED, -1, -1, -1)
+        rejected.settle(error)
+        self.batches.append(rejected)
 
     def outcome(self) -> ProduceResponse | Later | None:
         """Returns the response, once all batches have been appended or rejected. Raises `Hangup`."""
         if self._request.acks == 0:
-            self._hang_up_on_refusal()
+            self._disconnect_on_error()
             return None
+
         self._read_scheduler.producer_waits()
         waiter = Waiter(self._finish)
         by_replicas = False
@@ -82,9 +84,10 @@ class ProduceAnswer(Later):
                 by_replicas = by_replicas or batch.by_replicas
         if not waiter.open_commits:
             return self._response()
+
         if by_replicas:
-            seconds = max(self._request.timeout_ms / 1000, _SHORTEST_TIMEOUT)
-            self._timeout = self._request_timeouts.start(seconds, self._give_up)
+            seconds = max(self._request.timeout_ms / 1000, _MIN_TIMEOUT)
+            self._timeout = self._request_timeouts.start(seconds, self._time_out)
         return self
 
     def waits_for(self) -> WaitCause:
@@ -93,10 +96,10 @@ class ProduceAnswer(Later):
         is_replicating = any(batch.by_replicas and not batch.settled for batch in self.batches)
         return WaitCause.REPLICATION if is_replicating else WaitCause.DISK
 
-    def _give_up(self) -> None:
+    def _time_out(self) -> None:
         """Responds at the request's timeout, which applies only to replication."""
         if any(not batch.settled and not batch.by_replicas for batch in self.batches):
-            self._timeout = self._request_timeouts.start(_SHORTEST_TIMEOUT, self._give_up)  # for this node's part
+            self._timeout = self._request_timeouts.start(_MIN_TIMEOUT, self._time_out)  # still waiting locally
         else:
             self._finish()
 
@@ -108,6 +111,7 @@ class ProduceAnswer(Later):
 
     def _response(self) -> ProduceResponse:
         self._read_scheduler.producer_answered()
+
         topics: list[TopicProduceResponse] = []
         has_errors = False
         at = 0
@@ -125,21 +129,23 @@ class ProduceAnswer(Later):
                     )
                 else:
                     has_errors = True
-                    row = _refusal(data.index, batch.error or _TIMED_OUT)
+                    row = _error_row(data.index, batch.error or _TIMED_OUT)
                     if self._is_routed and batch.base_offset == NOT_APPENDED:
                         row.base_offset = NOT_APPENDED
                 rows.append(row)
             topics.append(TopicProduceResponse(name=topic.name, topic_id=topic.topic_id, partition_responses=rows))
+
         response = ProduceResponse(responses=topics)
         if has_errors and self._hints is not None:
             self._hints.add_to_produce(self._context, response)
+
         connection = self._context.connection
-        if has_errors and connection is not None and connection.passed_on:  # the node at the relay's other end mutes
+        if has_errors and connection is not None and connection.passed_on:  # the relaying broker mutes the client
             response.throttle_time_ms = int(connection.mute_seconds * 1000)
             connection.mute_seconds = 0.0
         return response
 
-    def _hang_up_on_refusal(self) -> None:
+    def _disconnect_on_error(self) -> None:
         """Closes the connection after an acks=0 error, because such a client expects no response."""
         batches = iter(self.batches)
         for topic in self._request.topic_data:
@@ -151,7 +157,7 @@ class ProduceAnswer(Later):
                     )
 
 
-def _refusal(index: int, error: ApiError) -> PartitionProduceResponse:
+def _error_row(index: int, error: ApiError) -> PartitionProduceResponse:
     row = PartitionProduceResponse(
         index=index, error_code=int(error.code), error_message=error.message or None, base_offset=-1
     )

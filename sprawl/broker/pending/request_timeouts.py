@@ -11,36 +11,36 @@ from collections.abc import Callable
 from itertools import takewhile
 from typing import Final
 
-_LONGEST_WAIT: Final = 1.0
-"""Seconds after which an empty line is dropped. Clients choose their timeouts, so lines must not gather."""
+_MAX_SCAN_SECONDS: Final = 1.0
+"""Maximum time until an empty queue is dropped. Clients choose their timeouts, so queues must not accumulate."""
 _ROUNDING: Final = 1e-6
 
 
 class RequestTimeout:
-    __slots__ = ("_give_up", "_line", "deadline")
+    __slots__ = ("_on_expiry", "_queue", "deadline")
 
-    def __init__(self, give_up: Callable[[], None], deadline: float, line: dict[RequestTimeout, None]) -> None:
+    def __init__(self, on_expiry: Callable[[], None], deadline: float, queue: dict[RequestTimeout, None]) -> None:
         self.deadline = deadline
-        """Time by the event loop's clock."""
-        self._give_up: Callable[[], None] | None = give_up
-        self._line = line
+        """The expiry time on the event loop's clock."""
+        self._on_expiry: Callable[[], None] | None = on_expiry
+        self._queue = queue
 
     def cancel(self) -> None:
-        self._give_up = None
-        if self in self._line:
-            del self._line[self]
+        self._on_expiry = None
+        if self in self._queue:
+            del self._queue[self]
 
     def expire(self) -> None:
-        give_up = self._give_up
-        if give_up is not None:
-            self._give_up = None
-            give_up()
+        on_expiry = self._on_expiry
+        if on_expiry is not None:
+            self._on_expiry = None
+            on_expiry()
 
 
 class RequestTimeouts:
     def __init__(self) -> None:
-        self._lines: dict[float, dict[RequestTimeout, None]] = {}
-        """By the length of their timeouts."""
+        self._queues: dict[float, dict[RequestTimeout, None]] = {}
+        """The queue of pending timeouts for each duration."""
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def now(self) -> float:
@@ -49,30 +49,31 @@ class RequestTimeouts:
             self._loop = asyncio.get_running_loop()
         return self._loop.time()
 
-    def start(self, seconds: float, give_up: Callable[[], None]) -> RequestTimeout:
-        """Calls `give_up` after `seconds`, unless the timeout is cancelled."""
-        line = self._lines.get(seconds)
-        if line is None:
-            line = self._lines[seconds] = {}
-            asyncio.get_running_loop().call_later(min(seconds, _LONGEST_WAIT), self._scan, seconds)
-        timeout = RequestTimeout(give_up, self.now() + seconds, line)
-        line[timeout] = None
+    def start(self, seconds: float, on_expiry: Callable[[], None]) -> RequestTimeout:
+        """Calls `on_expiry` after `seconds`, unless the timeout is cancelled."""
+        queue = self._queues.get(seconds)
+        if queue is None:
+            queue = self._queues[seconds] = {}
+            asyncio.get_running_loop().call_later(min(seconds, _MAX_SCAN_SECONDS), self._scan, seconds)
+        timeout = RequestTimeout(on_expiry, self.now() + seconds, queue)
+        queue[timeout] = None
         return timeout
 
     def expire_all(self) -> None:
         """Ends all current timeouts in the next event loop iteration."""
-        for line in self._lines.values():
-            for timeout in line:
+        for queue in self._queues.values():
+            for timeout in queue:
                 asyncio.get_running_loop().call_soon(timeout.expire)
-            line.clear()
+            queue.clear()
 
     def _scan(self, seconds: float) -> None:
-        loop, line = asyncio.get_running_loop(), self._lines[seconds]
+        loop = asyncio.get_running_loop()
+        queue = self._queues[seconds]
         now = loop.time()
-        for timeout in list(takewhile(lambda waiting: waiting.deadline <= now + _ROUNDING, line)):
-            del line[timeout]
+        for timeout in list(takewhile(lambda waiting: waiting.deadline <= now + _ROUNDING, queue)):
+            del queue[timeout]
             loop.call_soon(timeout.expire)
-        if line:
-            loop.call_later(min(next(iter(line)).deadline - now, _LONGEST_WAIT), self._scan, seconds)
+        if queue:
+            loop.call_later(min(next(iter(queue)).deadline - now, _MAX_SCAN_SECONDS), self._scan, seconds)
         else:
-            del self._lines[seconds]
+            del self._queues[seconds]

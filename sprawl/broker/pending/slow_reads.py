@@ -12,7 +12,7 @@ from typing import Final
 from sprawl.base.runtime import FilePart
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.base.wire.memory import MEMORY_SECONDS, AnswerMemory, AnswerRecords
-from sprawl.broker.partitions.fetch_sessions import Wanted
+from sprawl.broker.partitions.fetch_sessions import SessionPartition
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.pending.read_scheduler import PASS_BYTES, ReadScheduler
 from sprawl.storage.files.transactions import TransactionIndexEntry
@@ -20,8 +20,8 @@ from sprawl.storage.log.reading import LogPart, LogRead
 from sprawl_protocol.messages import AbortedTransaction, PartitionData
 from sprawl_protocol.primitives import Buffer
 
-MUCH: Final = 64 * 1024
-"""Bytes that are worth sending as a part of a file, or waiting for memory."""
+LARGE_READ_BYTES: Final = 64 * 1024
+"""The size from which a read is worth sending as a file region, or has to wait for memory."""
 
 
 class GatheredRecords:
@@ -43,7 +43,7 @@ class GatheredRecords:
     def put_into(self, row: PartitionData) -> None:
         row.aborted_transactions = list(self._aborted.values())
         if len(self._buffers) == 1:
-            # The connection sends a part of a file unread. The protocol package has no type for it.
+            # The connection sends a file region without reading it. The protocol package has no type for that.
             setattr(row, "records", self._buffers[0])  # noqa: B010
         else:
             row.records = b"".join([part if isinstance(part, Buffer) else part.read() for part in self._buffers])
@@ -67,17 +67,19 @@ class SlowReads:
         with_aborted: bool = False,
         is_piece: bool = False,
     ) -> None:
-        """`expect_cold` is called before the first wait for the cloud tier.
+        """Creates the slow path of one fetch.
+
+        `expect_cold` is called before the first wait for the cloud tier.
 
         `is_piece` is True if another broker holds memory for this fetch, which therefore must not wait for memory here.
         """
         self.held = AnswerRecords(memory)
-        """Parts of files take no memory."""
-        self.gathered: dict[Wanted, GatheredRecords] = {}
-        self.waited_in_vain = False
-        """True if the cloud tier did not answer in time, or no memory was free. Neither is waited for again."""
+        """The memory charged for the records, excluding file regions."""
+        self.gathered: dict[SessionPartition, GatheredRecords] = {}
+        self.has_timed_out = False
+        """True if a wait for the cloud tier or for memory has timed out. The fetch then waits for neither again."""
         self.is_behind = False
-        """True if a consumer got many records, and there are more."""
+        """True if the consumer is lagging: it got a large read, and more records remain."""
         self._memory = memory
         self._scheduler = scheduler
         self._connection = connection
@@ -86,14 +88,14 @@ class SlowReads:
         self._with_aborted = with_aborted
         self._is_piece = is_piece
         self._size_in_files = 0
-        self._gives_way_from = 0
-        """Size of the response from which on producers go first again. Many small partitions give way together."""
+        self._yield_at_size = 0
+        """The response size at which the fetch next yields to producers, so that small reads share one wait."""
 
     def hold(self, size: int) -> None:
         """Charges the memory of a response that has grown to `size` bytes."""
         self.held.add(max(size - self._size_in_files - self.held.size, 0))
 
-    def gathered_of(self, wanted: Wanted, row: PartitionData | None) -> GatheredRecords:
+    def gathered_of(self, wanted: SessionPartition, row: PartitionData | None) -> GatheredRecords:
         """Returns a partition's records, starting with those in its `row`, which can then be replaced."""
         gathered = self.gathered.get(wanted)
         if gathered is None:
@@ -102,7 +104,7 @@ class SlowReads:
                 gathered.add([row.records], len(row.records), row.aborted_transactions or ())
         return gathered
 
-    def finish(self, rows: dict[Wanted, PartitionData]) -> None:
+    def finish(self, rows: dict[SessionPartition, PartitionData]) -> None:
         for wanted, gathered in self.gathered.items():
             if gathered.size:
                 gathered.put_into(rows[wanted])
@@ -115,9 +117,10 @@ class SlowReads:
             if self._by_follower:
                 read = await partition.read(offset, room, until, not size)
             else:
-                read = self._part_of_file(partition, offset, until, room, not size)
+                read = self._file_region(partition, offset, until, room, not size)
                 read = read or await self._read_for_consumer(partition, offset, until, room, size)
-                self.is_behind = self.is_behind or (read.next_offset < until and read.size >= MUCH)
+                self.is_behind = self.is_behind or (read.next_offset < until and read.size >= LARGE_READ_BYTES)
+
             if isinstance(read, LogRead):
                 self.held.add(read.size)
             else:
@@ -126,18 +129,20 @@ class SlowReads:
         finally:
             self.held.end_reservation()
 
-    def _part_of_file(
+    def _file_region(
         self, partition: Partition, offset: int, until: int, room: int, minimum_one: bool
     ) -> LogPart | LogRead | None:
         """Returns records as a file region, if the connection can send files and the region is large enough.
 
         Under memory pressure, more fetches use file regions, because those take no memory.
         """
-        connection, short = self._connection, self._memory.short
+        connection = self._connection
+        short = self._memory.short
         if connection is None or connection.takes_files is None:
             return None
-        if not short and (room < MUCH or connection.certificate_hash):
-            return None  # to encrypt records from memory takes less time
+        if not short and (room < LARGE_READ_BYTES or connection.certificate_hash):
+            return None  # encrypting records from memory is faster
+
         part = partition.part_now(offset, room, until, minimum_one, self._with_aborted, verify=short and minimum_one)
         if part is None or not part.size or (isinstance(part, LogPart) and not self._takes_files()):
             return None
@@ -146,38 +151,45 @@ class SlowReads:
     async def _read_for_consumer(
         self, partition: Partition, offset: int, until: int, limit: int, size: int
     ) -> LogRead | LogPart:
-        memory, minimum_one, with_aborted = self._memory, not size, self._with_aborted
+        memory = self._memory
+        minimum_one = not size
+        with_aborted = self._with_aborted
         nothing = LogRead([], 0, offset)
         room = limit if self._is_piece else min(limit, memory.room)
         if room <= 0 and not minimum_one:
             return nothing
-        gives_way = room >= MUCH and size >= self._gives_way_from and not partition.log.reader.in_memory(offset)
-        if gives_way:
-            self._gives_way_from = size + PASS_BYTES
-            await self._scheduler.reader_may()
+
+        yields = room >= LARGE_READ_BYTES and size >= self._yield_at_size and not partition.log.reader.in_memory(offset)
+        if yields:
+            self._yield_at_size = size + PASS_BYTES
+            await self._scheduler.acquire()
+
         if memory.exhausted and not self._is_piece:  # small batches are always sent
-            now = partition.read_now(offset, min(limit, MUCH), until, False, with_aborted)
-            if now is not None and now.next_offset > offset:
-                return now
-        elif (now := partition.read_now(offset, room, until, minimum_one, with_aborted)) is not None:
-            return now
+            immediate = partition.read_now(offset, min(limit, LARGE_READ_BYTES), until, False, with_aborted)
+            if immediate is not None and immediate.next_offset > offset:
+                return immediate
+        elif (immediate := partition.read_now(offset, room, until, minimum_one, with_aborted)) is not None:
+            return immediate
+
         is_cold = partition.whole_log.is_cold(offset)
-        if is_cold and self.waited_in_vain:
+        if is_cold and self.has_timed_out:
             return nothing  # wait for the tier only once; the client requests the rest again
         if is_cold and self._expect_cold is not None:
             self._expect_cold()
             self._expect_cold = None
+
         largest = partition.log.config.max_message_bytes if minimum_one else 0
         if not (self._is_piece or await self.held.reserve(max(room, largest), MEMORY_SECONDS)):
-            self.waited_in_vain = True
+            self.has_timed_out = True
             return nothing
+
         loaded = await partition.read(offset, room, until, minimum_one, with_aborted)
-        self.waited_in_vain = self.waited_in_vain or (is_cold and loaded.next_offset <= offset)
+        self.has_timed_out = self.has_timed_out or (is_cold and loaded.next_offset <= offset)
         read: LogRead | LogPart = loaded
-        if loaded.size >= MUCH and memory.short and self._takes_files():
+        if loaded.size >= LARGE_READ_BYTES and memory.short and self._takes_files():
             read = await partition.whole_log.as_part(loaded)
-        if gives_way:
-            await self._scheduler.reader_may()
+        if yields:
+            await self._scheduler.acquire()
         return read
 
     def _takes_files(self) -> bool:

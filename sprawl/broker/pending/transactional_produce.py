@@ -30,34 +30,39 @@ _ADDED_SINCE: Final = 12
 
 class TransactionalProduce:
     def __init__(self, router: Router, authorizer: Authorizer, guard: TransactionGuard | None) -> None:
-        """Without a `guard`, partitions reject new transactions, because there is no coordinator to verify them."""
+        """Creates the verification step of the Produce handler.
+
+        Without a `guard`, partitions reject new transactions, because there is no coordinator to verify them.
+        """
         self._router = router
         self._authorizer = authorizer
         self._guard = guard
         self._newest: dict[int, asyncio.Task[Outcome]] = {}
-        """Last waiting request of each producer id, until its batches are appended."""
+        """The latest waiting request of each producer ID, until its batches are appended."""
 
     def produce(self, context: RequestContext, request: ProduceRequest, append: Callable[[], Outcome]) -> Outcome:
         """Calls `append` after the verification, or immediately if none is needed. Raises `ApiError`."""
         try:
             batches = self._transactional_batches(context, request)
-        except ApiError as refusal:
+        except ApiError as error:
             if request.acks == 0:
                 raise Hangup(
-                    f"a Produce request with acks=0 was rejected: {refusal.code.name}: {refusal.message}"
+                    f"a Produce request with acks=0 was rejected: {error.code.name}: {error.message}"
                 ) from None
             raise
+
         if not batches or self._guard is None:
             return append()
         producer_id = batches[0][1].producer_id
-        before = self._newest.get(producer_id)
-        if before is None and not any(partition.must_verify(header) for partition, header in batches):
+        previous = self._newest.get(producer_id)
+        if previous is None and not any(partition.must_verify(header) for partition, header in batches):
             return append()
+
         support = TransactionSupport.of_request(
             context.api_version, abortable_since=_ABORTABLE_SINCE, added_since=_ADDED_SINCE
         )
         waiting = asyncio.create_task(
-            self._admit(self._guard, before, request.transactional_id or "", batches, support, append),
+            self._admit(self._guard, previous, request.transactional_id or "", batches, support, append),
             name="verify transaction",
         )
         self._newest[producer_id] = waiting
@@ -75,19 +80,21 @@ class TransactionalProduce:
         ]
         if not sent:
             return []
+
         check_transactional_id(self._authorizer, context, name)
-        found = [
+        batches = [
             (partition, header)
             for topic_data, data, header in sent
             if (partition := self._partition(context, topic_data, data)) is not None
         ]
-        producers = {(header.producer_id, header.producer_epoch) for _, header in found}
+
+        producers = {(header.producer_id, header.producer_epoch) for _, header in batches}
         if len(producers) > 1:
             raise ApiError(
                 ErrorCode.INVALID_PRODUCER_ID_MAPPING,
                 f"the request has batches of {len(producers)} producers, but one transactional ID",
             )
-        return found
+        return batches
 
     def _partition(
         self, context: RequestContext, topic_data: TopicProduceData, data: PartitionProduceData
@@ -104,14 +111,14 @@ class TransactionalProduce:
     async def _admit(
         self,
         guard: TransactionGuard,
-        before: asyncio.Task[Outcome] | None,
+        previous: asyncio.Task[Outcome] | None,
         transactional_id: str,
         batches: Batches,
         support: TransactionSupport,
         append: Callable[[], Outcome],
     ) -> Outcome:
-        if before is not None:
-            await asyncio.wait({before})
+        if previous is not None:
+            await asyncio.wait({previous})
         await guard.admit(transactional_id, batches, support)
         return append()
 

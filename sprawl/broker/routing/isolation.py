@@ -76,10 +76,10 @@ class Isolation:
             return answer
         now = asyncio.get_running_loop().time()
         if not self.is_isolated:
-            connection.sent_on_at = None
-        elif connection.sent_on_at is None:
-            connection.sent_on_at = now + _ASKING_SECONDS
-        elif now >= connection.sent_on_at:
+            connection.redirect_at = None
+        elif connection.redirect_at is None:
+            connection.redirect_at = now + _ASKING_SECONDS
+        elif now >= connection.redirect_at:
             self._keep_away(context.client_host, context.client_id, now)
             raise Hangup(_ASK_ANOTHER_NODE, answer)
         return answer

@@ -87,7 +87,7 @@ class Router:
         except NotYetServed:
             clock = asyncio.get_running_loop().time
             left = began + min(seconds, _METADATA_SECONDS) - clock()
-            known = await self._partitions.until_told(lambda: self._topic_with(topic, topic_id, index), left)
+            known = await self._partitions.until_in_image(lambda: self._topic_with(topic, topic_id, index), left)
             if known is not None:
                 await self._partitions.until_open(known.id, index, began + seconds - clock())
             return self.find(topic, topic_id, index)
@@ -106,7 +106,7 @@ class Router:
 
         now = asyncio.get_running_loop().time()
         if not self._partitions.moves.may_have_stale_clients(partition_key(topic, topic_id, index), now):
-            await self._partitions.until_told(topic_if_leader, began + min(seconds, _METADATA_SECONDS) - now)
+            await self._partitions.until_in_image(topic_if_leader, began + min(seconds, _METADATA_SECONDS) - now)
         return await self.find_once_open(topic, topic_id, index, began, seconds)
 
     def record_early_batch(self, topic: str, topic_id: UUID, data: PartitionProduceData, error: NotYetServed) -> None:
@@ -156,7 +156,7 @@ class Router:
                 ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
                 f"topic {topic.name!r} has partitions 0 to {len(topic.partitions) - 1}, not {index}",
             )
-        reason = self._partitions.why_not_here(topic.id, index)
+        reason = self._partitions.open_error(topic.id, index)
         if reason is not None:
             return reason
         leader = topic.partitions[index].leader

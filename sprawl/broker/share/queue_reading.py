@@ -161,12 +161,12 @@ class QueueReader:
     def __init__(
         self,
         share: LedSharePartition,
-        reader_may: Callable[[], Awaitable[None]],
+        acquire_read: Callable[[], Awaitable[None]],
         in_thread: InThread,
     ) -> None:
-        """`reader_may` lets producers go first: it is awaited before each read of old records."""
+        """`acquire_read` lets producers go first: it is awaited before each read of old records."""
         self._share = share
-        self._reader_may = reader_may
+        self._acquire_read = acquire_read
         self._in_thread = in_thread
         self._learning: Final = asyncio.Lock()
         """Held while the queue learns the keys of records."""
@@ -347,7 +347,7 @@ class QueueReader:
         with_aborted = records.queue.settings.read_committed
         read = partition.read_now(offset, room, until, True, with_aborted)
         if read is None:
-            await self._reader_may()
+            await self._acquire_read()
             read = await partition.read(offset, room, until, True, with_aborted)
             await self._share.loaded()
         return read

@@ -72,7 +72,7 @@ async def deliver(
     share: LedSharePartition,
     member_id: str,
     limits: DeliveryLimits,
-    reader_may: Callable[[], Awaitable[None]],
+    acquire_read: Callable[[], Awaitable[None]],
     in_thread: InThread,
     *,
     read_committed: bool,
@@ -80,7 +80,7 @@ async def deliver(
     """Returns nothing if no records are available. Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if
     another node may lead the partition, because its members may have finished any record.
 
-    `reader_may` lets producers go first: it is awaited before each read of old records.
+    `acquire_read` lets producers go first: it is awaited before each read of old records.
     """
     found, partition = Delivered(), share.partition
     proof = LeaderProof(partition.replica)
@@ -91,7 +91,7 @@ async def deliver(
         room = min(limits.max_bytes - found.size, _PIECE_BYTES)
         read = partition.read_now(offset, room, until, not found.size, read_committed)
         if read is None:
-            await reader_may()
+            await acquire_read()
             read = await partition.read(offset, room, until, not found.size, read_committed)
             await share.loaded()  # the leadership may have changed meanwhile
         batches = [(buffer, *each) for buffer in read.buffers for each in headers(buffer)]

@@ -15,7 +15,7 @@ from itertools import zip_longest
 from typing import Final
 from uuid import UUID
 
-from sprawl.base.runtime.pauses import pause_after
+from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.transactions.metadata import (
     ProducerIdentity,
@@ -242,7 +242,7 @@ class MarkerSender:
         markers.written(deleted)
 
     def _route_later(self, markers: PendingMarkers, partitions: Iterable[TransactionPartition], reason: str) -> None:
-        pause = pause_after(markers.attempts, self._retry_ms, _LONGEST_PAUSE_MS)
+        pause = backoff_delay(markers.attempts, self._retry_ms, _LONGEST_PAUSE_MS)
         markers.attempts += 1
         if markers.attempts % _WARN_EVERY == 0:
             log.warning(

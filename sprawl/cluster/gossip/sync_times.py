@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from statistics import median_low
 from typing import Final
 
-from sprawl.base.runtime.pauses import pause_after
+from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.cluster.gossip.digest import Digest
 
 FACTOR: Final = 8
@@ -168,7 +168,7 @@ class DiskComparison:
 
     def _probation(self, node: int) -> float:
         relapses, _ = self._recoveries.get(node, (0, 0.0))
-        return pause_after(relapses, FIRST_PROBATION, LONGEST_PROBATION)
+        return backoff_delay(relapses, FIRST_PROBATION, LONGEST_PROBATION)
 
     def _reports_since(self, since: float) -> dict[int, _SyncReport]:
         return {node: report for node, report in self._reports.items() if report.received_at >= since}

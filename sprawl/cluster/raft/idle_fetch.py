@@ -41,7 +41,7 @@ class IdleFetch(Later):
             self._unregister()
             self.settled = True
             self._callback = None
-            self._change = None
+            self._transform = None
 
     def _wake(self) -> None:
         self._unregister()

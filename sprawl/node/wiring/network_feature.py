@@ -85,7 +85,7 @@ class NetworkFeature(NodeFeature):
         serves_some = not has_lost_lease
         async for partition in cooperatively(self._records.partitions):
             replica = partition.replica
-            in_doubt = has_lost_lease and replica.is_deserted(since)
+            in_doubt = has_lost_lease and replica.has_silent_candidate(since)
             if in_doubt != replica.in_doubt:
                 replica.set_doubt(in_doubt)
                 if in_doubt:

@@ -172,7 +172,7 @@ class RecordsFeature(NodeFeature):
             node.identity.node_id,
             uuid_of(node.identity.directory_id),
             lambda: partitions,
-            partitions.counted_on_in_vain,
+            partitions.unreported_offline,
             self._metadata.controller_client.assign_directories,
             lambda: self.lifecycle.epoch,
         )

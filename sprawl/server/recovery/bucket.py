@@ -113,16 +113,18 @@ class SurvivingBucket:
         skipped = LEADER_EPOCHS_SKIPPED if self.other_recovery(image) else 0
         return {key: epoch + skipped for key, epoch in epochs.items()}
 
-    def is_newer_than(self, image: MetadataImage, heard_ms: int) -> bool:
+    def is_newer_than(self, image: MetadataImage, caught_up_ms: int) -> bool:
         section, offset = self.backup.sections[CLUSTER], self.backup.cluster.metadata_offset
-        return section.time_ms > heard_ms if offset is None else (section.epoch, offset) > (image.epoch, image.offset)
+        return (
+            section.time_ms > caught_up_ms if offset is None else (section.epoch, offset) > (image.epoch, image.offset)
+        )
 
-    def with_newer_state_topics(self, image: MetadataImage, heard_ms: int, node_id: int) -> MetadataImage:
+    def with_newer_state_topics(self, image: MetadataImage, caught_up_ms: int, node_id: int) -> MetadataImage:
         """Adds the topics of offsets and schemas, if the cluster created them after the survivors' metadata. The backup
         has all their records, so the recovery fills them like any partition without a surviving replica."""
         missing = {OFFSETS_TOPIC, SCHEMAS_TOPIC} - image.topics.keys()
         newer = [topic for topic in self.backup.cluster.topics if topic.name in missing and not topic.diskless]
-        if not newer or not self.is_newer_than(image, heard_ms):
+        if not newer or not self.is_newer_than(image, caught_up_ms):
             return image
         records: list[MetadataRecord] = []
         for backed in newer:
@@ -134,14 +136,14 @@ class SurvivingBucket:
         admission = admit_restored(image, {topic.name: topic.configs for topic in newer})
         return apply(image, admission.records, offset=image.offset, epoch=image.epoch)
 
-    def obstacles(self, image: MetadataImage, heard_ms: int) -> Iterator[str]:
+    def obstacles(self, image: MetadataImage, caught_up_ms: int) -> Iterator[str]:
         contents = self.contents
         if self.other_recovery(image):
             yield (
                 f"the cluster of another recovery ({self.marker.recovery}) has used the bucket. If that cluster "
                 "still exists, join this host to it"
             )
-        if self.is_newer_than(image, heard_ms):
+        if self.is_newer_than(image, caught_up_ms):
             yield from _differences(self.backup.cluster, cluster_body(image))
         if unknown := sorted(set(contents.new_topics) - image.topics.keys()):
             yield f"the bucket has records of topics that are missing from this host's metadata: {some_names(unknown)}"

@@ -65,7 +65,7 @@ class RecoveryPlan:
     nodes: Mapping[int, StoppedNode]
     kept: Collection[int]
     lost: Sequence[ReplicaKey]
-    heard_ms: int
+    caught_up_ms: int
     """The last known contact of this machine with a controller; 0 if none is known. All that came later is unknown."""
     logs: RecoveredLogs
     bucket: SurvivingBucket | None
@@ -81,7 +81,7 @@ class RecoveryPlan:
     def defaults(self) -> InheritedDefaults:
         if self.bucket is None:
             return InheritedDefaults({}, [])
-        is_newer = self.bucket.is_newer_than(self.image, self.heard_ms)
+        is_newer = self.bucket.is_newer_than(self.image, self.caught_up_ms)
         former = self.bucket.backup.cluster.defaults if is_newer else cluster_defaults(self.image)
         return InheritedDefaults.of(former, defaults_by_broker(self.image).values())
 
@@ -126,24 +126,26 @@ async def plan_recovery(
     lost = sorted((registered_keys | voters.keys) - surviving)
     stops = (own.before_stop for _, own in known if own.image.epoch == image.epoch)
     survivors = _survivors(runtime, nodes, elsewhere, next(filter(None, stops), image))
-    heard_ms = max(own.heard_ms for _, own in known)
+    caught_up_ms = max(own.caught_up_ms for _, own in known)
 
     async def plan_with(image: MetadataImage, bucket: SurvivingBucket | None, obstacles: list[str]) -> RecoveryPlan:
         logs = RecoveredLogs(runtime, image, source.key.node_id, bucket)
         await logs.plan(nodes, survivors)
-        if logs.unchecked and bucket is not None and bucket.is_newer_than(image, heard_ms):
+        if logs.unchecked and bucket is not None and bucket.is_newer_than(image, caught_up_ms):
             obstacles.append(
                 f"the bucket may have newer records than the kept brokers for {some_names(logs.unchecked)}"
             )
-        return RecoveryPlan(image, voters, source, nodes, sorted(elsewhere), lost, heard_ms, logs, bucket, obstacles)
+        return RecoveryPlan(
+            image, voters, source, nodes, sorted(elsewhere), lost, caught_up_ms, logs, bucket, obstacles
+        )
 
     if open_bucket is None:
         return await plan_with(image, None, [_NO_URL] if TIER_TOPIC in image.topics else [])
     try:
         bucket = await SurvivingBucket.read(await open_bucket(), image)
         # Kept nodes of other machines may have these topics themselves.
-        completed = image if elsewhere else bucket.with_newer_state_topics(image, heard_ms, source.key.node_id)
-        return await plan_with(completed, bucket, list(bucket.obstacles(completed, heard_ms)))
+        completed = image if elsewhere else bucket.with_newer_state_topics(image, caught_up_ms, source.key.node_id)
+        return await plan_with(completed, bucket, list(bucket.obstacles(completed, caught_up_ms)))
     except (StoreError, BadUrl, BadBackup, BadSegment) as problem:
         return await plan_with(
             image, None, [f"the bucket cannot be read, and may have newer data than this host: {problem}"]

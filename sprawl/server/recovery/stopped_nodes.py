@@ -52,7 +52,7 @@ class _OwnMetadata:
     voters: Voters
     before_stop: MetadataImage | None
     """See `image_before_failed_stop`. None unless this node wrote the last records itself, as the controller."""
-    heard_ms: int
+    caught_up_ms: int
     """The last known time at which the node had all committed metadata; 0 if there is none."""
 
 

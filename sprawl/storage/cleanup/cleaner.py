@@ -155,7 +155,7 @@ async def learn_keys(
     try:
         await inspect_content(batch, header, lambda content: keys.observe(content, header), in_thread)
     except TooLargeError:
-        keys.left_some = True
+        keys.has_skipped_records = True
 
 
 async def compacted(

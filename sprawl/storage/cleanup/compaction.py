@@ -58,7 +58,7 @@ class KeyMap:
         """Creates an empty map. `maximum` is the number of keys to hold, which may be exceeded by a few thousand."""
         self._latest_offsets: dict[bytes, int] = {}
         self._max_keys = maximum
-        self.left_some = False
+        self.has_skipped_records = False
         """True if records were skipped. They may have any key, so later tombstones and markers must be kept."""
 
     def __len__(self) -> int:
@@ -74,7 +74,7 @@ class KeyMap:
         base = header.base_offset
         for chunk in keyed_records(bytes(content), header.record_count):
             if len(latest_offsets) > self._max_keys:
-                self.left_some = True
+                self.has_skipped_records = True
                 return
             for key, offset in zip(chunk.keys, chunk.offsets, strict=True):
                 if key is not None:
@@ -125,12 +125,12 @@ class Rules:
         horizon = self.horizon_of(header) or self.new_horizon
         if header.last_offset >= self.dated_until:
             waiting.first_undated = min(waiting.first_undated, header.last_offset)
-        elif horizon >= self.now_ms and not self.newest.left_some:
+        elif horizon >= self.now_ms and not self.newest.has_skipped_records:
             waiting.last_horizon_ms = max(waiting.last_horizon_ms or 0, horizon)
 
     def may_expire(self, header: BatchHeader) -> bool:
         """Returns True if the batch's tombstones or marker get a delete horizon, and are removed once it has passed."""
-        return header.last_offset < self.dated_until and not self.newest.left_some
+        return header.last_offset < self.dated_until and not self.newest.has_skipped_records
 
     @property
     def new_horizon(self) -> int:
@@ -238,7 +238,7 @@ class Compactor:
 
     def mark_skipped(self) -> None:
         """Records that a batch is kept unread. It may contain any key, so later tombstones must be kept."""
-        self._rules.newest.left_some = True
+        self._rules.newest.has_skipped_records = True
 
     def finish(self) -> Iterator[Buffer]:
         if self._empty_start < self._empty_end:

@@ -52,18 +52,18 @@ class Producer:
         "coordinator_epoch",
         "epoch",
         "first_sequence",
-        "heard_ms",
         "is_draft",
+        "last_seen_ms",
         "transaction_start",
     )
 
-    def __init__(self, epoch: int, first_sequence: int, fields: vec[i64], heard_ms: int) -> None:
+    def __init__(self, epoch: int, first_sequence: int, fields: vec[i64], last_seen_ms: int) -> None:
         self.epoch = epoch
         self.first_sequence = first_sequence
         """First known sequence of this epoch, or the first after the last abort marker. Later ones have no gaps."""
         self._batch_fields = fields
         """The fields of the latest batches, flattened, oldest first."""
-        self.heard_ms = heard_ms
+        self.last_seen_ms = last_seen_ms
         """Broker time of the last append, even if it was rolled back. Record timestamps may be old or missing."""
         self.coordinator_epoch = -1
         """Epoch of the transaction coordinator that wrote its last marker; -1 if there was none."""
@@ -94,7 +94,7 @@ class Producer:
         return self._copy_with(self.retained_fields(), is_draft=False)
 
     def _copy_with(self, fields: vec[i64], *, is_draft: bool) -> Producer:
-        producer = Producer(self.epoch, self.first_sequence, fields, self.heard_ms)
+        producer = Producer(self.epoch, self.first_sequence, fields, self.last_seen_ms)
         producer.coordinator_epoch = self.coordinator_epoch
         producer.transaction_start = self.transaction_start
         producer.is_draft = is_draft
@@ -133,7 +133,7 @@ class Producer:
 
     def is_silent_since(self, time_ms: int) -> bool:
         """Returns True if the last append is known to precede `time_ms`, and no transaction is open."""
-        return 0 < self.heard_ms < time_ms and self.transaction_start < 0
+        return 0 < self.last_seen_ms < time_ms and self.transaction_start < 0
 
     def batch_with(self, base_sequence: int, offset_delta: int) -> Batch | None:
         """Returns the retained batch with exactly this sequence range."""

@@ -184,7 +184,7 @@ class ProducerStates:
             producer.transaction_start = header.base_offset
             self.unstable.begin(producer_id, header.base_offset)
 
-        producer.heard_ms = now_ms
+        producer.last_seen_ms = now_ms
         self._producers[producer_id] = producer
 
     def _pop(self, producer_id: int) -> Producer | None:
@@ -198,9 +198,9 @@ class ProducerStates:
         """Returns a mutable state for a batch or marker. `first_sequence` applies if the epoch is new."""
         self._undo.append((header.base_offset, header.producer_id, current))
         if current is not None and current.epoch == header.producer_epoch:
-            draft = Producer(current.epoch, current.first_sequence, current.retained_fields(), current.heard_ms)
+            draft = Producer(current.epoch, current.first_sequence, current.retained_fields(), current.last_seen_ms)
         else:
-            draft = Producer(header.producer_epoch, first_sequence, vec[i64](), heard_ms=0)
+            draft = Producer(header.producer_epoch, first_sequence, vec[i64](), last_seen_ms=0)
 
         if current is not None:
             draft.coordinator_epoch = current.coordinator_epoch
@@ -219,7 +219,7 @@ class ProducerStates:
         self._producers[producer_id] = producer
         if producer.batch_count and not marker.commit:
             producer.first_sequence = producer.next_sequence
-        producer.heard_ms = now_ms
+        producer.last_seen_ms = now_ms
         producer.coordinator_epoch = marker.coordinator_epoch
         producer.transaction_start = _NONE
 
@@ -315,10 +315,10 @@ class ProducerStates:
                 short_lived += 1
                 max_idle_ms = expiration_ms if short_lived <= MAX_SHORT_LIVED else min(expiration_ms, SHORT_LIVED_MS)
 
-            if producer.heard_ms <= 0:
+            if producer.last_seen_ms <= 0:
                 updated = producer.copy()
                 self._producers[producer_id] = updated
-                updated.heard_ms = now_ms
+                updated.last_seen_ms = now_ms
             elif producer.is_silent_since(now_ms - max_idle_ms) and not producer.is_draft:
                 del self._producers[producer_id]
 
@@ -334,7 +334,7 @@ class ProducerStates:
         out = self._dump_transactions()
         for producer_id, producer in self._producers.items():
             count = producer.batch_count
-            out += _ENTRY.pack(producer_id, producer.epoch, producer.first_sequence, producer.heard_ms, count)
+            out += _ENTRY.pack(producer_id, producer.epoch, producer.first_sequence, producer.last_seen_ms, count)
             out += struct.pack(">" + _BATCH * count, *list(producer.retained_fields()))
         return bytes(out)
 
@@ -380,10 +380,12 @@ class ProducerStates:
                     pos += _ENDED.size
 
             while pos < len(data):
-                producer_id, epoch, first_sequence, heard_ms, count = _ENTRY.unpack_from(data, pos)
+                producer_id, epoch, first_sequence, last_seen_ms, count = _ENTRY.unpack_from(data, pos)
                 pos += _ENTRY.size
                 layout = ">" + _BATCH * count
-                producer = Producer(epoch, first_sequence, vec[i64](struct.unpack_from(layout, data, pos)), heard_ms)
+                producer = Producer(
+                    epoch, first_sequence, vec[i64](struct.unpack_from(layout, data, pos)), last_seen_ms
+                )
                 pos += struct.calcsize(layout)
                 producer.coordinator_epoch, producer.transaction_start = transactions.get(producer_id, (_NONE, _NONE))
                 states._producers[producer_id] = producer

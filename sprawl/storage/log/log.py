@@ -313,11 +313,11 @@ class Log:
         return AppendInfo(first, self.log_end_offset - 1, now_ms if self.config.log_append_time else _NO_TIMESTAMP)
 
     def append_batch(
-        self, batch: Buffer, header: BatchHeader, leader_epoch: int, now_ms: int, heard_ms: int | None = None
+        self, batch: Buffer, header: BatchHeader, leader_epoch: int, now_ms: int, last_seen_ms: int | None = None
     ) -> None:
         """Assigns offsets to a validated batch and its `header`. It may modify `batch`, and keep a reference to it.
 
-        `now_ms` is needed for topics with LogAppendTime. `heard_ms` is the clock's `expiry_ms`, if the caller has read
+        `now_ms` is needed for LogAppendTime topics. `last_seen_ms` is the clock's `expiry_ms`, if the caller has read
         it once for the whole request.
 
         Raises `ApiError` with KAFKA_STORAGE_ERROR, leaving the log unchanged, if it cannot accept records now. The same
@@ -338,7 +338,7 @@ class Log:
             stamp_log_append_time(batch, 0, header, now_ms)
         header.base_offset = offset
         header.partition_leader_epoch = leader_epoch
-        self._add_to_tail(stamped(batch, offset, leader_epoch), header, heard_ms)
+        self._add_to_tail(stamped(batch, offset, leader_epoch), header, last_seen_ms)
 
     def append_replicated(
         self,
@@ -346,7 +346,7 @@ class Log:
         batches: list[tuple[int, BatchHeader]],
         *,
         after_gap: bool = False,
-        heard_ms: int | None = None,
+        last_seen_ms: int | None = None,
     ) -> None:
         """Appends a leader's batches, which the caller has verified, with their offsets, epochs and timestamps.
 
@@ -380,20 +380,20 @@ class Log:
             if header.base_offset != self.log_end_offset:
                 self.flusher.writes_directly = True  # only a checkpoint confirms a gap (`syncing.py`)
             self.epochs.assign(header.partition_leader_epoch, header.base_offset)
-            self._add_to_tail(cut(buffer, pos, pos + header.size), header, heard_ms)
+            self._add_to_tail(cut(buffer, pos, pos + header.size), header, last_seen_ms)
 
-    def _add_to_tail(self, batch: Buffer, header: BatchHeader, heard_ms: int | None) -> None:
+    def _add_to_tail(self, batch: Buffer, header: BatchHeader, last_seen_ms: int | None) -> None:
         end = header.base_offset + header.last_offset_delta + 1
         self.log_end_offset = end
         self.tail.append(header.base_offset, end, header.max_timestamp, batch)
 
         if header.producer_id >= 0:
-            if heard_ms is None:
+            if last_seen_ms is None:
                 # A timestamp from a wrong clock would expire the producer as soon as the clock is corrected.
-                heard_ms = self._clock.expiry_ms()
+                last_seen_ms = self._clock.expiry_ms()
             if not header.attributes & CONTROL:
-                self.producers.update(header, heard_ms)
-            elif (aborted := self.producers.observe(header, batch, 0, heard_ms)) is not None:
+                self.producers.update(header, last_seen_ms)
+            elif (aborted := self.producers.observe(header, batch, 0, last_seen_ms)) is not None:
                 self.aborted.add(aborted)
 
         self.checkpoints.is_outdated = True

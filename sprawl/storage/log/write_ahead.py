@@ -28,7 +28,7 @@ from sprawl.base.runtime import File, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.interface import is_full
 from sprawl.base.runtime.pauses import set_within
-from sprawl.base.runtime.tasks import cancel_all, restarting, side_by_side
+from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently, restarting
 from sprawl.storage.files.directories import DELETED, PartitionDirectory
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.index import log_id
@@ -446,7 +446,7 @@ class WriteAheadLog:
                 await _sync_logged(flusher)
             self._advance_rotation(costs[flusher])
 
-        await side_by_side(costs, sync, min(len(costs), _ROTATION_CONCURRENCY))
+        await for_each_concurrently(costs, sync, min(len(costs), _ROTATION_CONCURRENCY))
 
         ended.close_receipts()
         await self._disk.run(self._recycle, ended, self._new_name())
@@ -526,7 +526,7 @@ class WriteAheadLog:
 
         try:
             for wal_segment in wal_segments:
-                await side_by_side(list(wal_segment.logs), _sync_logged, SYNCS_AT_STOP)
+                await for_each_concurrently(list(wal_segment.logs), _sync_logged, SYNCS_AT_STOP)
                 wal_segment.close_receipts()
             if self._has_replayed and self.replay.is_complete:
                 await self._disk.run(self._remove_files)

@@ -18,7 +18,7 @@ from typing import Final
 from crc32c import crc32c
 
 from sprawl.base.runtime import Buffer, File, Runtime
-from sprawl.base.runtime.tasks import side_by_side
+from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.storage.files.damage_markers import mark_lost_records
 from sprawl.storage.files.directories import DELETED, PartitionDirectory, partition_directories
 from sprawl.storage.files.index import log_id
@@ -77,7 +77,7 @@ class Replay:
         }
 
         log_.info("replaying the write-ahead log into %d partitions", len(self._pending))
-        await side_by_side(list(self._pending), self._try_to_finish, _MAX_CONCURRENCY)
+        await for_each_concurrently(list(self._pending), self._try_to_finish, _MAX_CONCURRENCY)
 
     def _read(self) -> WalSegmentContents:
         return read_wal_segments(

@@ -148,7 +148,7 @@ class Client(Harness):
 
     @property
     def in_flight(self):
-        return len(self.connection._pipeline.under_way)
+        return len(self.connection._pipeline.in_flight)
 
     @property
     def throughput(self):

@@ -89,10 +89,10 @@ async def test_a_changed_rate_ends_the_waiting_of_connections() -> None:
     assert admission.enter(client)
     assert admission.enter(gone)
     admission.leave(gone)
-    admission.let_in()
+    admission.admit_waiting()
     assert client.queued
     rules.pace = 100
-    admission.let_in()
+    admission.admit_waiting()
     assert (client.queued, gone.queued) == (False, True)
 
 

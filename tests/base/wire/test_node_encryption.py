@@ -48,7 +48,7 @@ class Cluster:
         self.runtime = runtime
         self.seen: list[RequestContext] = []
         tls = None if certificates is None else listener_tls(certificates, runtime)
-        server = None if old_server else NodeEncryption(lambda: tls, stays_here=elsewhere)
+        server = None if old_server else NodeEncryption(lambda: tls, is_local=elsewhere)
         self.routes: dict[ApiKey, Handler] = {
             **LoginHandlers(
                 [NodeLogins(TWO, ClusterSecrets(SECRET), runtime, "FIRST", server)], runtime.clock, LoginDelays(0.1)
@@ -152,12 +152,12 @@ async def test_encrypted_connection_without_cluster_secret_is_refused_as_node() 
 
 async def test_a_listener_that_has_got_tls_is_found_at_the_second_attempt(tmp_path: Path) -> None:
     async with cluster(certificates=tmp_path) as nodes:
-        outdated = NodeEncryption(expected=lambda *_: False, own=nodes.encryption._own, stays_here=elsewhere)
+        outdated = NodeEncryption(expected=lambda *_: False, own=nodes.encryption._listener_tls, is_local=elsewhere)
         with pytest.raises(ClientError):
             await nodes.ask(encryption=outdated)
         assert (await nodes.ask(encryption=outdated)).peer == ONE
     async with cluster() as nodes:
-        outdated = NodeEncryption(expected=lambda *_: True, stays_here=elsewhere)
+        outdated = NodeEncryption(expected=lambda *_: True, is_local=elsewhere)
         with pytest.raises(ClientError):
             await nodes.ask(encryption=outdated)
         assert (await nodes.ask(encryption=outdated)).peer == ONE
@@ -165,14 +165,14 @@ async def test_a_listener_that_has_got_tls_is_found_at_the_second_attempt(tmp_pa
 
 async def test_several_lanes_find_a_listener_that_has_got_tls(tmp_path: Path) -> None:
     async with cluster(certificates=tmp_path) as nodes:
-        outdated = NodeEncryption(expected=lambda *_: False, own=nodes.encryption._own, stays_here=elsewhere)
+        outdated = NodeEncryption(expected=lambda *_: False, own=nodes.encryption._listener_tls, is_local=elsewhere)
         failed = await asyncio.gather(*(nodes.ask(encryption=outdated) for _ in range(2)), return_exceptions=True)
         assert all(isinstance(each, ClientError) for each in failed)
         assert (await nodes.ask(encryption=outdated)).peer == ONE
 
 
 async def test_a_node_that_died_during_a_connection_is_asked_in_the_same_way_after_its_restart() -> None:
-    runtime, encryption = RealRuntime(), NodeEncryption(stays_here=elsewhere)
+    runtime, encryption = RealRuntime(), NodeEncryption(is_local=elsewhere)
     dying = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
     host, port = dying.sockets[0].getsockname()
     for expected in (NotConnectedError, NotListeningError):

@@ -60,7 +60,7 @@ class Consumer:
         session = self._sessions._sessions.get(self._session)
         if session is not None:
             if self._thorough:
-                session.agree_on(None)
+                session.set_parameters(None)
             self.polls += len({*(due.place.partition for due in session.due), *self._changed})
         return self._handlers.fetch(RequestContext(VERSION, "test", "", ANONYMOUS, "PLAINTEXT", 0), request)
 

@@ -63,7 +63,7 @@ async def test_a_producer_that_sends_old_records_is_remembered_as_long_as_any(tm
     async with partition(tmp_path) as led:
         data = sent((1_000,), producer_id=7, producer_epoch=0, base_sequence=0)
         first = produce(led, bytes(data))
-        heard = led.log.producers[7].heard_ms
+        heard = led.log.producers[7].last_seen_ms
         led.log.producers.commit()
         led.log.producers.expire(heard + 86_400_000, 86_400_000)
         assert produce(led, data).base_offset == first.base_offset

@@ -28,7 +28,7 @@ async def test_a_follower_sets_committed_records_aside_before_it_cuts_them(tmp_p
             send(replica)
         await replica.log.make_stable()
         await eventually(lambda: replica.high_watermark == 3)
-        await ReplicaFetcher._cut(None, replica, replica.leader_epoch, 1)
+        await ReplicaFetcher._truncate(None, replica, replica.leader_epoch, 1)
         assert replica.log.log_end_offset == 1
     (aside,) = scan_directories(list(tmp_path.rglob("cut.*-stray"))).partitions
     content = examine(aside)

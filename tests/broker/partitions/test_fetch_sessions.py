@@ -136,6 +136,6 @@ def test_the_epoch_wraps_to_one(client: Client) -> None:
 def test_fetch_session_resends_partition_whose_fetch_offset_did_not_advance(client: Client) -> None:
     first = client.ask(0, 0, [wanted(0), wanted(1)])
     for each in first.due:
-        each.told_high_watermark = 9
+        each.sent_high_watermark = 9
     second = client.ask(first.id, 1, [wanted(0, offset=7), wanted(1)])
-    assert [each.told_high_watermark for each in second.due] == [9, -1]
+    assert [each.sent_high_watermark for each in second.due] == [9, -1]

@@ -43,7 +43,7 @@ async def test_other_tasks_have_their_turns_while_many_partitions_change_their_r
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A node may have to lead thousands of partitions because another one has failed."""
-    monkeypatch.setattr("sprawl.broker.partitions.manager._ROLES_AT_ONCE", 1)
+    monkeypatch.setattr("sprawl.broker.partitions.manager._ROLES_PER_ITERATION", 1)
     disk, replicas = Disk(tmp_path / "data"), (1, 2)
     moved = replace(ORDERS, partitions=tuple(PartitionImage(i, 2, 1, 1, replicas, replicas) for i in range(4)))
     after = replace(IMAGE, offset=8, topics={"orders": moved}, topics_by_id={TOPIC_ID: moved})
@@ -94,7 +94,7 @@ async def test_partitions_beyond_the_open_files_wait_and_are_no_damage(
             1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset()
         )
         await partitions.start(IMAGE)
-        refusal = partitions.why_not_here(TOPIC_ID, 0)
+        refusal = partitions.open_error(TOPIC_ID, 0)
         assert refusal is not None
         assert refusal.code is ErrorCode.NOT_LEADER_OR_FOLLOWER, "clients try again"
         assert "ulimit -n" in str(refusal)
@@ -102,5 +102,5 @@ async def test_partitions_beyond_the_open_files_wait_and_are_no_damage(
         async with asyncio.timeout(10):
             while len(list(partitions)) < 4:
                 await asyncio.sleep(0.01)
-        assert partitions.why_not_here(TOPIC_ID, 0) is None
+        assert partitions.open_error(TOPIC_ID, 0) is None
         await partitions.stop()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.partitions.rejected_batches import LATECOMERS, WAIT_LIMIT_SECONDS, RejectedBatches
+from sprawl.broker.partitions.rejected_batches import TAKEOVER_GRACE_SECONDS, WAIT_LIMIT_SECONDS, RejectedBatches
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests import unguarded
 from tests.broker.partitions.test_partition import TestClock, image, partition, send
@@ -52,10 +52,10 @@ def test_a_batch_that_its_producer_has_given_up_is_a_gap() -> None:
 def test_a_new_leader_knows_of_no_gap_for_a_while() -> None:
     some = RejectedBatches()
     some.took_over(100.0)
-    reason = some.reason_for_gap(batch(6), 100.0 + LATECOMERS - 0.1)
+    reason = some.reason_for_gap(batch(6), 100.0 + TAKEOVER_GRACE_SECONDS - 0.1)
     assert reason is not None
     assert reason.code is ErrorCode.NOT_ENOUGH_REPLICAS
-    assert some.reason_for_gap(batch(6), 100.0 + LATECOMERS) is None
+    assert some.reason_for_gap(batch(6), 100.0 + TAKEOVER_GRACE_SECONDS) is None
 
 
 async def test_a_new_leader_takes_the_first_batches_of_a_producer_in_their_order(tmp_path: Path) -> None:
@@ -67,12 +67,12 @@ async def test_a_new_leader_takes_the_first_batches_of_a_producer_in_their_order
         assert refusal.value.code is ErrorCode.NOT_ENOUGH_REPLICAS
         for sequence in range(5):
             assert send(led, producer_id=7, producer_epoch=0, base_sequence=sequence).last_offset == sequence
-        now = LATECOMERS
+        now = TAKEOVER_GRACE_SECONDS
         send(led, producer_id=8, producer_epoch=0, base_sequence=4)  # the log has forgotten this one
 
 
 async def test_a_partition_that_has_enough_replicas_again_takes_batches_in_their_order(tmp_path: Path) -> None:
-    long_since = chain((0.0,), repeat(LATECOMERS)).__next__
+    long_since = chain((0.0,), repeat(TAKEOVER_GRACE_SECONDS)).__next__
     async with partition(tmp_path, (1, 2), (1, 2), long_since, min_insync_replicas="2") as led:
         send(led, producer_id=7, producer_epoch=0, base_sequence=0)
         led.lead(image(3, (1, 2), (1,), epoch=1))

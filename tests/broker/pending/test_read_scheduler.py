@@ -12,7 +12,7 @@ from tools.simulated_runtime import Simulation
 
 
 async def read(read_scheduler: ReadScheduler, name: str, done: list[str]) -> None:
-    await read_scheduler.reader_may()
+    await read_scheduler.acquire()
     done.append(name)
 
 
@@ -61,7 +61,7 @@ def test_readers_do_not_wait_for_ever_for_producers_that_never_pause_nor_go_all_
         went: list[float] = []
 
         async def read() -> None:
-            await read_scheduler.reader_may()
+            await read_scheduler.acquire()
             went.append(loop.time() - began)
 
         read_scheduler.producer_waits()
@@ -81,11 +81,11 @@ def test_while_records_are_expected_the_loop_is_free_between_readers() -> None:
         read_scheduler.producer_answered()
         went: list[float] = []
         for _ in range(3):
-            await read_scheduler.reader_may()
+            await read_scheduler.acquire()
             went.append(loop.time())
         await asyncio.sleep(10)  # nobody produces any more
         for _ in range(3):
-            await read_scheduler.reader_may()
+            await read_scheduler.acquire()
             went.append(loop.time())
         return went
 

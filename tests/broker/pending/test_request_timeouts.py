@@ -82,6 +82,6 @@ def test_different_timeouts_of_answered_requests_do_not_gather():
         for seconds in range(1000, 2000):
             timeouts.start(seconds, Request().give_up).cancel()
         await asyncio.sleep(1.1)
-        assert not timeouts._lines
+        assert not timeouts._queues
 
     run(scenario)

@@ -166,16 +166,16 @@ async def test_partitions_and_pipelined_requests_wait_in_vain_together(
     """Their client has requests for other topics behind them."""
     monkeypatch.setattr("sprawl.broker.routing.router._METADATA_SECONDS", 10)
     async with new_topic(tmp_path, monkeypatch, is_known=False) as node:
-        waited, until_told = [], node.partitions.until_told
+        waited, until_in_image = [], node.partitions.until_in_image
         loop = asyncio.get_running_loop()
         real_time = loop.time
 
         async def recorded(find: Any, seconds: float) -> Any:
             waited.append(seconds > 0)
             loop.call_soon(monkeypatch.setattr, loop, "time", lambda: real_time() + 11)  # the wait ends now
-            return await until_told(find, seconds)
+            return await until_in_image(find, seconds)
 
-        monkeypatch.setattr(node.partitions, "until_told", recorded)
+        monkeypatch.setattr(node.partitions, "until_in_image", recorded)
         client = connection()
         refused = await asyncio.gather(*(node.produce(client, 0, 1, timeout_ms=10_000) for _ in range(3)))
         assert refused == [(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1)] * 3

@@ -133,7 +133,7 @@ def test_cold_reads_pass_waiting_producers_and_every_produce_outcome_balances_th
 
         async def read(_):
             arrival = traffic.now
-            await scheduler.reader_may()
+            await scheduler.acquire()
             traffic.record_wait(arrival)
 
         pass_seconds = WAIT_LIMIT_SECONDS + 0.002  # with the gap between readers, and the resolution of timers

@@ -37,7 +37,7 @@ def states(*batches: BatchHeader) -> ProducerStates:
 
 
 def known(some: ProducerStates) -> dict[int, tuple]:
-    return {key: (*facts, some[key].heard_ms) for key, facts in producer_facts(some).items()}
+    return {key: (*facts, some[key].last_seen_ms) for key, facts in producer_facts(some).items()}
 
 
 def refusal(some: ProducerStates, header: BatchHeader) -> ErrorCode:
@@ -233,7 +233,7 @@ def test_a_producer_whose_time_was_not_noted_counts_as_heard_of_now() -> None:
     some.update(batch(0), -1)
     some.commit()
     some.expire(9_000, 5_000)
-    assert some[9].heard_ms == 9_000
+    assert some[9].last_seen_ms == 9_000
 
 
 @given(st.lists(st.tuples(st.integers(0, 2**63 - 1), st.integers(0, 3), st.integers(1, 4)), max_size=30))

@@ -47,7 +47,7 @@ def open_requests(broker: Services) -> Iterator[OpenRequest]:
 
 def _open_requests_of(connection: Connection) -> Iterator[OpenRequest]:
     pipeline = connection._pipeline
-    started = [(pending.correlation_id, pending.served.api_key, pending.size) for pending in pipeline.under_way]
+    started = [(pending.correlation_id, pending.served.api_key, pending.size) for pending in pipeline.in_flight]
     queued = [(int.from_bytes(frame[4:8], "big"), api_key_of(frame), len(frame)) for frame in pipeline.received]
 
     for correlation_id, api_key, size in started + queued:

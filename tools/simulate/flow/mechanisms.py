@@ -55,7 +55,7 @@ class FlowMechanism:
 
 def _is_pacer_idle(broker: Services) -> bool:
     """The pacer has no queue and no timer, so it is idle once the last slot that it assigned has passed."""
-    return broker.listeners.turns.pacer._last_turn <= broker.runtime.clock.monotonic()
+    return broker.listeners.turns.pacer._last_slot <= broker.runtime.clock.monotonic()
 
 
 def _is_memory_active(broker: Services) -> bool:
@@ -124,7 +124,7 @@ MECHANISMS: Final = {
         FlowMechanism(
             name="read-scheduler",
             draw_traffic=traffic.backfills,
-            off_patch=lambda: patch.object(ReadScheduler, "reader_may", _read_immediately),
+            off_patch=lambda: patch.object(ReadScheduler, "acquire", _read_immediately),
             is_active=lambda broker: bool(broker.records.read_scheduler._readers),
             is_idle=lambda broker: broker.records.read_scheduler.is_idle,
             exempt={ClientRole.BACKFILL: _EXEMPT_SHARE},

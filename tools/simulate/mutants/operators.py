@@ -69,7 +69,7 @@ _OF_REPAIRS: Final = (
     Mutant(
         "survivor-thinks-it-is-current",
         "sprawl.server.recovery.plan:plan_recovery",
-        "max(own.heard_ms for _, own in known)",
+        "max(own.caught_up_ms for _, own in known)",
         "runtime.clock.wall_ms()",
         world=_STALE_WITHOUT_BUCKET,
     ),

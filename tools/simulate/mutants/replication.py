@@ -51,7 +51,7 @@ _HANDED_OVER: Final = {
 """Former coordinators leave the in-sync replicas before their leases end."""
 _BUSY_REPLICAS: Final = Mutant(
     "",
-    f"{_FETCHER}._take",
+    f"{_FETCHER}._apply_response",
     "if not _only_appends(partition, data) or",
     "if (data.records and await sleep(0.3)) or not _only_appends(partition, data) or",
 )
@@ -68,7 +68,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "ack-of-a-duplicate-before-its-replication",
-        f"{_PARTITION}._repeated",
+        f"{_PARTITION}._acknowledge_duplicate",
         "all_replicas=all_replicas)",
         "all_replicas=False)",
         kinds=(FaultKind.SPLIT,),
@@ -140,7 +140,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "wrong-offset-for-a-duplicate",
-        f"{_PARTITION}._repeated",
+        f"{_PARTITION}._acknowledge_duplicate",
         "Appended(duplicate.base_offset,",
         "Appended(self.log.log_end_offset,",
         kinds=(FaultKind.SPLIT,),
@@ -212,7 +212,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "no-epoch-check-on-what-was-fetched",
-        f"{_FETCHER}._is_as_asked",
+        f"{_FETCHER}._matches_request",
         "return False",
         "pass",
         kinds=(FaultKind.KILL, FaultKind.ELECT, FaultKind.MOVE),
@@ -221,7 +221,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "truncation-skipped",
-        f"{_FETCHER}._cut",
+        f"{_FETCHER}._truncate",
         "await partition.replica.truncate_to(target)",
         "pass",
         kinds=(FaultKind.SPLIT,),

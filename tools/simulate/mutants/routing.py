@@ -36,7 +36,7 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
             "True",
             beside=_UNCHECKED_TEXT,
         ),
-        Mutant("largest-request-ends-relay", _RECEIVING, "self._reader.max_frame = _LARGEST_RELAYED", "pass"),
+        Mutant("largest-request-ends-relay", _RECEIVING, "self._reader.max_frame = _MAX_RELAYED_FRAME", "pass"),
     ],
     scenes.backlog: [
         Mutant("slow-transfer-times-out", f"{_RELAY}._watch", "client.received_bytes == received_before", "True"),
@@ -71,7 +71,7 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
     ],
     scenes.bulk_load: [
         Mutant("bulk-delays-small-records", f"{_PRODUCE}._send", "batches[0].line.is_bulk", "False"),
-        Mutant("no-receipts", _RECEIVING, "self.send([_RECEIPT])", "pass"),
+        Mutant("no-receipts", _RECEIVING, "self.send([_RELAY_RECEIPT])", "pass"),
     ],
     scenes.lost_leader: [
         Mutant("batch-waits-for-leader", f"{_PRODUCE}._may_wait", "min(seconds, answer.seconds)", "answer.seconds"),

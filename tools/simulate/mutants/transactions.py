@@ -16,9 +16,9 @@ _SLOW_MARKERS: Final = {**_TRANSACTIONS, "latency": 0.01}
 _OFTEN_COMPACTED: Final = {**_TRANSACTIONS, "limits": LowLimits(last_epoch=5, snapshot_bytes=300)}
 _LATE_VERIFICATION: Final = Mutant(
     "",
-    "sprawl.broker.partitions.transaction_verification:TransactionGuard._ask",
-    "return refused",
-    "await asyncio.sleep(0.2); return refused",
+    "sprawl.broker.partitions.transaction_verification:TransactionGuard._verify_with_retries",
+    "return errors",
+    "await asyncio.sleep(0.2); return errors",
 )
 """A busy leader, which handles the coordinator's answers late. This is no bug, but markers overtake answers then."""
 

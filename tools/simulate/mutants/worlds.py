@@ -9,7 +9,7 @@ from tools.simulate.low_limits import LowLimits
 from tools.simulate.planting import Mutant
 
 REPLICA: Final = "sprawl.broker.partitions.replica:Replica"
-NEVER_DESERTED: Final = Mutant("", f"{REPLICA}.is_deserted", "self.insync is not None and", "False and")
+NEVER_DESERTED: Final = Mutant("", f"{REPLICA}.has_silent_candidate", "self.insync is not None and", "False and")
 """Removes the second guard against a leader that is cut off."""
 SMALL: Final = {
     "workloads": ("records", "offsets"),

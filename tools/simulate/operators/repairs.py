@@ -265,7 +265,7 @@ async def _ends_in_bucket(world: OperatorWorld) -> dict[ValuePlace, int]:
 
 
 def _promise_of_recovery(world: OperatorWorld, plan: RecoveryPlan, in_bucket: dict[ValuePlace, int]) -> PlanPromise:
-    heard = world_time(world.simulation, plan.heard_ms / 1000)
+    heard = world_time(world.simulation, plan.caught_up_ms / 1000)
     parts = {ValuePlace(part.topic.name, part.index): part for part in plan.partitions}
 
     def complete_until(topic: str) -> float:

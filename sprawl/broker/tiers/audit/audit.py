@@ -26,7 +26,7 @@ from sprawl.base.objects.marker import MARKER
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import list_all
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.tasks import side_by_side
+from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.broker.tiers.audit import checks
 from sprawl.broker.tiers.backup.backup import CLUSTER, NoBackup, section_key
 from sprawl.broker.tiers.backup.backup_pages import Progress, count_objects, list_backed
@@ -201,7 +201,7 @@ class BucketAudit:
                         await checks.check_content(self.store, key, segment, on_read, only_chunk=only_chunk)
                     )
 
-        await side_by_side(entries, read, _READS_AT_ONCE)
+        await for_each_concurrently(entries, read, _READS_AT_ONCE)
         return done
 
     async def _check_expiration(self, backup: Backup, sample: Collection[_ChainEntry]) -> list[TierFinding]:

@@ -23,7 +23,7 @@ from sprawl.base.objects.errors import StoreError
 from sprawl.base.objects.probe import check_conditions
 from sprawl.base.objects.streaming import list_old_versions
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.runtime.pauses import pause_after
+from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.broker.tiers.audit.audit import AuditDepth, BucketAudit
 from sprawl.broker.tiers.audit.checks import REPAIRABLE, check_content
 from sprawl.broker.tiers.backup.backup import BadBackup
@@ -124,7 +124,7 @@ class BucketAuditor:
                 if self._clock.monotonic() >= next_measurement:  # it lists all versions, so not after every retry
                     next_measurement = self._clock.monotonic() + _SAMPLE_SECONDS
                     await self._measure_usage()
-                retry_seconds = pause_after(failures, _MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS)
+                retry_seconds = backoff_delay(failures, _MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS)
                 failures = failures + 1 if self._risks else 0
                 await sleep(retry_seconds if self._risks else _SAMPLE_SECONDS)
             self._risks, self._usage = (), None

@@ -17,7 +17,7 @@ from sprawl.base.contract.tiers import Trouble
 from sprawl.base.objects.contract import ListedObject
 from sprawl.base.objects.errors import Archived, NotFound
 from sprawl.base.objects.store import ObjectStore
-from sprawl.base.runtime.tasks import side_by_side
+from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.broker.tiers.backup.backup import BackedPartition, BackedSegment
 from sprawl.broker.tiers.backup.backup_reading import Backup
 from sprawl.broker.tiers.catalog.pages import LostPage, holding, list_outside, list_within, read_page
@@ -68,7 +68,9 @@ async def list_backed(
         if progress is not None:
             progress(done, total)
 
-    await side_by_side(((key, page) for key, of_partition in pages.items() for page in of_partition), compare, _AT_ONCE)
+    await for_each_concurrently(
+        ((key, page) for key, of_partition in pages.items() for page in of_partition), compare, _AT_ONCE
+    )
     tier = await store.in_thread(lambda: {key: _with(opened, partition) for key, partition in backup.tier.items()})
     return replace(backup, tier=tier), objects
 
@@ -139,9 +141,9 @@ async def _confirm_archived(store: ObjectStore, objects: dict[str, ListedObject]
             objects[listed.key] = replace(listed, is_archived=False)
 
     if archived := [listed for listed in objects.values() if listed.is_archived]:
-        await side_by_side(archived, try_to_read, _TRIAL_READS_AT_ONCE)
+        await for_each_concurrently(archived, try_to_read, _TRIAL_READS_AT_ONCE)
     if uncertain := [listed for listed in objects.values() if listed.may_be_archived]:
-        await side_by_side(uncertain, look_up, _TRIAL_READS_AT_ONCE)
+        await for_each_concurrently(uncertain, look_up, _TRIAL_READS_AT_ONCE)
     return objects
 
 

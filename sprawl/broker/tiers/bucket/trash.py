@@ -30,7 +30,7 @@ from sprawl.base.objects.errors import Corrupt, NotFound, PreconditionFailed
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import list_all
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.tasks import side_by_side
+from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, ROOT, parse_object_name, partition_prefix
 from sprawl.cluster.metadata.image import TopicIdPartition
@@ -102,7 +102,7 @@ async def read_trash_markers(store: ObjectStore, names: Sequence[str]) -> list[T
                 problem,
             )
 
-    await side_by_side(names, read, _AT_ONCE)
+    await for_each_concurrently(names, read, _AT_ONCE)
     return notes
 
 

@@ -27,7 +27,7 @@ from crc32c import crc32c
 from sprawl.base.objects.contract import Content, ListedObject
 from sprawl.base.objects.errors import MALFORMED_JSON, Corrupt, NotFound
 from sprawl.base.objects.store import ObjectStore
-from sprawl.base.runtime.tasks import side_by_side
+from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.segments import (
     MANIFEST,
@@ -128,7 +128,7 @@ async def _rebuild(store: ObjectStore, key: TopicIdPartition, page: TierSegment)
             segment = (await store.in_thread(partial(Manifest.parse, raw))).segment
             by_base[segment.base_offset].append(replace(segment, manifest_crc32c=crc32c(raw)))
 
-    await side_by_side(names, read, _AT_ONCE)
+    await for_each_concurrently(names, read, _AT_ONCE)
     matching = (chain for chain in _chains(page, by_base) if crc32c(pack_page(chain)) == page.manifest_crc32c)
     return await store.in_thread(lambda: next(matching, None))
 

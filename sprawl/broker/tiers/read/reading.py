@@ -19,7 +19,7 @@ from typing import Final, TypeVar
 from sprawl.base.objects.contract import Content
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import FilePart
-from sprawl.base.runtime.tasks import side_by_side
+from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.broker.partitions.unified_log import Beginning
 from sprawl.broker.tiers.catalog.catalog import Catalog, Entry
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
@@ -189,7 +189,7 @@ class TieredRecords:
             members[page.segment.id] = await self._members(page)
 
         if pages := list(filter(None, map(catalog.page_at, offsets))):
-            await self._told(side_by_side(pages, read, _AHEAD))
+            await self._told(for_each_concurrently(pages, read, _AHEAD))
         return [member for entry in chain for member in members.get(entry.segment.id, (entry,))]
 
     async def put_aside(self, read: LogRead) -> FilePart | None:

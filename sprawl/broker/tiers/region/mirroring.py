@@ -17,7 +17,7 @@ from sprawl.base.objects.contract import Content, ListedObject
 from sprawl.base.objects.errors import Corrupt, NotFound, StoreError
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import list_all, stream
-from sprawl.base.runtime.pauses import pause_after
+from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.broker.tiers.bucket.bucket import TierBucket
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.pages import LostPage, list_outside, list_within, pack_page
@@ -93,7 +93,7 @@ class Mirroring:
                 failures += 1
                 self._bucket.counters.copy_errors += 1
                 log.warning("second region: cannot list the bucket, retrying: %s", problem)
-            await sleep(pause_after(failures, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng) if failures else _IDLE)
+            await sleep(backoff_delay(failures, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng) if failures else _IDLE)
 
     async def _listed(self, key: TopicIdPartition) -> set[str]:
         """Returns the segments and pages whose objects are in the second bucket's list.
@@ -166,7 +166,7 @@ class Mirroring:
         if isinstance(problem, NotFound) and due.entry not in self._bucket.catalogs[due.key].chain:
             return  # deleted meanwhile
         due.failures += 1
-        pause = pause_after(due.failures, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng)
+        pause = backoff_delay(due.failures, _MIN_PAUSE, _MAX_PAUSE, self._runtime.rng)
         due.not_before = self._runtime.clock.monotonic() + pause
         self._bucket.counters.copy_errors += 1
         log.warning(

@@ -33,8 +33,8 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.tiers import TrashReason
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.runtime.pauses import pause_after
-from sprawl.base.runtime.tasks import cancel_all, side_by_side
+from sprawl.base.runtime.pauses import backoff_delay
+from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.tiers.backup.backup_age import BackupAges
@@ -200,7 +200,7 @@ class Archiver:
         except ROUND_ERRORS as problem:
             self._claimed = -1  # a record without an answer may have taken effect: the next claim is read behind it
             self._failures += 1
-            pause = pause_after(self._failures, _MIN_PAUSE, _MAX_PAUSE, self._bucket.runtime.rng)
+            pause = backoff_delay(self._failures, _MIN_PAUSE, _MAX_PAUSE, self._bucket.runtime.rng)
             self._not_before = self._clock.monotonic() + pause
             self._bucket.counters.copy_errors += 1
             retriable = self._failures == 1 and isinstance(problem, ApiError) and problem.code.retriable
@@ -754,4 +754,4 @@ async def _each_within(
 
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
-            await side_by_side(list(stored), take, _AT_ONCE_AT_STOP)
+            await for_each_concurrently(list(stored), take, _AT_ONCE_AT_STOP)

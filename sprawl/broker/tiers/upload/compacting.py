@@ -170,7 +170,7 @@ class TierCompaction:
         try:
             if entry is not None and entry.segment.base_offset < run.until:
                 await (self._learn(run, entry) if run.learning else self._rewrite(run, catalog, entry, partition))
-                if run.newest.left_some and not run.learning:  # the disks must keep later tombstones, too
+                if run.newest.has_skipped_records and not run.learning:  # the disks must keep later tombstones, too
                     run.dated_until = min(run.dated_until, entry.segment.base_offset)
                 return None
         except BaseException as problem:
@@ -185,7 +185,7 @@ class TierCompaction:
             return None
         self._run = None
         self._failures.pop(run.key, None)
-        self._waiting[run.key] = WaitingTombstones() if run.newest.left_some else run.tally.waiting
+        self._waiting[run.key] = WaitingTombstones() if run.newest.has_skipped_records else run.tally.waiting
         if not partition.log.closed:
             partition.log.index.mark_tombstones(run.tally)
         log.info("%s: compacted the tier up to offset %d", partition, run.until)
@@ -210,7 +210,7 @@ class TierCompaction:
         """Writes a segment again, or several small ones as one."""
         run.at = entry.end_offset
         if entry.end_offset != entry.segment.end_offset:
-            run.newest.left_some = True
+            run.newest.has_skipped_records = True
             return  # the log was cut within the segment
         sources: list[tuple[Entry, Manifest]] = []
         for neighbour in neighbours(catalog, entry, run.until, partition.config.max_segment_bytes):

@@ -23,7 +23,7 @@ from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.loads import BackupRisk
 from sprawl.base.contract.tiers import ENABLE_GAP_REPAIR, GAP_STEP
 from sprawl.base.runtime import Buffer
-from sprawl.base.runtime.pauses import pause_after
+from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica_reader import ReplicaReader
 from sprawl.broker.tiers.bucket.bucket import TierBucket
@@ -167,7 +167,7 @@ class GapRepair:
         previous = self._failed.pop(key, None)
         if reasons:
             attempts = 0 if previous is None else previous.attempts + 1
-            retry_at = self._clock.monotonic() + pause_after(attempts, _MIN_BACKOFF, _MAX_BACKOFF)
+            retry_at = self._clock.monotonic() + backoff_delay(attempts, _MIN_BACKOFF, _MAX_BACKOFF)
             self._failed[key] = _FailedRepair(partition, reasons, attempts, retry_at)
         for gap, reason in reasons.items():
             if previous is None or gap not in previous.reasons:

@@ -19,7 +19,7 @@ from typing import Final, Protocol
 
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import Buffer
-from sprawl.base.runtime.pauses import pause_after
+from sprawl.base.runtime.pauses import backoff_delay
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica_reader import ReplicaReader
@@ -283,7 +283,7 @@ class DamagedSegments:
 
     def remains(self, damage: DamagedSegment, now: float) -> None:
         """The repair failed. The next one is due later, because another replica may be back then."""
-        damage.not_before = now + pause_after(damage.tries, _MIN_PAUSE, _MAX_PAUSE)
+        damage.not_before = now + backoff_delay(damage.tries, _MIN_PAUSE, _MAX_PAUSE)
         damage.tries += 1
 
     def over(self, key: TopicIdPartition, segment_id: str) -> None:
