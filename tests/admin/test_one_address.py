@@ -20,7 +20,7 @@ from sprawl.admin.session import Session, Target, run
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.security.logins import ConnectionLogin
-from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.wire.dispatch import ConnectionState
 from sprawl.base.wire.tunnels import TUNNEL_SOFTWARE
 from sprawl.broker.any_node.tunnels import Tunnels
 from sprawl.testing import Cluster
@@ -171,7 +171,7 @@ def test_a_user_with_few_rights_learns_which_ones_a_command_needs() -> None:
 
 
 def test_no_tunnel_opens_before_the_login() -> None:
-    connection = RequestContext(0, "", "127.0.0.1", ANONYMOUS, "SASL", 1, login=ConnectionLogin(lambda: None))
+    connection = ConnectionState("127.0.0.1", ANONYMOUS, "SASL", 1, login=ConnectionLogin(lambda: None))
     request = ApiVersionsRequest(client_software_name=TUNNEL_SOFTWARE, client_software_version="1", node_id=3)
     plain = ApiVersionsResponse()
     tunnels = Tunnels(cast(Any, None), lambda _: {}, ())

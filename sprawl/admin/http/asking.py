@@ -215,9 +215,9 @@ class ClusterClient:
     def _context(self, caller: Caller, key: ApiKey) -> RequestContext:
         version = _BY_NAME.get(key, REQUESTS[key].MAX_VERSION)
         number = next(self._numbers) - (_CHANNELS if key is ApiKey.FETCH else 0)
-        return RequestContext(
-            version, HTTP_CLIENT_ID, caller.client_host, caller.principal, self._listener, number, sees_all_brokers=True
-        )
+        context = RequestContext(version, HTTP_CLIENT_ID, caller.client_host, caller.principal, self._listener, number)
+        context.connection.sees_all_brokers = True
+        return context
 
 
 T = TypeVar("T")

@@ -86,12 +86,12 @@ class Connection(asyncio.BufferedProtocol):
         "certificate",
         "client_host",
         "client_port",
-        "context",
         "id",
         "listener",
         "queued",
         "reading_paused",
         "refused",
+        "state",
     )
 
     def __init__(
@@ -127,13 +127,13 @@ class Connection(asyncio.BufferedProtocol):
         self._on_lost = on_lost
         self._log_limiter = log_limiter or LogLimiter()
 
-        self.context = dispatcher.context(client_host="unknown", listener=listener, connection_id=connection_id)
+        self.state = dispatcher.new_connection(client_host="unknown", listener=listener, connection_id=connection_id)
         self._pending_login: ConnectionLogin | None = None
         """The login state that filters requests until the client has authenticated. Afterwards it is None."""
         if limits.before_login is not None:
-            self._pending_login = self.context.login = ConnectionLogin(self._logged_in, now() + limits.login_seconds)
+            self._pending_login = self.state.login = ConnectionLogin(self._logged_in, now() + limits.login_seconds)
 
-        self._arriving = ArrivingRequest(memory, self.context)
+        self._arriving = ArrivingRequest(memory, self.state)
         self._reader = FrameReader(self._limits.max_frame, scratch, self._arriving.grow, memory.allocate)
         self._read_buffer_size = 0
         """Size of the buffer for the current read."""
@@ -167,7 +167,7 @@ class Connection(asyncio.BufferedProtocol):
     @property
     def is_node(self) -> bool:
         """True if the peer has authenticated as another broker of the cluster."""
-        return self.context.peer is not None
+        return self.state.peer is not None
 
     @property
     def awaits_login(self) -> bool:
@@ -177,24 +177,24 @@ class Connection(asyncio.BufferedProtocol):
     @property
     def client_id(self) -> str:
         """The client ID of the latest request."""
-        return "" if self.context.latest is None else self.context.latest.client_id
+        return "" if self.state.latest is None else self.state.latest.client_id
 
     @property
     def has_sent_request(self) -> bool:
-        return self.context.latest is not None
+        return self.state.latest is not None
 
     @property
     def principal(self) -> Principal:
-        return self.context.principal
+        return self.state.principal
 
     def set_client(self, host: str, port: int) -> None:
-        self.client_host = self.context.client_host = host
-        self.client_port = self.context.client_port = port
+        self.client_host = self.state.client_host = host
+        self.client_port = self.state.client_port = port
 
     def log_in(self, principal: Principal, certificate_hash: bytes) -> None:
         """Sets the principal from the TLS handshake. `certificate_hash` is that of this broker's own certificate."""
-        self.context.principal = principal
-        self.context.certificate_hash = certificate_hash
+        self.state.principal = principal
+        self.state.certificate_hash = certificate_hash
 
     def _enable_file_regions(self) -> bool:
         """Allows later responses to contain file regions, if the connection can send them.
@@ -203,17 +203,17 @@ class Connection(asyncio.BufferedProtocol):
         """
         if self._sends_files or self._transport is None:
             return self._sends_files
-        if self.context.certificate_hash:
+        if self.state.certificate_hash:
             return True  # `TlsChannel` reads them piece by piece
 
-        has_envelopes = self.is_node and self.context.relayed is None
+        has_envelopes = self.is_node and self.state.relayed is None
         transport = None if has_envelopes else self._with_files(self._transport, self)
         if transport is None:
-            self.context.takes_files = None
+            self.state.takes_files = None
             return False
 
         self._transport = cast("asyncio.Transport", transport)
-        self.context.when_closed(transport.lost)
+        self.state.when_closed(transport.lost)
         self._sends_files = True
         return True
 
@@ -222,7 +222,7 @@ class Connection(asyncio.BufferedProtocol):
 
         The client starts its handshake as soon as it has the response, so reading pauses until this side is ready.
         """
-        if self._transport is not None and not self.context.certificate_hash:
+        if self._transport is not None and not self.state.certificate_hash:
             self.hold()
             asyncio.get_running_loop().call_soon(self._begin_tls, context)
 
@@ -239,7 +239,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport = cast("asyncio.Transport", channel)
         self._held = False
         self.reading_paused = False
-        self.context.certificate_hash = context.certificate_hash
+        self.state.certificate_hash = context.certificate_hash
         self._starting_tls = loop.create_task(channel.start_tls(context), name=f"TLS with {self}")
 
     # -- asyncio callbacks ----------------------------------------------------------------------------------
@@ -247,16 +247,16 @@ class Connection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport = cast(asyncio.Transport, transport)  # uvloop's is no subclass
         self._arriving.granted = self.pace_reading
-        self.context.start_tls = self._start_tls
-        self.context.takes_files = self._enable_file_regions
-        self.context.close_when_idle = self.close_when_idle
+        self.state.start_tls = self._start_tls
+        self.state.takes_files = self._enable_file_regions
+        self.state.close_when_idle = self.close_when_idle
 
         peer = transport.get_extra_info("peername")
         if peer and self.client_host == "unknown":  # a PROXY header takes precedence
             self.set_client(str(peer[0]), int(peer[1]))
         local = transport.get_extra_info("sockname")
         if local:
-            self.context.local_address = (str(local[0]), int(local[1]))
+            self.state.local_address = (str(local[0]), int(local[1]))
 
         transport.set_write_buffer_limits(high=self._limits.write_high_water)
         if not self._on_made(self):
@@ -269,7 +269,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         self._last_activity = self._now()
-        if self.context.relayed is not None:
+        if self.state.relayed is not None:
             self._reader.max_frame = _MAX_RELAYED_FRAME
             if self._last_activity - self._sent_at > _RELAY_RECEIPT_SECONDS:
                 self.send([_RELAY_RECEIPT])
@@ -304,28 +304,28 @@ class Connection(asyncio.BufferedProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
-        self.context.is_closed = True
-        self.context.relayed = None
+        self.state.is_closed = True
+        self.state.relayed = None
         self._arriving.granted = None
-        self.context.start_tls = None
-        self.context.takes_files = None
-        self.context.close_when_idle = None
+        self.state.start_tls = None
+        self.state.takes_files = None
+        self.state.close_when_idle = None
         if self._idle_close is not None:
             self._idle_close.cancel()
             self._idle_close = None
-        if self.context.login is not None:
-            self.context.login.forget_connection()
+        if self.state.login is not None:
+            self.state.login.forget_connection()
 
         self._arriving.release()
         self._unread.all_read()
         self._pipeline.close()
 
-        callbacks = self.context.at_close
-        self.context.at_close = None
+        callbacks = self.state.at_close
+        self.state.at_close = None
         for callback in callbacks or ():
             callback()
         self._on_lost(self)
-        self.context.latest = None  # no cycle must be left for the garbage collector
+        self.state.latest = None  # no cycle must be left for the garbage collector
 
     def pause_writing(self) -> None:
         self._writing_paused = True
@@ -361,8 +361,8 @@ class Connection(asyncio.BufferedProtocol):
         In-flight requests may extend the time, which then counts from their responses.
         """
         loop = asyncio.get_running_loop()
-        until = loop.time() + self.context.mute_seconds
-        self.context.mute_seconds = 0.0
+        until = loop.time() + self.state.mute_seconds
+        self.state.mute_seconds = 0.0
 
         if self._muted is None or until > self._muted_until:
             if self._muted is not None:
@@ -403,7 +403,7 @@ class Connection(asyncio.BufferedProtocol):
     @property
     def may_lose_batches(self) -> bool:
         """True for a non-idempotent producer, and for a relay that may carry the batches of one."""
-        return self.context.is_idempotent is False or (self.context.relayed is not None and self._pipeline.has_produced)
+        return self.state.is_idempotent is False or (self.state.relayed is not None and self._pipeline.has_produced)
 
     def idle_seconds(self) -> float:
         """Returns the time since the last request or response, or 0 while one is in progress."""
@@ -418,13 +418,13 @@ class Connection(asyncio.BufferedProtocol):
 
     def close_idle(self) -> None:
         """Closes an idle connection. An acks=0 client gets a reset, because a write would succeed after a FIN."""
-        if self._transport is not None and self.context.sends_unacknowledged:
+        if self._transport is not None and self.state.sends_unacknowledged:
             reset_connection(self._transport)
         else:
             self.close()
 
     def end_if_revoked(self) -> None:
-        client = None if self.context.login is None else self.context.login.client
+        client = None if self.state.login is None else self.state.login.client
         if client is not None and not self._draining and client.is_revoked():
             self._log_disconnect(f"is no longer authenticated as {client.principal}")
             self.drain()
@@ -445,7 +445,7 @@ class Connection(asyncio.BufferedProtocol):
         """
         unread = self._unread
         arriving = self._arriving
-        login = self.context.login
+        login = self.state.login
         if (
             now - self._last_activity <= self._limits.max_idle
             and not (unread.size or arriving.held or arriving.waits or self.refused)
@@ -461,7 +461,7 @@ class Connection(asyncio.BufferedProtocol):
         elif arriving.held:
             self._receiving.observe(self._reader.arrived, now)
 
-        if self.refused and self.context.peer is None and now - self._last_activity > _PEER_LOGIN_SECONDS:
+        if self.refused and self.state.peer is None and now - self._last_activity > _PEER_LOGIN_SECONDS:
             self.hang_up(self.refused)
             return
         if login is not None and now >= login.ends_at and not self.queued:
@@ -493,7 +493,7 @@ class Connection(asyncio.BufferedProtocol):
         pending, seconds = pipeline.oldest_unanswered(now)
         if pending is not None:
             api = type(pending.request).__name__.removesuffix("Request")
-            return self._waiting_request(api, pending.waits_for(self.context), seconds)
+            return self._waiting_request(api, pending.waits_for(self.state), seconds)
         if pipeline.queued_for is not None:
             return self._waiting_request("Produce", pipeline.queued_for, now - pipeline.queued_at)
 
@@ -527,7 +527,7 @@ class Connection(asyncio.BufferedProtocol):
         """Returns False if the request must wait. Disconnects a client that may not use the connection."""
         if self._writing_paused or self._muted or self._is_full(len(self._pipeline.in_flight)):
             return False
-        if not (self.queued or self.refused) or self.context.peer is not None or api_key in _SASL_APIS:
+        if not (self.queued or self.refused) or self.state.peer is not None or api_key in _SASL_APIS:
             return True
         if not self.queued:
             self._pipeline.drop_received()
@@ -539,7 +539,7 @@ class Connection(asyncio.BufferedProtocol):
 
         A relay has none, because the other broker limits each of its clients.
         """
-        return requests >= self._limits.max_pipelined and self.context.relayed is None
+        return requests >= self._limits.max_pipelined and self.state.relayed is None
 
     def dispatch(self, frame: Buffer) -> Pending:
         """Dispatches a request, or rejects it unparsed if authentication must come first.
@@ -548,18 +548,18 @@ class Connection(asyncio.BufferedProtocol):
         """
         login = self._pending_login
         if login is None:
-            return self._dispatcher.dispatch(frame, self.context)
+            return self._dispatcher.dispatch(frame, self.state)
 
         if len(self._pipeline.received) >= _MAX_BEFORE_LOGIN:
             raise Hangup("sent too many requests before it authenticated")
         if login.raw:
-            return dispatch_token(self._dispatcher, frame, self.context)
+            return dispatch_token(self._dispatcher, frame, self.state)
 
         key = int.from_bytes(frame[:2], "big")
         version = int.from_bytes(frame[2:4], "big")
         if not login.admits(key, version):
             raise Hangup(f"sent a request before it authenticated: API key {key}")
-        return self._dispatcher.dispatch(frame, self.context)
+        return self._dispatcher.dispatch(frame, self.state)
 
     def _logged_in(self) -> None:
         self._pending_login = None
@@ -590,7 +590,7 @@ class Connection(asyncio.BufferedProtocol):
             or self._arriving.waits
             or (bool(self._pipeline.received) and (self.queued or self._writing_paused))
             or self._is_full(waiting)
-            or (waiting > 0 and self._memory.exhausted and self.context.peer is None)
+            or (waiting > 0 and self._memory.exhausted and self.state.peer is None)
         )
         if wanted == self.reading_paused:
             return
@@ -634,7 +634,7 @@ class Connection(asyncio.BufferedProtocol):
         A listener with authentication delays the close, so that the client cannot reconnect a thousand times per
         second.
         """
-        if self.context.login is None or not self.context.login.required:
+        if self.state.login is None or not self.state.login.required:
             self.hang_up(reason)
             return
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Container, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from sprawl.base.config.listeners import address
@@ -50,88 +50,81 @@ _WAIT_REASONS: Final[Mapping[int, WaitCause]] = {
 
 
 @dataclass(slots=True)
-class RequestContext:
-    """What a handler receives besides the request itself, such as the principal, the listener and the version."""
+class ConnectionState:
+    """The mutable state that all requests of one client connection share.
 
-    api_version: int
-    client_id: str
+    Handlers take the client's identity from the `RequestContext`, because a forwarded request has a different one.
+    """
+
+    # The identity that `of_request` copies into each request's context
     client_host: str
     principal: Principal
     listener: str
-    """Name of the listener the connection came in through: addresses in answers are those of this listener."""
     connection_id: int
     software_name: str = ""
     software_version: str = ""
     peer: PeerIdentity | None = None
-    """The node at the other end, if it is one and has proved it."""
-    passed_on: bool = False
-    """True if another node passed this request on, so that it must not be passed on again."""
-    connection: RequestContext | None = None
-    """The circumstances that all requests of the connection begin with: the place for data about this client."""
-    login: ConnectionLogin | None = None
-    """Connections only: state of the login; None if no login is needed or tried."""
     local_address: tuple[str, int] = ("", 0)
-    """Address of this node that the client uses."""
     to_controller: bool = False
-    """True if the listener serves only the APIs of controllers."""
-    passes_on: bool = False
-    """Connections only: True if requests were passed on to other nodes, over their own connections."""
-    at_close: list[Callable[[], None]] | None = None
-    """Connections only: callbacks for the end of the connection."""
-    producer: Any = None
-    """Connections only: state of the records that the client produces."""
-    is_idempotent: bool | None = None
-    """Connections only: whether the producer's batches have sequence numbers. None until it has sent one."""
-    sends_unacknowledged: bool = False
-    """Connections only: True once the client has produced with acks=0."""
-    close_when_idle: Callable[[], object] | None = None
-    """Connections only: closes the connection between two requests (`idle_close.py`)."""
-    waits_for_store: bool = False
-    """Connections only: True if the latest produce request is committed by an object store or another cluster."""
-    consumer: Any = None
-    """Connections only: state of the fetches that the client sends without a session."""
-    start_tls: Callable[[ServerContext], None] | None = None
-    """Connections without TLS only: encrypts the connection once the client has the response to its present request."""
-    takes_files: Callable[[], bool] | None = None
-    """Connections only: returns True if the response may have parts of files in place of records. None: never."""
-    certificate_hash: bytes = b""
-    """Connections with TLS only: hash of the certificate that this node has shown."""
-    client_port: int = 0
-    """Connections only."""
-    mute_seconds: float = 0.0
-    """Connections only: time for which nothing is read, once the next response is sent (KIP-219)."""
-    leaders_round: float = 0.0
-    """Connections only: the longest round of pacing that other nodes have told since the last answer (`pacing.py`)."""
-    redirect_at: float | None = None
-    """Connections only: time from which an isolated node sends the client to other nodes."""
-    latest: RequestContext | None = None
-    """Connections only: circumstances of the latest request."""
-    is_closed: bool = False
-    """Connections only."""
-    routed_batches: Any = None
-    """Connections only: the batches that are on their way to leaders (`broker/any_node/produce.py`)."""
-    relayed: Callable[[int, str], RequestContext] | None = None
-    """Relays only (`broker/any_node/relay.py`): returns the circumstances of a request by its version and client id."""
-    relayed_as: str = ""
-    """The client id under which the request travels through a relay; empty until it is needed."""
-    has_window: bool = False
-    """True if a relayed fetch must not get more than it asks for (`broker/any_node/pieces.py`)."""
-    tunnel: Mapping[ApiKey, Handler] | None = None
-    """Connections only: routes that replace the node's, and lead to another broker (`broker/any_node/tunnels.py`)."""
-    named_broker: int = -1
-    """Connections only: the broker that the client means to reach (KIP-1242); -1 if it has named none."""
-    sees_all_brokers: bool = False
-    """True for the HTTP API and for connections of tools with tunnels: no broker needs to represent the others."""
 
-    @property
-    def is_from_a_node(self) -> bool:
-        """True if another broker sent the request, for itself or a client. Such a request is never forwarded again."""
-        return self.passed_on or self.peer is not None
+    # The socket
+    is_internal: bool = False
+    """True for the placeholder of a request without a Kafka connection, such as one from the HTTP API."""
+    is_closed: bool = False
+    client_port: int = 0
+    login: ConnectionLogin | None = None
+    """The SASL state, or None if authentication is neither required nor attempted."""
+    certificate_hash: bytes = b""
+    """Hash of the certificate that this broker presented, or empty without TLS."""
+    start_tls: Callable[[ServerContext], None] | None = None
+    """Upgrades a plaintext connection to TLS after the response to the current request."""
+    takes_files: Callable[[], bool] | None = None
+    """Returns True if a response may contain file regions instead of records. None if it never may."""
+    close_when_idle: Callable[[], object] | None = None
+    """Closes the connection between two requests (`idle_close.py`)."""
+    at_close: list[Callable[[], None]] | None = None
+    """Callbacks to run when the connection closes."""
+    mute_seconds: float = 0.0
+    """Time for which the socket is not read after the next response (KIP-219)."""
+    latest: RequestContext | None = None
+    """The context of the latest request."""
+
+    # Produce and Fetch
+    producer: Any = None
+    """The Produce handler's validation budget and append queue."""
+    consumer: Any = None
+    """The implicit fetch session of a client that does not use sessions."""
+    is_idempotent: bool | None = None
+    """Whether the producer's batches have sequence numbers, or None until it has sent one."""
+    sends_unacknowledged: bool = False
+    """True once the client has produced with acks=0."""
+    waits_for_store: bool = False
+    """True if the latest produce request is committed by an object store or another cluster."""
+    leaders_round: float = 0.0
+    """The longest pacing round that other brokers have reported since the last response (`pacing.py`)."""
+
+    # Routing
+    has_forwarded: bool = False
+    """True once a request has been forwarded to another broker, on a channel that belongs to this connection."""
+    routed_batches: Any = None
+    """The batches that are being forwarded to their leaders (`broker/any_node/produce.py`)."""
+    relayed: Callable[[int, str], RequestContext] | None = None
+    """Returns a request's context by its version and client ID, if this is a relay (`broker/any_node/relay.py`)."""
+    is_behind_relay: bool = False
+    """True if the client's socket is on another broker, which relays its requests."""
+    tunnel: Mapping[ApiKey, Handler] | None = None
+    """Routes that override the broker's own, and lead to another broker (`broker/any_node/tunnels.py`)."""
+    named_broker: int = -1
+    """The ID of the broker that the client intends to reach (KIP-1242), or -1."""
+    sees_all_brokers: bool = False
+    """True if Metadata lists the real brokers even behind a single address, as for the HTTP API and for tunnels."""
+    redirect_at: float | None = None
+    """The time from which an isolated broker redirects the client to other brokers."""
 
     def of_request(self, api_version: int, client_id: str) -> RequestContext:
         """Returns the context of a request on this connection.
 
-        Contexts are immutable and take 1.5 us to create, so the previous request's is reused when possible.
+        Creating a context is slow compared with a small request, so the previous one is reused when possible.
         """
         latest = self.latest
         if (
@@ -142,7 +135,13 @@ class RequestContext:
             and latest.peer is self.peer
         ):
             return latest
-        self.latest = latest = RequestContext(
+
+        self.latest = self.new_context(api_version, client_id)
+        return self.latest
+
+    def new_context(self, api_version: int, client_id: str) -> RequestContext:
+        """Returns a context with the connection's current identity, without recording it as the latest."""
+        return RequestContext(
             api_version,
             client_id,
             self.client_host,
@@ -152,19 +151,59 @@ class RequestContext:
             self.software_name,
             self.software_version,
             self.peer,
-            False,
-            self,
-            None,
             self.local_address,
             self.to_controller,
+            self,
         )
-        return latest
 
     def when_closed(self, callback: Callable[[], None]) -> None:
-        connection = self.connection or self
-        if connection.at_close is None:
-            connection.at_close = []
-        connection.at_close.append(callback)
+        if self.at_close is None:
+            self.at_close = []
+        self.at_close.append(callback)
+
+
+def internal_connection() -> ConnectionState:
+    """Returns the placeholder for a request that did not arrive on a Kafka connection. It never closes."""
+    return ConnectionState("", ANONYMOUS, "", 0, is_internal=True)
+
+
+@dataclass(slots=True)
+class RequestContext:
+    """What a handler receives besides the request itself, such as the principal, the listener and the version.
+
+    Consecutive requests may share a context, so handlers keep their state in `connection`.
+    """
+
+    api_version: int
+    client_id: str
+    client_host: str
+    principal: Principal
+    listener: str
+    """Name of the listener that accepted the connection. Responses advertise this listener's addresses."""
+    connection_id: int
+    software_name: str = ""
+    software_version: str = ""
+    peer: PeerIdentity | None = None
+    """The authenticated broker that sent the request, or None for a client."""
+    local_address: tuple[str, int] = ("", 0)
+    """The address of this broker to which the client connected."""
+    to_controller: bool = False
+    """True if the listener serves only controller APIs."""
+    connection: ConnectionState = field(default_factory=internal_connection)
+    passed_on: bool = False
+    """True if another broker forwarded this request, so that it must not be forwarded again."""
+    relayed_as: str = ""
+    """The client ID that identifies this context on a relay, cached on first use."""
+    has_window: bool = False
+    """True if a relayed fetch must not get more than it asks for (`broker/any_node/pieces.py`)."""
+
+    @property
+    def is_from_a_node(self) -> bool:
+        """True if another broker sent the request, for itself or a client. Such a request is never forwarded again."""
+        return self.passed_on or self.peer is not None
+
+    def when_closed(self, callback: Callable[[], None]) -> None:
+        self.connection.when_closed(callback)
 
 
 class Later:
@@ -233,7 +272,7 @@ class Hangup(Exception):
 
 
 class Postponed(Exception):
-    """Raised before a request is processed, if it must wait for `RequestContext.mute_seconds`."""
+    """Raised before a request is processed, if it must wait for `ConnectionState.mute_seconds`."""
 
 
 Interceptor = Callable[[RequestContext, Any, Handler], Outcome]
@@ -333,12 +372,12 @@ class Dispatcher:
         """Installs `interceptor` in front of every handler, for fault injection. It costs nothing when unused."""
         self._routes = _Intercepted(self._routes, interceptor)
 
-    def context(self, *, client_host: str, listener: str, connection_id: int) -> RequestContext:
-        """Returns the per-connection part of the context, which each request extends."""
+    def new_connection(self, *, client_host: str, listener: str, connection_id: int) -> ConnectionState:
+        """Returns the initial state of an accepted connection."""
         to_controller = listener in self._controller_listeners
-        return RequestContext(0, "", client_host, ANONYMOUS, listener, connection_id, to_controller=to_controller)
+        return ConnectionState(client_host, ANONYMOUS, listener, connection_id, to_controller=to_controller)
 
-    def dispatch(self, frame: Buffer, connection: RequestContext) -> Pending:
+    def dispatch(self, frame: Buffer, connection: ConnectionState) -> Pending:
         """Parses a request and calls its handler.
 
         Raises `ProtocolError` for a malformed frame, `Hangup` if the handler does, and `Postponed`.
@@ -427,7 +466,7 @@ class Dispatcher:
         return await answer_of(self._routes[api_key](context, request))
 
 
-def _observe_software(connection: RequestContext, request: ApiVersionsRequest) -> None:
+def _observe_software(connection: ConnectionState, request: ApiVersionsRequest) -> None:
     connection.software_name = request.client_software_name[:128]
     connection.software_version = request.client_software_version[:128]
     connection.named_broker = request.node_id
@@ -498,7 +537,7 @@ class Pending:
         self.answer: list[Buffer] | None = None
         """The encoded response, or None while the request is in progress."""
 
-    def waits_for(self, connection: RequestContext) -> WaitCause:
+    def waits_for(self, connection: ConnectionState) -> WaitCause:
         if isinstance(self.work, Later) and (reason := self.work.waits_for()) is not None:
             return reason
         if isinstance(self.request, ProduceRequest):
@@ -553,13 +592,13 @@ class PendingToken(Pending):
         raise Hangup(f"SASL token: {error.message}")
 
 
-def dispatch_token(dispatcher: Dispatcher, frame: Buffer, connection: RequestContext) -> PendingToken:
+def dispatch_token(dispatcher: Dispatcher, frame: Buffer, connection: ConnectionState) -> PendingToken:
     """Handles the raw SASL tokens that follow SaslHandshake version 0 (KIP-43).
 
     Each frame and each response is one token. There is no error field, so a rejected client is disconnected.
     """
     request = SaslAuthenticateRequest(auth_bytes=frame)
-    context = replace(connection, connection=connection)
+    context = connection.new_context(0, "")
     result = dispatcher.handler_of(ApiKey.SASL_AUTHENTICATE)(context, request)
     assert isinstance(result, Awaitable | Later), "logins are answered by a coroutine"
     return PendingToken(request, ServedVersion(SaslAuthenticateRequest, 0), 0, result)

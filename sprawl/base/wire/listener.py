@@ -136,7 +136,7 @@ class KafkaListener:
             connection.end_throttling()
 
     def peer_sessions(self) -> list[PeerSession]:
-        logins = (connection.context.login for connection in self._connections if connection.is_node)
+        logins = (connection.state.login for connection in self._connections if connection.is_node)
         return [login.client.peer_session for login in logins if login and login.client and login.client.peer_session]
 
     async def end_revoked_sessions(self) -> None:
@@ -146,7 +146,7 @@ class KafkaListener:
     def has_unacknowledged_producers(self, within_seconds: float) -> bool:
         """Returns True if a client that produces with acks=0 was active within the given time."""
         return any(
-            connection.context.sends_unacknowledged and connection.idle_seconds() < within_seconds
+            connection.state.sends_unacknowledged and connection.idle_seconds() < within_seconds
             for connection in self._connections
         )
 

@@ -11,7 +11,7 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.wire.dispatch import ConnectionState
 from sprawl_protocol.primitives import Buffer
 
 MEMORY_SECONDS: Final = 10.0
@@ -28,7 +28,7 @@ class ArrivingRequest:
 
     __slots__ = ("_connection", "_memory", "granted", "held", "waits", "wanted")
 
-    def __init__(self, memory: RequestMemory, connection: RequestContext) -> None:
+    def __init__(self, memory: RequestMemory, connection: ConnectionState) -> None:
         self._memory = memory
         self._connection = connection
         self.held = 0

@@ -18,12 +18,12 @@ from typing import TYPE_CHECKING, Final
 from sprawl.base.contract.loads import WaitCause
 from sprawl.base.reporting.request_waits import intended_wait
 from sprawl.base.wire.dispatch import (
+    ConnectionState,
     Hangup,
     Later,
     Outcome,
     Pending,
     Postponed,
-    RequestContext,
     close_unstarted,
     logged_failure,
 )
@@ -162,7 +162,7 @@ class Pipeline:
             api_key = api_key_of(self.received[0])
             is_produce = api_key == _PRODUCE
             may_overlap = not in_flight or (is_produce and in_flight[-1].served.api_key == _PRODUCE)
-            if not may_overlap and connection.context.relayed is None:
+            if not may_overlap and connection.state.relayed is None:
                 break
             if not connection.may_start(api_key):
                 break
@@ -203,12 +203,12 @@ class Pipeline:
         """Starts the next request, or queues the connection for the produce window."""
         began = self._now()
         window = self._turns.window
-        context = connection.context
+        state = connection.state
         writer = self._writer = self._writer or WindowWriter()
 
         share = self._share
         self._share = None
-        is_exempt = context.peer is not None or context.waits_for_store or not writer.expects_responses
+        is_exempt = state.peer is not None or state.waits_for_store or not writer.expects_responses
         if share is None and not is_exempt:
             share = window.try_acquire(writer, len(self.received[0]), began)
             if share is None:
@@ -221,7 +221,7 @@ class Pipeline:
         ended = self._now()
         self._turns.spend(ended - began)
 
-        if pending is not None and pending.answer is None and not (context.is_closed or context.waits_for_store):
+        if pending is not None and pending.answer is None and not (state.is_closed or state.waits_for_store):
             pending.admission = share
         elif share is not None:
             window.release(share, ended, is_sample=False)
@@ -232,8 +232,8 @@ class Pipeline:
 
         pace = self._pace
         if pace is None:
-            is_silent = pauses_silently(context.software_name, context.software_version)
-            pace = ProducerPace(is_silent, context.relayed is not None, request.transactional_id is not None)
+            is_silent = pauses_silently(state.software_name, state.software_version)
+            pace = ProducerPace(is_silent, state.relayed is not None, request.transactional_id is not None)
             self._pace = pace
 
         batches = 0
@@ -253,7 +253,7 @@ class Pipeline:
             return None
         except Exception as problem:  # noqa: BLE001 - all are logged
             self._memory.give_back(len(frame))
-            if connection.context.relayed is None:
+            if connection.state.relayed is None:
                 self._fail(connection, problem)
             else:
                 connection.send(connection.reject_relayed(int.from_bytes(frame[4:8], "big"), problem))
@@ -264,7 +264,7 @@ class Pipeline:
         pending.started = self._now()
         self.in_flight.append(pending)
         self._handle_outcome(connection, pending, pending.outcome)
-        if connection.context.mute_seconds:  # later requests must wait, even if this one has no response yet
+        if connection.state.mute_seconds:  # later requests must wait, even if this one has no response yet
             connection.mute()
         return pending
 
@@ -298,7 +298,7 @@ class Pipeline:
             close_unstarted(outcome)
             return
         self._handle_outcome(connection, pending, outcome)
-        if connection.context.mute_seconds:
+        if connection.state.mute_seconds:
             connection.mute()
         if (self.received or connection.reading_paused) and not self._flush_scheduled:
             self.start_ready_requests()
@@ -332,17 +332,17 @@ class Pipeline:
         """Sends a response in order, batched with any others that complete in this event loop iteration."""
         self._leave_window(pending, is_sample=response is not None)
         if type(response) is ProduceResponse and not response.throttle_time_ms:
-            response.throttle_time_ms = self._pause_ms(connection.context, pending)
+            response.throttle_time_ms = self._pause_ms(connection.state, pending)
 
         try:
             pending.answer = pending.encode(response)
         except Exception as problem:  # noqa: BLE001 - all are logged
-            if connection.context.relayed is None:
+            if connection.state.relayed is None:
                 self._fail(connection, problem)
                 return
             pending.answer = connection.reject_relayed(pending.correlation_id, problem)
 
-        if connection.context.relayed is None:
+        if connection.state.relayed is None:
             is_last = self.in_flight[-1].answer is not None or len(self.in_flight) <= _COALESCE_THRESHOLD
         else:
             is_last = len(self.in_flight) == 1 and not self.received
@@ -357,13 +357,13 @@ class Pipeline:
             pending.admission = None
             self._turns.window.release(admission, self._now(), is_sample=is_sample)
 
-    def _pause_ms(self, context: RequestContext, pending: Pending) -> int:
+    def _pause_ms(self, state: ConnectionState, pending: Pending) -> int:
         """Returns the producer's pause. A relay gets the negated round time instead, which older brokers ignore."""
         pacer = self._turns.pacer
-        if context.relayed is not None:
+        if state.relayed is not None:
             return -int(pacer.round * 1000)
-        leaders_round = context.leaders_round
-        context.leaders_round = 0.0
+        leaders_round = state.leaders_round
+        state.leaders_round = 0.0
         if self._pace is None:
             return 0
         return int(pacer.pause(self._pace, pending.arrival, self._now(), leaders_round) * 1000)
@@ -382,7 +382,7 @@ class Pipeline:
             self._memory.give_back(in_flight.pop(0).size)
             buffers += answer
 
-        if in_flight and connection.context.relayed is not None:
+        if in_flight and connection.state.relayed is not None:
             for pending in in_flight:
                 if pending.answer is not None:
                     self._memory.give_back(pending.size)

@@ -50,7 +50,7 @@ class FormerLeaderProduce(AnyNodeProduce):
         return outcome
 
     def _needs_routing(self, context: RequestContext, request: ProduceRequest, has_moved: bool) -> bool:
-        connection = context.connection or context
+        connection = context.connection
         if connection.is_idempotent and request.acks != 0:
             return False
         if includes_any(request, self._moves.handing_over):
@@ -76,7 +76,7 @@ class FormerLeaderProduce(AnyNodeProduce):
 
 def _prompt_metadata_refresh(context: RequestContext, response: Settled) -> Settled:
     """Pauses a Java producer (KIP-219), and disconnects it during the pause, which makes it refresh its metadata."""
-    close_when_idle = (context.connection or context).close_when_idle
+    close_when_idle = context.connection.close_when_idle
     if isinstance(response, ProduceResponse) and close_when_idle is not None:
         response.throttle_time_ms = max(response.throttle_time_ms, _RECONNECT_PAUSE_MS)
         close_when_idle()

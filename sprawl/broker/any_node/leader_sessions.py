@@ -384,7 +384,7 @@ class LeaderSessions:
         return [leader.node for leader in self.leaders.values() if leader.is_behind and leader.partitions]
 
     def _close_if_away(self) -> None:
-        is_connected = not (self.context.connection or self.context).is_closed
+        is_connected = not self.context.connection.is_closed
         has_backlog = is_connected and any(leader.is_behind for leader in self.leaders.values())
         seconds = _BUSY_SECONDS if has_backlog and not self._relays.windows.memory.short else _AWAY_SECONDS
         if not self._session.is_answering and self._forwarder.clock.monotonic() - self._session.answered_at >= seconds:

@@ -204,7 +204,7 @@ class AnyNodeProduce:
             return self._own(context, request, context.passed_on)
 
         record_producer(context, request)
-        connection = context.connection or context
+        connection = context.connection
         if connection.routed_batches is None:
             connection.routed_batches = _RoutedProducer()
         producer: _RoutedProducer = connection.routed_batches
@@ -276,7 +276,7 @@ class AnyNodeProduce:
         rows = _rows_of(outcome, batches)
         was_not_sent = isinstance(outcome, ClientError) and outcome.not_done
         if isinstance(outcome, ProduceResponse) and outcome.throttle_time_ms:
-            connection = answer.context.connection or answer.context
+            connection = answer.context.connection
             connection.mute_seconds = max(connection.mute_seconds, outcome.throttle_time_ms / 1000)
             connection.leaders_round = max(connection.leaders_round, -outcome.throttle_time_ms / 1000)
         completed = [answer]
@@ -363,7 +363,7 @@ class AnyNodeProduce:
 
 def record_producer(context: RequestContext, request: ProduceRequest) -> None:
     """Records on the connection how its producer copes with a redirection or a disconnect."""
-    connection = context.connection or context
+    connection = context.connection
     if request.acks == 0:
         connection.sends_unacknowledged = True
     if connection.is_idempotent is None and request.topic_data and request.topic_data[0].partition_data:

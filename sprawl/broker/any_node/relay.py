@@ -31,7 +31,14 @@ from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.nodes import RELAY, RELAY_WITH_WINDOWS
 from sprawl.base.security.access import ANONYMOUS, Requester
 from sprawl.base.wire.client import ClientError, ConnectionLostError, KafkaClient, NotConnectedError, NotListeningError
-from sprawl.base.wire.dispatch import Later, Outcome, RequestContext, logged_failure
+from sprawl.base.wire.dispatch import (
+    ConnectionState,
+    Later,
+    Outcome,
+    RequestContext,
+    internal_connection,
+    logged_failure,
+)
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.broker.handlers.forwarder import Forwarder
 from sprawl.cluster.calls.envelopes import call_envelope, opened_principal, packed_principal
@@ -267,7 +274,7 @@ class _Relay:
     def _frames_of(self, relayed: _RelayedRequest) -> list[Buffer]:
         """Counts a request as sent, or fails it."""
         context = relayed.context
-        is_gone = context.connection is None or context.connection.is_closed
+        is_gone = context.connection.is_internal or context.connection.is_closed
         if is_gone and asyncio.get_running_loop().time() > relayed.deadline:
             return _dropped(relayed, NotConnectedError("the client has disconnected"))
         number = self._correlation_id = self._correlation_id % _LARGEST_ID + 1
@@ -344,10 +351,13 @@ class _RelayedClients:
 
     def __init__(self, own: RequestContext, has_window: bool) -> None:
         """`own`: the circumstances of the request that has opened the relay."""
-        self._own = replace(own, connection=None, peer=None, passed_on=True, principal=ANONYMOUS, has_window=has_window)
-        if has_window and own.connection is not None:
-            self._own.takes_files = own.connection.takes_files
-            self._own.certificate_hash = own.connection.certificate_hash
+        self._own = replace(
+            own, connection=internal_connection(), peer=None, passed_on=True, principal=ANONYMOUS, has_window=has_window
+        )
+        self._client_template = ConnectionState(own.client_host, ANONYMOUS, own.listener, 0, is_behind_relay=True)
+        if has_window:
+            self._client_template.takes_files = own.connection.takes_files
+            self._client_template.certificate_hash = own.connection.certificate_hash
         self._connection_id = -(own.connection_id + 1) * _CLIENTS_OF_RELAY
         self._latest: dict[str, RequestContext] = {}
         """The circumstances of each client's latest request, by the number of its connection to the other node."""
@@ -360,7 +370,7 @@ class _RelayedClients:
             return latest
         if not client:
             self._latest.pop(number, None)
-            return replace(self._own, api_version=version)
+            return replace(self._own, api_version=version, connection=internal_connection())
         try:
             host, principal, client_id = client.split(" ", 2)
             client_host, packed = b64decode(host).decode(), b64decode(principal)
@@ -369,7 +379,7 @@ class _RelayedClients:
         connection = None if latest is None else latest.connection
         if connection is None:
             self._connection_id -= 1
-            connection = replace(self._own, connection_id=self._connection_id)
+            connection = replace(self._client_template, connection_id=self._connection_id)
         latest = self._latest[number] = replace(
             self._own,
             api_version=version,
@@ -385,5 +395,5 @@ class _RelayedClients:
 
 async def open_relay(has_window: bool, requester: Requester, _: NoQuery) -> None:
     """Serves the internal request `relay`. Only nodes can send one."""
-    assert isinstance(requester, RequestContext) and requester.connection is not None, "nodes ask over connections"
+    assert isinstance(requester, RequestContext) and not requester.connection.is_internal, "nodes ask over connections"
     requester.connection.relayed = _RelayedClients(requester, has_window).context_of

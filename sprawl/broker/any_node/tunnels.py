@@ -21,7 +21,7 @@ from typing import Final
 
 from sprawl.base.security.logins import LoginPhase
 from sprawl.base.wire.client import ClientError
-from sprawl.base.wire.dispatch import Handler, Hangup, Outcome, RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, Handler, Hangup, Outcome, RequestContext, answer_of
 from sprawl.base.wire.tunnels import TUNNEL_FEATURE, TUNNEL_SOFTWARE
 from sprawl.broker.handlers.forwarder import Forwarder
 from sprawl_protocol.api import ApiKey
@@ -51,14 +51,16 @@ class Tunnels:
     def api_versions(self, handler: Handler, context: RequestContext, request: ApiVersionsRequest) -> Outcome:
         """Opens a tunnel if the request asks for one. Otherwise `handler` answers."""
         connection = context.connection
-        if request.client_software_name != TUNNEL_SOFTWARE or connection is None:
+        if request.client_software_name != TUNNEL_SOFTWARE or connection.is_internal:
             return handler(context, request)
         is_logged_in = connection.login is None or connection.login.phase is LoginPhase.OPEN
         if context.is_from_a_node or context.to_controller or not is_logged_in:
             return handler(context, request)
         return self._open(connection, context, request)
 
-    async def _open(self, connection: RequestContext, context: RequestContext, request: ApiVersionsRequest) -> Response:
+    async def _open(
+        self, connection: ConnectionState, context: RequestContext, request: ApiVersionsRequest
+    ) -> Response:
         """Returns the versions of the wanted broker. Raises `ApiError`, `Hangup`."""
         image, me = self._forwarder.image, self._forwarder.node_id
         broker = me if request.node_id < 0 else request.node_id

@@ -74,7 +74,7 @@ class ApiVersionsHandlers(ApiHandlers):
         if version >= _SOFTWARE_NAMED_SINCE and not (
             _SOFTWARE.fullmatch(request.client_software_name) and _SOFTWARE.fullmatch(request.client_software_version)
         ):
-            if context.connection is not None and context.connection.login is not None:
+            if context.connection.login is not None:
                 context.connection.login.reject_versions()
             return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
         image = self._image()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 
-from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.wire.dispatch import ConnectionState, RequestContext
 from sprawl.broker.handlers.api import ApiHandlers, Callers, api
 from sprawl.cluster.controller.brokers import BrokerRegistration
 from sprawl.cluster.controller.cluster_control import Heartbeat, HeartbeatOutcome
@@ -41,7 +41,7 @@ _MEMBER_EPOCHS_SINCE = 3
 class BrokerHandlers(ApiHandlers):
     def __init__(self, controller: Controller) -> None:
         self._controller = controller
-        self._connections: dict[int, RequestContext] = {}
+        self._connections: dict[int, ConnectionState] = {}
         """Connection of each broker's last heartbeat."""
 
     @api(ApiKey.BROKER_REGISTRATION, callers=Callers.NODES)
@@ -88,9 +88,9 @@ class BrokerHandlers(ApiHandlers):
         self._watch_connection(context.connection, beat.broker_id)
         return _heartbeat_response(outcome)
 
-    def _watch_connection(self, connection: RequestContext | None, broker_id: int) -> None:
+    def _watch_connection(self, connection: ConnectionState, broker_id: int) -> None:
         """Detects a broker's death from its closed connection. A paused process keeps its connections open."""
-        if connection is None or self._connections.get(broker_id) is connection:
+        if connection.is_internal or self._connections.get(broker_id) is connection:
             return
         self._connections[broker_id] = connection
 

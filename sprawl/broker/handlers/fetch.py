@@ -431,7 +431,7 @@ def _session_of_connection(
 ) -> FetchSession | None:
     """Returns the implicit session of a client's connection, or None if the connection cannot keep one."""
     connection = context.connection
-    if connection is None or request.session_id != NO_SESSION or context.is_from_a_node:
+    if connection.is_internal or request.session_id != NO_SESSION or context.is_from_a_node:
         return None
 
     session = connection.consumer

@@ -149,8 +149,8 @@ class Forwarder:
         """
         channel = f"client-{context.connection_id}"
         connection = context.connection
-        if connection is not None and not connection.passes_on:
-            connection.passes_on = True
+        if not connection.is_internal and not connection.has_forwarded:
+            connection.has_forwarded = True
             context.when_closed(lambda: self._peers.drop_channel(channel))
         return channel
 

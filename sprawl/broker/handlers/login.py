@@ -43,7 +43,7 @@ from sprawl.base.security.scram import (
     TokenPasswords,
     unknown_user,
 )
-from sprawl.base.wire.dispatch import Hangup, RequestContext
+from sprawl.base.wire.dispatch import ConnectionState, Hangup, RequestContext
 from sprawl.broker.handlers.api import ApiHandlers, Callers, api
 from sprawl.cluster.controller.security_changes import SESSION_ENDS, is_valid_token
 from sprawl.cluster.metadata.image import MetadataImage
@@ -75,7 +75,7 @@ class Logins(Protocol):
     def enabled_on(self, listener: str) -> list[str]:
         """Returns the mechanisms that the listener advertises to clients."""
 
-    async def begin(self, mechanism: str, connection: RequestContext) -> SaslExchange | None:
+    async def begin(self, mechanism: str, connection: ConnectionState) -> SaslExchange | None:
         """Starts an exchange, or returns None if the connection's listener does not accept this mechanism."""
 
     def longest_session_ms(self, mechanism: str, listener: str) -> int:
@@ -100,7 +100,7 @@ class LoginHandlers(ApiHandlers):
     @api(ApiKey.SASL_HANDSHAKE, callers=Callers.UNAUTHENTICATED)
     async def handshake(self, context: RequestContext, request: SaslHandshakeRequest) -> SaslHandshakeResponse:
         connection = context.connection
-        if connection is None:
+        if connection.is_internal:
             return SaslHandshakeResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE)
         login = connection.login or ConnectionLogin()
         mechanisms = [mechanism for family in self._families for mechanism in family.enabled_on(context.listener)]
@@ -132,8 +132,8 @@ class LoginHandlers(ApiHandlers):
     @api(ApiKey.SASL_AUTHENTICATE, callers=Callers.UNAUTHENTICATED)
     async def authenticate(self, context: RequestContext, request: SaslAuthenticateRequest) -> SaslAuthenticateResponse:
         connection = context.connection
-        login = None if connection is None else connection.login
-        if connection is None or login is None or login.exchange is None:
+        login = connection.login
+        if login is None or login.exchange is None:
             return SaslAuthenticateResponse(
                 error_code=ErrorCode.ILLEGAL_SASL_STATE, error_message="Send SaslHandshake first."
             )
@@ -266,7 +266,7 @@ class ClientLogins:
         logins = self._listeners.get(listener)
         return [] if logins is None else logins.mechanisms
 
-    async def begin(self, mechanism: str, connection: RequestContext) -> SaslExchange | None:
+    async def begin(self, mechanism: str, connection: ConnectionState) -> SaslExchange | None:
         listener = connection.listener
         if mechanism not in self.enabled_on(listener):
             return None

@@ -23,7 +23,7 @@ from sprawl.base.security.peers import (
     PeerServerHandshake,
     PeerSession,
 )
-from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.wire.dispatch import ConnectionState
 from sprawl.base.wire.given_up import GIVEN_UP, GivenUpNodes, PeerGivenUp
 from sprawl.base.wire.node_encryption import NodeEncryption
 
@@ -58,7 +58,7 @@ class NodeLogins:
         """Returns nothing, because clients cannot use these mechanisms."""
         return []
 
-    async def begin(self, mechanism: str, connection: RequestContext) -> SaslExchange | None:
+    async def begin(self, mechanism: str, connection: ConnectionState) -> SaslExchange | None:
         """Raises `MechanismNotReady`."""
         if connection.listener != self._listener:
             return None
@@ -91,7 +91,7 @@ class NodeLogins:
             is_revoked=lambda: session.secret not in self._secrets.accepted,
         )
 
-    async def _encrypted(self, connection: RequestContext) -> bytes:
+    async def _encrypted(self, connection: ConnectionState) -> bytes:
         """Starts TLS after the response, unless it is already active. Returns the hash of this broker's certificate."""
         if connection.certificate_hash:
             return connection.certificate_hash

@@ -25,7 +25,7 @@ from sprawl.base.reporting.client_harm import ClientHarm
 from sprawl.base.reporting.producer_traffic import ProducerTraffic
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, InThread, without_thread
 from sprawl.base.security.access import CLUSTER, AllowAll, Authorizer, Operation, topic
-from sprawl.base.wire.dispatch import Outcome, RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, Outcome, RequestContext, answer_of
 from sprawl.broker.handlers.api import Access, ApiHandlers, api
 from sprawl.broker.handlers.served_by import PartitionLeaders
 from sprawl.broker.partitions.append import ProducerChecks, TopicSettings, check_import, check_produce
@@ -104,7 +104,7 @@ class _AppendParams:
         self.last_seen_ms = last_seen_ms
 
 
-def _producer_of(connection: RequestContext) -> _Producer:
+def _producer_of(connection: ConnectionState) -> _Producer:
     producer = connection.producer
     if not isinstance(producer, _Producer):
         producer = connection.producer = _Producer()
@@ -182,7 +182,7 @@ class ProduceHandlers(ApiHandlers):
         return self._append_request(context, request, is_routed)
 
     def _append_request(self, context: RequestContext, request: ProduceRequest, is_routed: bool) -> Outcome:
-        connection = context.connection or context
+        connection = context.connection
         producer = _producer_of(connection)
         answer = ProduceAnswer(context, request, self._request_timeouts, self._read_scheduler, self._hints, is_routed)
         appending = self._append_all(context, request, producer.checks, answer, self._request_timeouts.now())
@@ -202,7 +202,7 @@ class ProduceHandlers(ApiHandlers):
         appended.add_done_callback(self._queued_appends.discard)
         return self._answer_later(appended, answer, request)
 
-    async def _validate_in_thread(self, connection: RequestContext, work: Work) -> Any:
+    async def _validate_in_thread(self, connection: ConnectionState, work: Work) -> Any:
         """Validates records in a thread."""
         try:
             return await self._in_thread(work)
@@ -289,7 +289,7 @@ class ProduceHandlers(ApiHandlers):
 
         if records:
             is_remote = partition.log.flusher.durability is Durability.STORE or partition.replica.accepting is None
-            (context.connection or context).waits_for_store = is_remote
+            context.connection.waits_for_store = is_remote
         if batches == 1 and records:
             _write_if_lone_producer(partition, context.connection_id)
         self._traffic.produced(context, batches, records, size)

@@ -152,7 +152,7 @@ class _PartitionSpread:
             repeatable=lambda item: self._repeatable(item[1]),
         )
         parts = list(_partitions(request))
-        answers = await spread.ask(parts, timeout if context.connection is None else min(timeout, LEADER_SECONDS))
+        answers = await spread.ask(parts, timeout if context.connection.is_internal else min(timeout, LEADER_SECONDS))
         if getattr(request, "acks", 1) == 0:
             return None
         response: Any = kind()
@@ -530,7 +530,7 @@ class EveryCoordinator(EveryNode, Coordinated):
         of_all = EveryNode.route(self, handler, forwarder)
 
         def handle(context: RequestContext, request: Any) -> Any:
-            named = (context.connection or context).named_broker
+            named = context.connection.named_broker
             is_further_broker = named >= 0 and named != min(forwarder.image.brokers)
             return type(request).RESPONSE() if is_further_broker else of_all(context, request)
 

@@ -58,7 +58,7 @@ def _connection_of(context: RequestContext) -> TelemetryConnection:
         "client_software_name": context.software_name,
         "client_software_version": context.software_version,
         "client_source_address": context.client_host,
-        "client_source_port": str((context.connection or context).client_port),
+        "client_source_port": str(context.connection.client_port),
         "principal": str(context.principal),
     }
     return TelemetryConnection(context.connection_id, context.when_closed, attributes)

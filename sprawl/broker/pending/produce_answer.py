@@ -91,7 +91,7 @@ class ProduceAnswer(Later):
         return self
 
     def waits_for(self) -> WaitCause:
-        if (self._context.connection or self._context).waits_for_store:
+        if self._context.connection.waits_for_store:
             return WaitCause.REMOTE_STORE
         is_replicating = any(batch.by_replicas and not batch.settled for batch in self.batches)
         return WaitCause.REPLICATION if is_replicating else WaitCause.DISK
@@ -140,7 +140,7 @@ class ProduceAnswer(Later):
             self._hints.add_to_produce(self._context, response)
 
         connection = self._context.connection
-        if has_errors and connection is not None and connection.passed_on:  # the relaying broker mutes the client
+        if has_errors and connection.is_behind_relay:  # the relaying broker mutes the client
             response.throttle_time_ms = int(connection.mute_seconds * 1000)
             connection.mute_seconds = 0.0
         return response

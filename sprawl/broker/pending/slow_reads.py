@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from sprawl.base.runtime import FilePart
-from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.wire.dispatch import ConnectionState
 from sprawl.base.wire.memory import MEMORY_SECONDS, AnswerMemory, AnswerRecords
 from sprawl.broker.partitions.fetch_sessions import SessionPartition
 from sprawl.broker.partitions.partition import Partition
@@ -60,7 +60,7 @@ class SlowReads:
         self,
         memory: AnswerMemory,
         scheduler: ReadScheduler,
-        connection: RequestContext | None = None,
+        connection: ConnectionState | None = None,
         expect_cold: Callable[[], None] | None = None,
         *,
         by_follower: bool = False,

@@ -132,7 +132,7 @@ class RequestThrottle:
         return response
 
     def _mute(self, context: RequestContext, request: Any, seconds: float) -> None:
-        connection = context.connection or context
+        connection = context.connection
         connection.mute_seconds = max(connection.mute_seconds, seconds)
         throttled = self._throttled.get(context.connection_id)
         if throttled is None:

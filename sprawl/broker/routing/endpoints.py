@@ -85,7 +85,7 @@ class Endpoints:
         reachable = {id_: at for id_, at in addresses.items() if not brokers[id_].fenced}
         # librdkafka forgets each broker that the list lacks. After an empty list, it may never connect again.
         listed = reachable or addresses
-        sees_all = (client.connection or client).sees_all_brokers
+        sees_all = client.connection.sees_all_brokers
         if client.listener not in self._any_node_listeners or sees_all or not listed:
             return Routes(reachable, listed, None)
         representative = min(brokers)

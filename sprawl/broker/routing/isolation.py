@@ -72,7 +72,7 @@ class Isolation:
 
         Raises `Hangup` with the answer if the client should ask another node."""
         connection = context.connection
-        if connection is None or connection.peer is not None or context.client_id == _OWN_TOOL:
+        if connection.is_internal or connection.peer is not None or context.client_id == _OWN_TOOL:
             return answer
         now = asyncio.get_running_loop().time()
         if not self.is_isolated:

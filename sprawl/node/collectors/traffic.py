@@ -22,7 +22,7 @@ from uuid import UUID
 from sprawl.base.reporting.history import TopicWriter
 from sprawl.base.reporting.metrics import OTHER, Counter, Family, Gauge, Histogram, Registry, Rows
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, cooperatively, finish
-from sprawl.base.wire.dispatch import Handler, Later, RequestContext, close_unstarted
+from sprawl.base.wire.dispatch import ConnectionState, Handler, Later, RequestContext, close_unstarted
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.topic_traffic import TopicTraffic, TrafficByTopic
 from sprawl.broker.quotas.client_quotas import ClientQuotas, QuotaUse
@@ -140,7 +140,7 @@ class Traffic:
         def handle(context: RequestContext, request: Any) -> Any:
             counts.total = total = counts.total + 1
             is_sample = total % SAMPLED == 1 or total <= counts.timed_until
-            if examine is not None and (is_sample or not _has_produced(context.connection or context)):
+            if examine is not None and (is_sample or not _has_produced(context.connection)):
                 self._check_writer(context, request)
             try:
                 if is_sample:
@@ -201,7 +201,7 @@ class _Watched:
         close_unstarted(self._work)
 
 
-def _has_produced(connection: RequestContext) -> bool:
+def _has_produced(connection: ConnectionState) -> bool:
     return connection.producer is not None or connection.routed_batches is not None
 
 

@@ -364,7 +364,6 @@ async def test_small_requests_come_in_while_the_memory_is_exhausted() -> None:
 
 async def test_other_nodes_do_not_wait_for_the_memory_that_clients_hold() -> None:
     def prove(context: RequestContext, request: Any) -> Response:
-        assert context.connection is not None
         context.connection.peer = PeerIdentity(2, "directory", "cluster")
         return HeartbeatResponse()
 
@@ -502,7 +501,6 @@ def test_a_client_waits_for_the_longest_time_of_its_answers_and_no_longer() -> N
     seconds = [1.0, 3.0, 2.0]
 
     async def produce(context: RequestContext, request: Any) -> Response:
-        assert context.connection is not None
         context.connection.mute_seconds = seconds.pop(0)
         return ProduceResponse()
 
@@ -523,7 +521,6 @@ def test_a_client_waits_for_the_longest_time_of_its_answers_and_no_longer() -> N
 
 async def test_a_throttled_client_goes_on_when_its_quota_changes() -> None:
     def produce(context: RequestContext, request: Any) -> Response:
-        assert context.connection is not None
         context.connection.mute_seconds = 3600.0
         return ProduceResponse()
 
@@ -610,7 +607,7 @@ async def test_nothing_is_read_between_the_answer_to_a_node_and_tls() -> None:
     harness: Harness
 
     def handler(context: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse:
-        assert context.connection is not None and context.connection.start_tls is not None
+        assert context.connection.start_tls is not None
         context.connection.start_tls(ServerContext(ssl.PROTOCOL_TLS_SERVER))
         return HeartbeatResponse()
 

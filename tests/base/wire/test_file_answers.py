@@ -39,7 +39,6 @@ class Consumer:
         return self.made[-1] if self.possible else None
 
     def answer(self, context: RequestContext, request: Any) -> Response:
-        assert context.connection is not None
         takes = context.connection.takes_files
         self.took.append(takes is not None and takes())
         return HeartbeatResponse()

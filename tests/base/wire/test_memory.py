@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from sprawl.base.security.access import ANONYMOUS
-from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.wire.dispatch import ConnectionState
 from sprawl.base.wire.memory import AnswerMemory, AnswerRecords, ArrivingRequest, RequestMemory
 from sprawl_protocol.framing import GROWTH
 
@@ -19,10 +19,10 @@ class Sender:
     """A client that sends one request, each piece as large as the memory it was given."""
 
     def __init__(self, memory: RequestMemory, size: int) -> None:
-        context = RequestContext(0, "", "", ANONYMOUS, "", 0)
+        connection = ConnectionState("", ANONYMOUS, "", 0)
         self.memory = memory
         self.size = size
-        self.arriving = ArrivingRequest(memory, context)
+        self.arriving = ArrivingRequest(memory, connection)
 
     def send(self) -> bool:
         """True once the request has arrived whole."""

@@ -18,7 +18,7 @@ from sprawl.base.security.peers import PeerIdentity
 from sprawl.base.wire.admission import ConnectionLimits
 from sprawl.base.wire.certificates import Certificates
 from sprawl.base.wire.client import ClientError, NotConnectedError, NotListeningError
-from sprawl.base.wire.dispatch import Dispatcher, Handler, RequestContext
+from sprawl.base.wire.dispatch import ConnectionState, Dispatcher, Handler, RequestContext
 from sprawl.base.wire.listener import KafkaListener
 from sprawl.base.wire.memory import AnswerMemory, RequestMemory
 from sprawl.base.wire.node_encryption import NodeEncryption
@@ -46,7 +46,7 @@ class Cluster:
 
     def __init__(self, runtime: RealRuntime, *, old_server: bool = False, certificates: Path | None = None) -> None:
         self.runtime = runtime
-        self.seen: list[RequestContext] = []
+        self.seen: list[ConnectionState] = []
         tls = None if certificates is None else listener_tls(certificates, runtime)
         server = None if old_server else NodeEncryption(lambda: tls, is_local=elsewhere)
         self.routes: dict[ApiKey, Handler] = {
@@ -72,11 +72,10 @@ class Cluster:
         self.encryption = NodeEncryption(lambda: tls, lambda *_: tls is not None, elsewhere)
 
     def heartbeat(self, context: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse:
-        assert context.connection is not None
         self.seen.append(context.connection)
         return HeartbeatResponse(throttle_time_ms=len(request.group_id))
 
-    async def ask(self, secret: bytes = SECRET, encryption: NodeEncryption | None = None) -> RequestContext:
+    async def ask(self, secret: bytes = SECRET, encryption: NodeEncryption | None = None) -> ConnectionState:
         """Sends requests of node 1, and returns the connection as node 2 sees it."""
         address = ("127.0.0.1", self.listener.port)
         peers = PeerConnections(

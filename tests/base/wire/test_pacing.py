@@ -153,8 +153,8 @@ class FloodedNode:
         self.responses = []
         self.clients = [Harness({ApiKey.PRODUCE: self._produce}, ConnectionLimits(), turns=turns) for _ in range(2)]
         for client in self.clients:
-            client.connection.context.software_name = JAVA
-            client.connection.context.software_version = version
+            client.connection.state.software_name = JAVA
+            client.connection.state.software_version = version
         topics = [TopicProduceData(name="t", partition_data=[PartitionProduceData(index=0, records=b"")])]
         request = ProduceRequest(transactional_id=transactional_id, acks=1, topic_data=topics)
         self._request = b"".join(frame_request(1, "shop", request, 9))
@@ -194,6 +194,6 @@ async def test_transactions_get_no_pause():
 async def test_a_relay_gets_the_round_in_a_way_that_older_nodes_ignore():
     node = FloodedNode()
     for client in node.clients:
-        client.connection.context.relayed = client.connection.context.of_request
+        client.connection.state.relayed = client.connection.state.of_request
     times = await node.throttle_times()
     assert min(times) < 0 == max(times)

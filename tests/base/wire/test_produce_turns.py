@@ -114,7 +114,7 @@ async def test_requests_that_pile_up_in_the_socket_count_as_waiting(requests_in_
     request = b"".join(frame_request(1, name, batch, 9))
     for second in range(5):
         client.now = second
-        client.connection.context.mute_seconds = mute_seconds
+        client.connection.state.mute_seconds = mute_seconds
         client.receive(request * requests_in_read)
         client.connection.end_throttling()
     assert (turns.pacer.take_delay().in_sockets > 0) == piles_up
@@ -123,7 +123,7 @@ async def test_requests_that_pile_up_in_the_socket_count_as_waiting(requests_in_
 async def test_the_pause_of_a_quota_is_no_wait_for_the_node():
     turns = ProduceTurns()
     client = Harness({ApiKey.PRODUCE: lambda *_: ProduceResponse()}, ConnectionLimits(), turns=turns)
-    client.connection.context.mute_seconds = 5.0
+    client.connection.state.mute_seconds = 5.0
     client.receive(b"".join(frame_request(1, "a", ProduceRequest(acks=1), 9)) * 2)
     assert turns.pacer.take_delay().wait == 0
     client.now = 5.0

@@ -11,7 +11,7 @@ import pytest
 
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.client import ConnectionLostError, NotConnectedError
-from sprawl.base.wire.dispatch import Hangup, Later, RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, Hangup, Later, RequestContext, answer_of
 from sprawl.broker.any_node.produce import AnyNodeProduce
 from sprawl.broker.any_node.relay import Answered
 from sprawl.broker.handlers.forwarder import NOBODY
@@ -60,7 +60,7 @@ class OnePartition:
         self.leader = leader
         self.isolation = Isolation()
         self.sent: asyncio.Queue[Sent] = asyncio.Queue()
-        self.connection = RequestContext(0, "", "10.0.0.9", ANONYMOUS, "PLAINTEXT", 1)
+        self.connection = ConnectionState("10.0.0.9", ANONYMOUS, "PLAINTEXT", 1)
         self.moves = LeaderMoves(HERE)
         hints = SimpleNamespace(add_to_produce=lambda *_: None)
         self._routing = AnyNodeProduce(

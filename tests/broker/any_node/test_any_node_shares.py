@@ -12,7 +12,7 @@ from uuid import UUID
 
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.client import ConnectionLostError
-from sprawl.base.wire.dispatch import Handler, RequestContext
+from sprawl.base.wire.dispatch import ConnectionState, Handler, RequestContext
 from sprawl.base.wire.memory import AnswerMemory
 from sprawl.broker.any_node.shares import AnyNodeShares
 from sprawl.broker.routing.isolation import Isolation
@@ -41,7 +41,7 @@ class Links:
 
     def __init__(self, nodes: Mapping[int, Shared]) -> None:
         self._nodes = nodes
-        self.connection = RequestContext(2, "client", "", ANONYMOUS, "PLAINTEXT", LINK)
+        self.connection = ConnectionState("", ANONYMOUS, "PLAINTEXT", LINK)
         """The connection to node 1 for this client."""
         self.lost = False
 
@@ -55,7 +55,7 @@ class Links:
             raise ConnectionLostError("node 1 is gone")
         there = self._nodes[node].handlers
         other: Any = there.share_fetch if isinstance(request, ShareFetchRequest) else there.share_acknowledge
-        inside = replace(self.connection, passed_on=True, connection=self.connection)
+        inside = replace(self.connection.new_context(2, "client"), passed_on=True)
         return await other(inside, request)
 
 

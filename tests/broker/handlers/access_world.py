@@ -10,7 +10,7 @@ from typing import Any
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.security.access import Principal
-from sprawl.base.wire.dispatch import Dispatcher, Handler, RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, Dispatcher, Handler, answer_of
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.server.features import INSTALLED_FEATURES
@@ -72,15 +72,15 @@ class GuardedBroker:
 
         return self.world.run(written(), on=self._machine, limit=60)
 
-    def connection(self, user: str, host: str = "10.0.0.1") -> RequestContext:
-        return RequestContext(0, "", host, Principal("User", user), "PLAINTEXT", next(self._connections))
+    def connection(self, user: str, host: str = "10.0.0.1") -> ConnectionState:
+        return ConnectionState(host, Principal("User", user), "PLAINTEXT", next(self._connections))
 
-    def ask(self, who: str | RequestContext, request: Request, version: int | None = None) -> Any:
+    def ask(self, who: str | ConnectionState, request: Request, version: int | None = None) -> Any:
         """The response, after the request and it were bytes. Raises `Hangup`."""
         connection = self.connection(who) if isinstance(who, str) else who
         return self.world.run(self._ask(connection, request, version), on=self._machine)
 
-    async def _ask(self, connection: RequestContext, request: Request, version: int | None) -> Response:
+    async def _ask(self, connection: ConnectionState, request: Request, version: int | None) -> Response:
         number = request.MAX_VERSION if version is None else version
         frame = b"".join(frame_request(1, "test", request, number))[4:]
         pending = self.dispatcher.dispatch(memoryview(frame), connection)

@@ -10,7 +10,7 @@ import pytest
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.security.logins import ConnectionLogin
 from sprawl.base.security.peers import PeerIdentity
-from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.wire.dispatch import ConnectionState, RequestContext
 from sprawl.broker.handlers.api_versions import ApiVersionsHandlers
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.node.services import APIS
@@ -74,7 +74,7 @@ async def test_a_client_must_name_its_software_in_plain_words(name: str, version
 
 def test_librdkafka_may_ask_in_version_0_after_its_software_name_is_refused() -> None:
     login = ConnectionLogin(lambda: None)
-    connection = RequestContext(0, "", "127.0.0.1", ANONYMOUS, "SASL", 1, login=login)
+    connection = ConnectionState("127.0.0.1", ANONYMOUS, "SASL", 1, login=login)
     assert login.admits(ApiKey.API_VERSIONS, 3)
     request = ApiVersionsRequest(client_software_name="my app", client_software_version="1")
     assert handlers().api_versions(connection.of_request(3, "client"), request).error_code == ErrorCode.INVALID_REQUEST

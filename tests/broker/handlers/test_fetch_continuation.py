@@ -9,7 +9,7 @@ import pytest
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import AllowAll, Principal
-from sprawl.base.wire.dispatch import RequestContext, answer_of, close_unstarted
+from sprawl.base.wire.dispatch import ConnectionState, answer_of, close_unstarted
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
@@ -36,7 +36,7 @@ class Reader:
     def __init__(self, partitions, *, in_session):
         sessions = FetchSessions(10, 60.0, random.Random(1))
         self.handlers = fetch_handlers(Router(partitions), sessions, AllowAll(), RealRuntime().clock, 1 << 20)
-        self.connection = RequestContext(0, "", "", Principal("User", "one"), "PLAINTEXT", 0)
+        self.connection = ConnectionState("", Principal("User", "one"), "PLAINTEXT", 0)
         self._session_id = 0
         self._epoch = 0 if in_session else -1
         self._named = {}

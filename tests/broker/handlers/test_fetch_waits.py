@@ -12,7 +12,7 @@ import pytest
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import AllowAll, Principal
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, RequestContext, answer_of
 from sprawl.base.wire.memory import AnswerMemory
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl.broker.partitions.open_partitions import OpenPartitions
@@ -73,7 +73,7 @@ class Consumer:
             topics=[FetchTopic(topic="orders", partitions=wanted)] if wanted else [],
         )
         context = RequestContext(12, "test", "", Principal("User", "one"), "PLAINTEXT", 0)
-        connection = RequestContext(0, "", "", Principal("User", "one"), "PLAINTEXT", 0)
+        connection = ConnectionState("", Principal("User", "one"), "PLAINTEXT", 0)
         connection.takes_files = None if self.takes_files is None else lambda: self.takes_files is True
         context.connection = connection
         answer = await answer_of(self._handlers.fetch(context, request))

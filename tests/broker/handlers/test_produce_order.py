@@ -11,7 +11,7 @@ import pytest
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.security.access import ANONYMOUS, AllowAll
-from sprawl.base.wire.dispatch import Hangup, RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, Hangup, RequestContext, answer_of
 from sprawl.broker.partitions.open_partitions import OpenPartitions
 from sprawl.broker.partitions.waiting import Appended
 from sprawl_protocol.compression import Codec
@@ -61,7 +61,7 @@ class Node:
 
     def send(
         self,
-        connection: RequestContext,
+        connection: ConnectionState,
         *counts: int,
         key: bytes | None = b"k",
         acks: int = 1,
@@ -76,8 +76,8 @@ class Node:
         return self.handlers.produce(context, ProduceRequest(acks=acks, timeout_ms=1000, topic_data=[topic]))
 
 
-def connection() -> RequestContext:
-    return RequestContext(0, "", "", ANONYMOUS, "PLAINTEXT", 1)
+def connection() -> ConnectionState:
+    return ConnectionState("", ANONYMOUS, "PLAINTEXT", 1)
 
 
 async def test_produce_requests_of_one_connection_are_handled_in_order() -> None:

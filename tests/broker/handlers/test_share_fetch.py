@@ -244,7 +244,7 @@ async def test_the_end_of_a_connection_or_session_releases_records_at_once(tmp_p
         assert await first.fetch() == [(0, 0, 1)]
         waiting = asyncio.create_task(second.fetch(max_wait_ms=LONG_MS))
         await asyncio.sleep(0.01)
-        for callback in first.context.at_close or ():
+        for callback in first.context.connection.at_close or ():
             callback()
         assert await waiting == [(0, 0, 2)]
         assert await first.acknowledge((0, 0, ACCEPT)) is ErrorCode.SHARE_SESSION_NOT_FOUND

@@ -46,11 +46,11 @@ class World:
         self.telemetry = ClientTelemetry(RealRuntime(), 1000, lambda: self.configs)
         self.telemetry.add_receiver(self.receiver)
         self.handlers = TelemetryHandlers(self.telemetry)
-        self.connection = RequestContext(0, "app", "10.0.0.7", ANONYMOUS, "PLAINTEXT", 1, "librdkafka", "2.6")
+        self.context = RequestContext(0, "app", "10.0.0.7", ANONYMOUS, "PLAINTEXT", 1, "librdkafka", "2.6")
 
     def get(self, instance_id: UUID = NO_ID) -> GetTelemetrySubscriptionsResponse:
         request = GetTelemetrySubscriptionsRequest(client_instance_id=instance_id)
-        return self.handlers.get_subscriptions(self.connection, request)
+        return self.handlers.get_subscriptions(self.context, request)
 
     async def push(
         self, told: GetTelemetrySubscriptionsResponse, codec: int = 0, data: bytes = METRICS, *, last: bool = False
@@ -64,7 +64,7 @@ class World:
         )
         parsed = PushTelemetryRequest.parse(request.encode(0), 0)
         try:
-            return ErrorCode((await self.handlers.push(self.connection, parsed)).error_code)
+            return ErrorCode((await self.handlers.push(self.context, parsed)).error_code)
         except ApiError as refusal:
             return refusal.code
 
@@ -142,7 +142,7 @@ def test_a_client_instance_lives_as_long_as_its_connection() -> None:
     for _ in range(3):
         world.get()
     assert world.telemetry.instances == 1, "a connection has one instance"
-    closed: list[Callable[[], None]] = world.connection.at_close or []
+    closed: list[Callable[[], None]] = world.context.connection.at_close or []
     assert len(closed) == 1
     closed[0]()
     assert world.telemetry.instances == 0

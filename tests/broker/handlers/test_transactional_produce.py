@@ -10,7 +10,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.base.security.access import ANONYMOUS, Operation
-from sprawl.base.wire.dispatch import Hangup, RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, Hangup, RequestContext, answer_of
 from sprawl.broker.partitions.open_partitions import OpenPartitions
 from sprawl.broker.partitions.partition import Partition
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -31,7 +31,7 @@ class Node:
         self._led = led
         self.open_partitions = OpenPartitions()
         self.open_partitions.add(led)
-        self._connection = RequestContext(0, "", "", ANONYMOUS, "PLAINTEXT", 1)
+        self._connection = ConnectionState("", ANONYMOUS, "PLAINTEXT", 1)
         self._handlers = unguarded.produce_handlers(
             cast(Any, self), authorizer or Denying(), lambda: NOW, guard=guard_of(coordinator)
         )

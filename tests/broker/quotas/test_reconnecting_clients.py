@@ -46,19 +46,19 @@ def connection(number: int, host: str = "a") -> RequestContext:
 
 
 def close(connection: RequestContext) -> None:
-    for callback in connection.at_close or ():
+    for callback in connection.connection.at_close or ():
         callback()
 
 
 def test_one_connection_of_a_client_that_connected_again_continues_at_a_time() -> None:
     clients, first = Clients(), connection(1)
     assert clients.produce(first)
-    assert first.mute_seconds == 40
+    assert first.connection.mute_seconds == 40
     clients.now = 15.0
     close(first)
     again = [connection(number) for number in (2, 3, 4)]
     assert [clients.produce(each) for each in again] == [False] * 3
-    assert again[0].mute_seconds == 25
+    assert again[0].connection.mute_seconds == 25
     clients.now = 40.0
     assert [clients.produce(each) for each in again] == [True, False, False]
     clients.now = 80.0

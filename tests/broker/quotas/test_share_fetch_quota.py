@@ -48,7 +48,7 @@ def test_a_member_over_its_quota_keeps_its_records_and_gets_no_others() -> None:
 
     assert size(fetch()) == 1000, "no more than the windows of the quota allow"
     over = fetch()
-    assert (size(over), over.throttle_time_ms > 0, context.mute_seconds > 0) == (1000, True, True)
+    assert (size(over), over.throttle_time_ms > 0, context.connection.mute_seconds > 0) == (1000, True, True)
     assert size(fetch()) == 0
     assert [(entry.fact.kind, entry.count) for entry in counters.facts()] == [(ClientFactKind.THROTTLED, 2)]
     clock.now = 30.0

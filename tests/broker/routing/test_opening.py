@@ -13,7 +13,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.base.security.access import ANONYMOUS, AllowAll
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, RequestContext, answer_of
 from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.routing.router import Router
@@ -59,7 +59,7 @@ class Node:
         self.partitions.image_changed(EMPTY, CREATED)
 
     def produce(
-        self, connection: RequestContext, *indices: int, timeout_ms: int = 30_000, **producer: int
+        self, connection: ConnectionState, *indices: int, timeout_ms: int = 30_000, **producer: int
     ) -> asyncio.Task[Any]:
         records = build_batch([Record(0, NOW, None, b"v")], **producer)
         data = [PartitionProduceData(index=index, records=records) for index in indices]
@@ -106,8 +106,8 @@ async def new_topic(path: Path, monkeypatch: pytest.MonkeyPatch, *, is_known: bo
         await partitions.stop()
 
 
-def connection() -> RequestContext:
-    return RequestContext(0, "", "", ANONYMOUS, "PLAINTEXT", 1)
+def connection() -> ConnectionState:
+    return ConnectionState("", ANONYMOUS, "PLAINTEXT", 1)
 
 
 async def test_first_requests_wait_until_the_partition_is_open_and_keep_their_order(

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from sprawl.base.security.access import ANONYMOUS
-from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.wire.dispatch import ConnectionState
 from sprawl.base.wire.memory import (
     INITIAL_WINDOW,
     MEMORY_SECONDS,
@@ -50,7 +50,7 @@ def test_a_request_of_any_size_gets_request_memory():
 
         async def request(client):
             size = random_size(traffic, client)
-            arriving = ArrivingRequest(memory, RequestContext(0, "", "", ANONYMOUS, "", client))
+            arriving = ArrivingRequest(memory, ConnectionState("", ANONYMOUS, "", client))
             try:
                 await receive(arriving, size)
                 memory.take(size)

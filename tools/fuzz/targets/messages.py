@@ -8,7 +8,7 @@ from random import Random
 from typing import Any, Final, NoReturn
 from zlib import crc32
 
-from sprawl.base.wire.dispatch import Dispatcher, Hangup, RequestContext
+from sprawl.base.wire.dispatch import ConnectionState, Dispatcher, Hangup, RequestContext
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.framing import FrameReader, parse_request_header
@@ -56,7 +56,7 @@ def _read_stream(data: bytes) -> None:
     """Receives the bytes in pieces, as a connection does."""
     rng = Random(crc32(data))
     reader = FrameReader(_MAX_FRAME)
-    connection = _DISPATCHER.context(client_host="client", listener="PLAINTEXT", connection_id=1)
+    connection = _DISPATCHER.new_connection(client_host="client", listener="PLAINTEXT", connection_id=1)
     while data:
         buffer = reader.get_buffer()
         assert len(buffer) > 0, "there is always room"
@@ -71,10 +71,10 @@ def _read_stream(data: bytes) -> None:
 
 def _read_request(data: bytes) -> None:
     """Reads a frame without its length."""
-    _reject(memoryview(data), _DISPATCHER.context(client_host="client", listener="PLAINTEXT", connection_id=1))
+    _reject(memoryview(data), _DISPATCHER.new_connection(client_host="client", listener="PLAINTEXT", connection_id=1))
 
 
-def _reject(frame: memoryview, connection: RequestContext) -> None:
+def _reject(frame: memoryview, connection: ConnectionState) -> None:
     """Answers a request with an error response, and reads that."""
     pending = _DISPATCHER.dispatch(frame, connection)
     assert isinstance(pending.outcome, Response), "the handler refuses at once"

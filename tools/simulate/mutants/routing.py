@@ -32,7 +32,7 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
         Mutant(
             "odd-name-ends-relay",
             "sprawl.base.wire.pipeline:Pipeline._start_next",
-            "connection.context.relayed is None",
+            "connection.state.relayed is None",
             "True",
             beside=_UNCHECKED_TEXT,
         ),
