@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import time
+from itertools import count, islice
 from typing import Any, Final
 
 import pytest
@@ -19,6 +21,7 @@ from tools.bench.kafka_dist import KafkaServer
 pytestmark = pytest.mark.needs("java")
 
 WAIT_LIMIT_SECONDS: Final = "60"
+_marker_rates = count(1)
 
 
 @pytest.fixture
@@ -27,6 +30,26 @@ def bootstrap(kafka: KafkaServer) -> str:
 
 
 def ask(bootstrap: str, *words: str, expected: int = 0, given: str = "") -> Any:
+    output = invoke(bootstrap, *words, expected=expected, given=given)
+    if words[1] in ("create", "alter", "delete") and not expected:
+        wait_for_metadata(bootstrap)
+    return output
+
+
+def wait_for_metadata(bootstrap: str) -> None:
+    """Waits until Kafka's broker has applied all changes that its controller has acknowledged.
+
+    The first marker can appear while the rest of its metadata delta is still being applied, so a second one follows.
+    """
+    deadline = time.monotonic() + float(WAIT_LIMIT_SECONDS)
+    marker = ("--client", "marker")
+    for rate in islice(_marker_rates, 2):
+        invoke(bootstrap, "quota", "alter", *marker, "--set", f"producer_byte_rate={rate}")
+        while [row["producer_byte_rate"] for row in invoke(bootstrap, "quota", "list", *marker)] != [rate]:
+            assert time.monotonic() < deadline, "the broker does not apply metadata"
+
+
+def invoke(bootstrap: str, *words: str, expected: int = 0, given: str = "") -> Any:
     words = (*words, "--bootstrap-server", bootstrap, "--timeout", WAIT_LIMIT_SECONDS)
     done = CliRunner().invoke(cli.app, words, input=given)
     assert done.exit_code == expected, done.output

@@ -9,6 +9,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from compat_tests.conftest import MakeTopic
 from compat_tests.java_tools.tools import Tool
+from compat_tests.moments import LATELY
 from sprawl.admin.shims.__main__ import main
 
 
@@ -59,9 +60,9 @@ def test_offsets_look_the_same(
     topic = new_topic(partitions=3)
     producer = Producer({"bootstrap.servers": bootstrap})
     for number in range(3):
-        producer.produce(topic, b"value", partition=number % 2, timestamp=1_000 + number)
+        producer.produce(topic, b"value", partition=number % 2, timestamp=LATELY + number)
     assert producer.flush(60) == 0
-    for place in ("latest", "-2", "max-timestamp", "1001"):
+    for place in ("latest", "-2", "max-timestamp", str(LATELY + 1)):
         words = ("--topic", topic, "--time", place)
         theirs = tool("get-offsets", *words)
         capsys.readouterr()

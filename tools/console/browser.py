@@ -101,9 +101,10 @@ class Browser:
         self._wait().until(lambda _: word not in self.text(), f"the page still shows {word!r}")
 
     def find(self, selector: str, text: str = "") -> WebElement:
-        """Waits for an element that contains the text."""
+        """Waits for an element that contains the text. A dialog opens one frame after it is added to the page."""
         script = (
-            "return [...document.querySelectorAll(arguments[0])].find((it) => it.textContent.includes(arguments[1]))"
+            "return [...document.querySelectorAll(arguments[0])]"
+            ".find((it) => it.textContent.includes(arguments[1]) && !it.closest('dialog:not([open])'))"
         )
         absent = f"no {selector} with {text!r}"
         found: WebElement = self._wait().until(lambda _: self.run(script, selector, text), absent)
