@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Final
 from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.durations import duration_text
-from sprawl.base.runtime.own_past import AGREEMENT_MS
+from sprawl.base.runtime.own_past import MAX_CLOCK_SKEW_MS
 from sprawl.base.runtime.pauses import set_within
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.wire.client import ClientError, NotListeningError
@@ -255,7 +255,7 @@ class Membership:
             await sleep(pause)
             now = clock.monotonic()
             before, offset = offset, clock.offset_ms
-            if now - checked_at > 3 * _COMPARE_SECONDS or abs(offset - before) > AGREEMENT_MS:
+            if now - checked_at > 3 * _COMPARE_SECONDS or abs(offset - before) > MAX_CLOCK_SKEW_MS:
                 paused = now  # the process or the machine slept, and old news make other clocks seem wrong
             checked_at = now
             if self._gossip is not None:
@@ -272,7 +272,7 @@ class Membership:
                 self._controller.brokers.wrong_clocks = frozenset(
                     node_id
                     for node_id, offset in offsets.items()
-                    if majority is not None and abs(offset - majority) > AGREEMENT_MS
+                    if majority is not None and abs(offset - majority) > MAX_CLOCK_SKEW_MS
                 )
 
     def _compare_clock(self, others: Collection[int]) -> int | None:

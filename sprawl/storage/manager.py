@@ -422,9 +422,9 @@ class LogManager:
         self._clean_ends.pop(posixpath.basename(path), None)  # both belong to a former log of this name
         self._write_ahead.replay.forget(path)
         await self._disk.run(lambda: bring_back(self._files, kept_path, path, topic_id))
-        self._drop_kept(topic_id, partition)
+        self._forget_retained_log(topic_id, partition)
 
-    def _drop_kept(self, topic_id: UUID, partition: int) -> None:
+    def _forget_retained_log(self, topic_id: UUID, partition: int) -> None:
         self._kept.get(topic_id, {}).pop(partition, None)
         if not self._kept.get(topic_id):
             self._kept.pop(topic_id, None)
@@ -434,7 +434,7 @@ class LogManager:
         assert self._store is not None, "started"
         paths = [self._kept[topic_id][partition][0] for partition in partitions]
         for partition in partitions:
-            self._drop_kept(topic_id, partition)
+            self._forget_retained_log(topic_id, partition)
             LogIndex(self._store, log_id(topic_id, partition)).forget()
 
         for path in paths:

@@ -165,7 +165,7 @@ class ClusterClient:
             raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {node} does not exist")
         key = ApiKey(type(request).API_KEY)
         context = self._context(caller, key)
-        context.passed_on = key in ABOUT_ONE_BROKER  # or this node would answer for all, with `sprawl.routing=any`
+        context.is_forwarded = key in ABOUT_ONE_BROKER  # or this node would answer for all, with `sprawl.routing=any`
         if version is not None:
             context.api_version = min(version, context.api_version)
         waits = getattr(request, "max_wait_ms", getattr(request, "timeout_ms", 0)) / 1000

@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Collection
 
-from sprawl.base.runtime.own_past import AGREEMENT_MS, ClockHistory, ClockMemory
+from sprawl.base.runtime.own_past import MAX_CLOCK_SKEW_MS, ClockHistory, ClockMemory
 
 
 class Clock(ABC):
@@ -52,7 +52,7 @@ class Clock(ABC):
     def _is_in_doubt(self, wall_ms: int) -> bool:
         if self._majority_offset_ms is None:
             return self._disputed
-        return abs(wall_ms - int(self.monotonic() * 1000) - self._majority_offset_ms) > AGREEMENT_MS
+        return abs(wall_ms - int(self.monotonic() * 1000) - self._majority_offset_ms) > MAX_CLOCK_SKEW_MS
 
     def agreed_ms(self) -> int:
         """Returns the time for record timestamps: `wall_ms`, or the majority's time while this clock is wrong."""
@@ -60,7 +60,7 @@ class Clock(ABC):
         if self._majority_offset_ms is None:
             return wall_ms
         majority_ms = self._majority_offset_ms + int(self.monotonic() * 1000)
-        return majority_ms if abs(wall_ms - majority_ms) > AGREEMENT_MS else wall_ms
+        return majority_ms if abs(wall_ms - majority_ms) > MAX_CLOCK_SKEW_MS else wall_ms
 
     def latest_ms(self) -> int:
         """Returns the time for rejecting future timestamps: the later of `wall_ms` and the majority's time.
@@ -113,7 +113,7 @@ class Clock(ABC):
         self.past = None
         offsets = sorted((self.offset_ms, *others))
         median = offsets[len(offsets) // 2]  # belongs to the majority, if there is one
-        agreeing = sum(abs(offset - median) <= AGREEMENT_MS for offset in offsets)
+        agreeing = sum(abs(offset - median) <= MAX_CLOCK_SKEW_MS for offset in offsets)
         self._majority_offset_ms = median if 2 * agreeing > len(offsets) else None
         self._disputed = self._majority_offset_ms is None
         return self._majority_offset_ms

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 
 def duration_text(seconds: float) -> str:
-    """Returns `45 s`, `12 minutes`, `5 hours` or `9 days`: the largest unit that fits twice."""
+    """Formats a duration, such as `45 s` or `9 days`, in the largest unit that gives a value of at least 2."""
     for unit, name in ((86_400, "days"), (3600, "hours"), (60, "minutes")):
         if seconds >= 2 * unit:
             return f"{seconds / unit:,.0f} {name}"

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import Final, TypedDict
 
-AGREEMENT_MS: Final = 60_000
+MAX_CLOCK_SKEW_MS: Final = 60_000
 """The tolerated clock skew. It allows for reports of a peer's clock being several seconds old."""
 _HOUR: Final = 3600.0
 _WEEK: Final = 7 * 86_400.0
@@ -82,14 +82,14 @@ class ClockHistory:
     def judge(self, offset_ms: int, now: float) -> int:
         """Returns the offset to use: `offset_ms` if it is trusted, and otherwise the last trusted one."""
         ahead_ms = offset_ms - self._trusted_offset_ms
-        if ahead_ms > AGREEMENT_MS:
-            if self._jump is None or abs(offset_ms - self._jump[0]) > AGREEMENT_MS:
+        if ahead_ms > MAX_CLOCK_SKEW_MS:
+            if self._jump is None or abs(offset_ms - self._jump[0]) > MAX_CLOCK_SKEW_MS:
                 self._jump = offset_ms, now
             if now - self._jump[1] < self.doubt_seconds:
                 return self._trusted_offset_ms
 
         self._jump = None
-        if ahead_ms >= -AGREEMENT_MS:
+        if ahead_ms >= -MAX_CLOCK_SKEW_MS:
             self._trusted_offset_ms = max(self._trusted_offset_ms, offset_ms)
             self._max_doubt_seconds = _WEEK
         return offset_ms

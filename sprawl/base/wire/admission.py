@@ -245,23 +245,23 @@ class ConnectionLimits:
     """Resource limits for the clients of one listener. Sizes are in bytes, and times in seconds."""
 
     max_frame: int = 100 * 1024 * 1024
-    """Kafka's socket.request.max.bytes."""
+    """Size limit of a request (`socket.request.max.bytes`)."""
     max_pipelined: int = 128
-    """Requests received but not yet answered on one connection; more are left in the socket."""
+    """Limit on one connection's in-flight requests. Further ones stay in the socket."""
     max_idle: float = 600.0
-    """Kafka's connections.max.idle.ms: no request under way and none arriving for this long."""
+    """Time without requests after which a connection is closed (`connections.max.idle.ms`)."""
     max_stall: float = 30.0
-    """Seconds for which a client may hold memory without progress while it is scarce."""
+    """Time for which a stalled client may hold memory while the broker is short of it."""
     backlog: int = 50
-    """Connections the system keeps waiting to be accepted: Kafka's socket.listen.backlog.size."""
+    """Length of the kernel's accept queue (`socket.listen.backlog.size`)."""
     write_high_water: int = 64 * 1024
-    """Unsent answer bytes at which no further request is answered, and from which on they count as memory."""
+    """Unsent response bytes above which no further request starts, and responses count against the memory budget."""
     linger: float = 0.5
-    """Time between a refusal and the end of the connection."""
+    """Delay between rejecting a client and closing its connection."""
     before_login: ConnectionLimits | None = None
-    """Stricter limits until the client has logged in; None if the listener needs no login."""
+    """Stricter limits that apply before authentication, or None if the listener requires none."""
     login_seconds: float = 10.0
-    """Time for the login."""
+    """Timeout for authentication."""
 
     def with_login(self, max_frame: int, seconds: float) -> ConnectionLimits:
         """Returns the limits for a listener with authentication, which allows one request at a time until it

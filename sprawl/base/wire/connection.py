@@ -206,7 +206,7 @@ class Connection(asyncio.BufferedProtocol):
         if self.state.certificate_hash:
             return True  # `TlsChannel` reads them piece by piece
 
-        has_envelopes = self.is_node and self.state.relayed is None
+        has_envelopes = self.is_node and self.state.relay_resolver is None
         transport = None if has_envelopes else self._with_files(self._transport, self)
         if transport is None:
             self.state.takes_files = None
@@ -269,7 +269,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         self._last_activity = self._now()
-        if self.state.relayed is not None:
+        if self.state.relay_resolver is not None:
             self._reader.max_frame = _MAX_RELAYED_FRAME
             if self._last_activity - self._sent_at > _RELAY_RECEIPT_SECONDS:
                 self.send([_RELAY_RECEIPT])
@@ -305,7 +305,7 @@ class Connection(asyncio.BufferedProtocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
         self.state.is_closed = True
-        self.state.relayed = None
+        self.state.relay_resolver = None
         self._arriving.granted = None
         self.state.start_tls = None
         self.state.takes_files = None
@@ -403,7 +403,9 @@ class Connection(asyncio.BufferedProtocol):
     @property
     def may_lose_batches(self) -> bool:
         """True for a non-idempotent producer, and for a relay that may carry the batches of one."""
-        return self.state.is_idempotent is False or (self.state.relayed is not None and self._pipeline.has_produced)
+        return self.state.is_idempotent is False or (
+            self.state.relay_resolver is not None and self._pipeline.has_produced
+        )
 
     def idle_seconds(self) -> float:
         """Returns the time since the last request or response, or 0 while one is in progress."""
@@ -539,7 +541,7 @@ class Connection(asyncio.BufferedProtocol):
 
         A relay has none, because the other broker limits each of its clients.
         """
-        return requests >= self._limits.max_pipelined and self.state.relayed is None
+        return requests >= self._limits.max_pipelined and self.state.relay_resolver is None
 
     def dispatch(self, frame: Buffer) -> Pending:
         """Dispatches a request, or rejects it unparsed if authentication must come first.

@@ -108,7 +108,7 @@ class ConnectionState:
     """True once a request has been forwarded to another broker, on a channel that belongs to this connection."""
     routed_batches: Any = None
     """The batches that are being forwarded to their leaders (`broker/any_node/produce.py`)."""
-    relayed: Callable[[int, str], RequestContext] | None = None
+    relay_resolver: Callable[[int, str], RequestContext] | None = None
     """Returns a request's context by its version and client ID, if this is a relay (`broker/any_node/relay.py`)."""
     is_behind_relay: bool = False
     """True if the client's socket is on another broker, which relays its requests."""
@@ -190,7 +190,7 @@ class RequestContext:
     to_controller: bool = False
     """True if the listener serves only controller APIs."""
     connection: ConnectionState = field(default_factory=internal_connection)
-    passed_on: bool = False
+    is_forwarded: bool = False
     """True if another broker forwarded this request, so that it must not be forwarded again."""
     relayed_as: str = ""
     """The client ID that identifies this context on a relay, cached on first use."""
@@ -200,7 +200,7 @@ class RequestContext:
     @property
     def is_from_a_node(self) -> bool:
         """True if another broker sent the request, for itself or a client. Such a request is never forwarded again."""
-        return self.passed_on or self.peer is not None
+        return self.is_forwarded or self.peer is not None
 
     def when_closed(self, callback: Callable[[], None]) -> None:
         self.connection.when_closed(callback)
@@ -397,10 +397,10 @@ class Dispatcher:
 
         if api_key == _API_VERSIONS:
             _observe_software(connection, cast("ApiVersionsRequest", request))
-        if connection.relayed is None:
+        if connection.relay_resolver is None:
             context = connection.of_request(header.api_version, header.client_id or "")
         else:
-            context = connection.relayed(header.api_version, header.client_id or "")
+            context = connection.relay_resolver(header.api_version, header.client_id or "")
 
         try:
             if self._opened is not None and context.peer is None and api_key not in self._unauthenticated:

@@ -73,7 +73,7 @@ class ProducerPace:
         """Seconds that the broker has spent on these requests."""
         self.should_batch = False
         """True if larger batches from this producer would save the broker significant work."""
-        self.turn_at = -inf
+        self.next_slot_at = -inf
         self.backlog_intervals = 0
 
     def count(self, batches: int, size: int, cost: float, overlaps: bool, has_backlog: bool) -> None:
@@ -153,12 +153,12 @@ class Pacer:
         if not (length and pace.should_batch and pace.takes_pauses):
             return 0.0
 
-        if pace.turn_at <= arrival:
+        if pace.next_slot_at <= arrival:
             free_slot = max(self._last_slot + length / self._slots_per_round, now)
-            pace.turn_at = min(free_slot, arrival + length)
-            self._last_slot = max(self._last_slot, pace.turn_at)
+            pace.next_slot_at = min(free_slot, arrival + length)
+            self._last_slot = max(self._last_slot, pace.next_slot_at)
 
-        seconds = max(pace.turn_at - now, 0.0)
+        seconds = max(pace.next_slot_at - now, 0.0)
         self._sums.pause += seconds
         return seconds
 
@@ -196,7 +196,7 @@ class Pacer:
             if pace.batches <= pace.requests and not pace.takes_pauses:
                 self._sums.lone_batch_seconds += pace.cost
             self._count_backlog(pace, seconds)
-            paced += pace.turn_at > self._interval_start
+            paced += pace.next_slot_at > self._interval_start
 
             pace.requests = 0
             pace.backlogged = 0

@@ -162,7 +162,7 @@ class Pipeline:
             api_key = api_key_of(self.received[0])
             is_produce = api_key == _PRODUCE
             may_overlap = not in_flight or (is_produce and in_flight[-1].served.api_key == _PRODUCE)
-            if not may_overlap and connection.state.relayed is None:
+            if not may_overlap and connection.state.relay_resolver is None:
                 break
             if not connection.may_start(api_key):
                 break
@@ -233,7 +233,7 @@ class Pipeline:
         pace = self._pace
         if pace is None:
             is_silent = pauses_silently(state.software_name, state.software_version)
-            pace = ProducerPace(is_silent, state.relayed is not None, request.transactional_id is not None)
+            pace = ProducerPace(is_silent, state.relay_resolver is not None, request.transactional_id is not None)
             self._pace = pace
 
         batches = 0
@@ -253,7 +253,7 @@ class Pipeline:
             return None
         except Exception as problem:  # noqa: BLE001 - all are logged
             self._memory.give_back(len(frame))
-            if connection.state.relayed is None:
+            if connection.state.relay_resolver is None:
                 self._fail(connection, problem)
             else:
                 connection.send(connection.reject_relayed(int.from_bytes(frame[4:8], "big"), problem))
@@ -337,12 +337,12 @@ class Pipeline:
         try:
             pending.answer = pending.encode(response)
         except Exception as problem:  # noqa: BLE001 - all are logged
-            if connection.state.relayed is None:
+            if connection.state.relay_resolver is None:
                 self._fail(connection, problem)
                 return
             pending.answer = connection.reject_relayed(pending.correlation_id, problem)
 
-        if connection.state.relayed is None:
+        if connection.state.relay_resolver is None:
             is_last = self.in_flight[-1].answer is not None or len(self.in_flight) <= _COALESCE_THRESHOLD
         else:
             is_last = len(self.in_flight) == 1 and not self.received
@@ -360,7 +360,7 @@ class Pipeline:
     def _pause_ms(self, state: ConnectionState, pending: Pending) -> int:
         """Returns the producer's pause. A relay gets the negated round time instead, which older brokers ignore."""
         pacer = self._turns.pacer
-        if state.relayed is not None:
+        if state.relay_resolver is not None:
             return -int(pacer.round * 1000)
         leaders_round = state.leaders_round
         state.leaders_round = 0.0
@@ -382,7 +382,7 @@ class Pipeline:
             self._memory.give_back(in_flight.pop(0).size)
             buffers += answer
 
-        if in_flight and connection.state.relayed is not None:
+        if in_flight and connection.state.relay_resolver is not None:
             for pending in in_flight:
                 if pending.answer is not None:
                     self._memory.give_back(pending.size)

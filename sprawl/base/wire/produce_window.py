@@ -42,7 +42,7 @@ _QUEUE_FACTOR: Final = 1.5
 """Ratio of the commit time to its unqueued baseline, above which heavy requests count as queued."""
 _DELAY_FACTOR: Final = 3.0
 _TOLERATED_SECONDS: Final = 0.005
-"""Light producers are delayed if they wait `_DELAY_FACTOR` times as long as without imports, and longer than this."""
+"""Latency that never counts as a delay for light producers, even above `_DELAY_FACTOR` times their baseline."""
 _REPORT_SECONDS: Final = 0.25
 """Time for which a leader's report of a delay counts."""
 _OVERDUE_SECONDS: Final = 0.5

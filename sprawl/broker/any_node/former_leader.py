@@ -37,7 +37,7 @@ def _retries_in_order(context: RequestContext, request: ProduceRequest) -> bool:
 class FormerLeaderProduce(AnyNodeProduce):
     def handle(self, context: RequestContext, request: ProduceRequest) -> Outcome:
         if context.is_from_a_node:
-            return self._own(context, request, context.passed_on)
+            return self._own(context, request, context.is_forwarded)
 
         record_producer(context, request)
         has_moved = includes_any(request, self._moves.handed_over)

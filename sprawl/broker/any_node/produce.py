@@ -201,7 +201,7 @@ class AnyNodeProduce:
 
     def handle(self, context: RequestContext, request: ProduceRequest) -> Outcome:
         if context.is_from_a_node:
-            return self._own(context, request, context.passed_on)
+            return self._own(context, request, context.is_forwarded)
 
         record_producer(context, request)
         connection = context.connection

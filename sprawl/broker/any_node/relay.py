@@ -352,7 +352,12 @@ class _RelayedClients:
     def __init__(self, own: RequestContext, has_window: bool) -> None:
         """`own`: the circumstances of the request that has opened the relay."""
         self._own = replace(
-            own, connection=internal_connection(), peer=None, passed_on=True, principal=ANONYMOUS, has_window=has_window
+            own,
+            connection=internal_connection(),
+            peer=None,
+            is_forwarded=True,
+            principal=ANONYMOUS,
+            has_window=has_window,
         )
         self._client_template = ConnectionState(own.client_host, ANONYMOUS, own.listener, 0, is_behind_relay=True)
         if has_window:
@@ -396,4 +401,4 @@ class _RelayedClients:
 async def open_relay(has_window: bool, requester: Requester, _: NoQuery) -> None:
     """Serves the internal request `relay`. Only nodes can send one."""
     assert isinstance(requester, RequestContext) and not requester.connection.is_internal, "nodes ask over connections"
-    requester.connection.relayed = _RelayedClients(requester, has_window).context_of
+    requester.connection.relay_resolver = _RelayedClients(requester, has_window).context_of

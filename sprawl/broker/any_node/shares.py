@@ -78,7 +78,7 @@ class AnyNodeShares:
     # ShareFetch
 
     def share_fetch(self, context: RequestContext, request: ShareFetchRequest) -> Any:
-        return self._own.share_fetch(context, request) if context.passed_on else self._fetch(context, request)
+        return self._own.share_fetch(context, request) if context.is_forwarded else self._fetch(context, request)
 
     async def _fetch(self, context: RequestContext, request: ShareFetchRequest) -> ShareFetchResponse:
         clock = self._forwarder.clock
@@ -166,7 +166,7 @@ class AnyNodeShares:
     # ShareAcknowledge
 
     def share_acknowledge(self, context: RequestContext, request: ShareAcknowledgeRequest) -> Any:
-        if context.passed_on:
+        if context.is_forwarded:
             return self._own.share_acknowledge(context, request)
         return self._acknowledge(context, request)
 
@@ -225,7 +225,7 @@ class AnyNodeShares:
             raise _NO_LEADER
         own: Any = self._own.share_fetch if isinstance(request, ShareFetchRequest) else self._own.share_acknowledge
         try:
-            answer = await self._forwarder.ask(node, own, replace(context, passed_on=True), request, _TIMEOUT)
+            answer = await self._forwarder.ask(node, own, replace(context, is_forwarded=True), request, _TIMEOUT)
         except ClientError as problem:
             code = ErrorCode.NOT_LEADER_OR_FOLLOWER if problem.not_done else ErrorCode.REQUEST_TIMED_OUT
             raise ApiError(code, f"broker {node} does not respond: {problem}") from None

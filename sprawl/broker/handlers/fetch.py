@@ -120,7 +120,7 @@ class FetchHandlers(ApiHandlers):
         node = self.services
         follower = replica_id_of(context, request)
         if follower < 0:
-            nearest = None if context.passed_on else node.nearest
+            nearest = None if context.is_forwarded else node.nearest
             return ConsumerFetch(node, context, request, self.session_of(context, request), nearest).begin()
 
         if context.peer is None or context.peer.node_id != follower:
@@ -414,7 +414,7 @@ def _readable(router: Router, context: RequestContext, wanted: SessionPartition)
     index = wanted.place.partition
     if context.api_version < ANY_REPLICA_SINCE:
         return router.find(named.name, named.id, index)
-    is_repair = context.peer is not None and not context.passed_on  # another broker's own fetch
+    is_repair = context.peer is not None and not context.is_forwarded  # another broker's own fetch
     return router.replica(named.name, named.id, index, whole=not is_repair)
 
 

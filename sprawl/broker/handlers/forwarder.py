@@ -226,7 +226,7 @@ class EnvelopeHandlers(ApiHandlers):
             client_host=bytes(request.client_host_address).decode(errors="replace"),
             principal=opened_principal(bytes(request.request_principal or b"")),
             peer=None,
-            passed_on=True,
+            is_forwarded=True,
         )
 
 

@@ -172,7 +172,7 @@ class ProduceHandlers(ApiHandlers):
     # librdkafka requires Produce to be advertised from version 0, but never sends the old versions (KAFKA-18659).
     @api(ApiKey.PRODUCE, served_by=PartitionLeaders(repeatable=is_repeatable), announced_from=0, access=Access.PER_ITEM)
     def produce(self, context: RequestContext, request: ProduceRequest) -> Outcome:
-        return self.produce_locally(context, request, is_routed=context.passed_on)
+        return self.produce_locally(context, request, is_routed=context.is_forwarded)
 
     def produce_locally(self, context: RequestContext, request: ProduceRequest, is_routed: bool) -> Outcome:
         """Appends to this broker's partitions. With `is_routed`, the response marks batches as `NOT_APPENDED`."""

@@ -53,7 +53,7 @@ class ActiveController:
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         def pass_on(context: RequestContext, request: Any) -> Any:
-            if context.passed_on:
+            if context.is_forwarded:
                 raise ApiError(ErrorCode.NOT_CONTROLLER, "This broker is not the controller.")
             return forwarder.ask_controller(context, request)
 
@@ -261,7 +261,7 @@ class CommittedOffsets(CoordinatorsOfGroups):
 
         async def fetch(context: RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse:
             response = cast(OffsetFetchResponse, await answer_of(routed(context, request)))
-            if not context.passed_on:
+            if not context.is_forwarded:
                 response.error_code = _or_ask_again(response.error_code)
                 for group_entry in response.groups:
                     group_entry.error_code = _or_ask_again(group_entry.error_code)
@@ -344,7 +344,7 @@ def _to_coordinator(
 
     def handle(context: RequestContext, request: Any) -> Any:
         key = getattr(request, field)
-        if context.passed_on or key is None:
+        if context.is_forwarded or key is None:
             return handler(context, request)
         node = forwarder.coordinator_of(kind, key)
         if node in (forwarder.node_id, NOBODY):
@@ -388,7 +388,7 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
     single = _to_coordinator(handler, forwarder, kind, field, _TIMEOUT)
 
     def handle(context: RequestContext, request: Any) -> Any:
-        if context.passed_on:
+        if context.is_forwarded:
             return handler(context, request)
         groups = type(request).ITEMS[-1]
         requested = list(groups.of(request))
@@ -453,7 +453,7 @@ class NamedBrokers:
 
         def handle(context: RequestContext, request: Any) -> Any:
             nodes = [node_of(resource) for resource in request.resources]
-            if context.passed_on or all(node == forwarder.node_id for node in nodes):
+            if context.is_forwarded or all(node == forwarder.node_id for node in nodes):
                 return handler(context, request)
             return _in_shares(request, nodes, lambda node, share: ask(node, context, share))
 
@@ -541,7 +541,7 @@ def for_all_nodes(own: Handler, of_all: Handler, forwarder: Forwarder) -> Handle
     """Routes client requests to `of_all` where any broker serves all requests, and forwarded requests to `own`."""
     if not forwarder.any_node:
         return own
-    return lambda context, request: (own if context.passed_on else of_all)(context, request)
+    return lambda context, request: (own if context.is_forwarded else of_all)(context, request)
 
 
 def _as_many(answers: Sequence[T], questions: Sequence[Any]) -> Sequence[T]:

@@ -142,7 +142,7 @@ class ShareFetchHandlers(ApiHandlers):
             for topic_data in request.topics
             for partition in topic_data.partitions
         ]
-        if context.passed_on:
+        if context.is_forwarded:
             if request.share_session_epoch == SESSIONLESS:
                 self._shares.expect_sessionless(member.group_id)
             else:
@@ -353,7 +353,7 @@ class ShareFetchHandlers(ApiHandlers):
     ) -> tuple[ShareMember, ShareSession]:
         """Accepts a session's next request. Raises `ApiError`."""
         member = self._member(context, request)
-        if context.passed_on:
+        if context.is_forwarded:
             return member, ShareSession(context.connection_id)
         return member, self._shares.sessions.advance(member, request.share_session_epoch)
 

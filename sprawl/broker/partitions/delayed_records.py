@@ -39,11 +39,11 @@ _TIMESTAMP_DIGITS: Final = 13
 _ZERO: Final = ord("0")
 _DELIVER_AT_PREFIX: Final = b"\x02\x12deliverAt" + bytes((2 * _TIMESTAMP_DIGITS,))
 """The encoded headers of a record that has only `deliverAt`, up to its value."""
-_FIRST_RECORD: Final = bytes(3)
+_FIRST_RECORD_PREFIX: Final = bytes(3)
 """Attributes, time and offset of the first record of a batch."""
-_REFUSED_SINCE: Final = varint(len(REFUSED)) + REFUSED.encode() + varint(_TIMESTAMP_DIGITS)
-_RETRY_AT: Final = varint(len(AT)) + AT.encode() + varint(_TIMESTAMP_DIGITS)
-POSTPONEMENT_BYTES: Final = len(_REFUSED_SINCE) + len(_RETRY_AT) + 2 * _TIMESTAMP_DIGITS
+_REFUSED_HEADER_PREFIX: Final = varint(len(REFUSED)) + REFUSED.encode() + varint(_TIMESTAMP_DIGITS)
+_RETRY_HEADER_PREFIX: Final = varint(len(AT)) + AT.encode() + varint(_TIMESTAMP_DIGITS)
+POSTPONEMENT_BYTES: Final = len(_REFUSED_HEADER_PREFIX) + len(_RETRY_HEADER_PREFIX) + 2 * _TIMESTAMP_DIGITS
 """Size of the two headers at the end of a postponed record."""
 _DELAY_NAMES: Final = (AT.encode(), AFTER.encode())
 
@@ -109,15 +109,15 @@ def _has_value(content: bytes, key_at: int) -> bool:
 
 def postponement(refused_ms: int, retry_ms: int) -> bytes:
     """Returns the two trailing headers of a postponed record."""
-    return b"%b%013d%b%013d" % (_REFUSED_SINCE, refused_ms, _RETRY_AT, retry_ms)
+    return b"%b%013d%b%013d" % (_REFUSED_HEADER_PREFIX, refused_ms, _RETRY_HEADER_PREFIX, retry_ms)
 
 
 def first_refusal_ms(record: bytes) -> int | None:
     """Returns the time in a postponed record's `REFUSED` header, or None for any other record."""
     at = len(record) - POSTPONEMENT_BYTES
-    if at < 0 or not record.startswith(_REFUSED_SINCE, at):
+    if at < 0 or not record.startswith(_REFUSED_HEADER_PREFIX, at):
         return None
-    digits = record[at + len(_REFUSED_SINCE) :][:_TIMESTAMP_DIGITS]
+    digits = record[at + len(_REFUSED_HEADER_PREFIX) :][:_TIMESTAMP_DIGITS]
     if not digits.isdigit():
         return None
     headers, _ = read_record_headers(memoryview(record), headers_start(record), len(record))
@@ -189,7 +189,7 @@ def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: T
         if lacks_key:
             reason = "the target topic is compacted, so give every record a key"
             errors[index] = ApiError(ErrorCode.INVALID_RECORD, reason)
-        elif header.codec_number and end - key_at + len(_FIRST_RECORD) > target.max_decompressed_message_bytes:
+        elif header.codec_number and end - key_at + len(_FIRST_RECORD_PREFIX) > target.max_decompressed_message_bytes:
             reason = f"the record has {end - key_at} bytes: raise the target topic's max.decompressed.message.bytes"
             errors[index] = ApiError(ErrorCode.INVALID_RECORD, reason)
         elif not _fits(content[key_at:end], Codec(header.codec_number), target):
@@ -207,7 +207,7 @@ def check_deliverable(content: Buffer, header: BatchHeader, name: str, target: T
 
 def _fits(record: bytes, codec: Codec, target: TopicConfig) -> bool:
     """Returns whether a batch with only this record is within the target's size limit, both as sent and as stored."""
-    content = varint(len(record) + len(_FIRST_RECORD)) + _FIRST_RECORD + record
+    content = varint(len(record) + len(_FIRST_RECORD_PREFIX)) + _FIRST_RECORD_PREFIX + record
     batch = pack_batch(
         compress(codec, content) if codec else content,
         base_offset=0,

@@ -43,9 +43,9 @@ class DeletedLogs:
             self._changed.set()
 
     async def run(self) -> None:
-        """Runs until the broker stops.
+        """Frees retained logs after metadata changes, and when the disk fills up.
 
-        Start it only after registration, because an older image may lack an undelete.
+        Start it only after the broker has registered, because older metadata may not show that a topic was undeleted.
         """
         while True:
             self._changed.clear()

@@ -51,7 +51,7 @@ class FetchRequests:
         self._epoch = 0
         self._is_incremental = True
         """False if the leader does not keep a session, so that each request must list all partitions."""
-        self.places: dict[FetchKey, FetchPartition] = {}
+        self.positions: dict[FetchKey, FetchPartition] = {}
         """The fetch position of each partition. Only `fetch_from` and `leave_out` change it."""
         self._changed: dict[FetchKey, FetchPartition] = {}
         """Changed positions. The next request must list them all, or the leader would resend their records."""
@@ -70,11 +70,11 @@ class FetchRequests:
             log_start_offset=start,
             partition_max_bytes=self._pace.partition_max_bytes,
         )
-        before = self.places.get(key)
+        before = self.positions.get(key)
         if before is not None and before == position:
             return
 
-        self.places[key] = position
+        self.positions[key] = position
         if before is None:
             is_new = key not in self._forgotten
             self._forgotten.pop(key, None)
@@ -83,19 +83,19 @@ class FetchRequests:
         (self._new if is_new else self._changed)[key] = position
 
     def leave_out(self, key: FetchKey) -> None:
-        if self.places.pop(key, None) is not None and self._new.pop(key, None) is None:
+        if self.positions.pop(key, None) is not None and self._new.pop(key, None) is None:
             self._changed.pop(key, None)
             self._forgotten[key] = None
 
     def asked(self, key: FetchKey) -> FetchPartition | None:
         """Returns the position that a response refers to, or None if the partition was not requested."""
-        return None if self._new and key in self._new else self.places.get(key)
+        return None if self._new and key in self._new else self.positions.get(key)
 
     def forget(self) -> None:
         """Starts a new session, because the old one is lost or the last request's outcome is unknown."""
         self._session_id = 0
         self._epoch = 0
-        self._new = dict(self.places)
+        self._new = dict(self.positions)
         self._changed.clear()
         self._forgotten.clear()
 

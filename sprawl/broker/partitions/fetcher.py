@@ -120,7 +120,7 @@ class ReplicaFetcher:
         requests = self._requests
         while True:
             undurable = self._check_changes()
-            if not requests.places:
+            if not requests.positions:
                 await self._followed.back_off()
                 continue
 
@@ -171,8 +171,8 @@ class ReplicaFetcher:
     def _check_changes(self) -> list[tuple[Partition, int]]:
         """Computes the fetch positions of changed partitions.
 
-        Returns the partitions whose records below that position, fetched or appended as a recent leader, are not yet
-        durable. A fetch from there would acknowledge them.
+        Returns the partitions that must be fsynced first, because a fetch acknowledges all records below its position.
+        That includes records that this broker recently appended as the leader.
         """
         undurable: list[tuple[Partition, int]] = []
         changes = self._followed.take_changes()

@@ -72,7 +72,7 @@ class RejectedBatches:
         ):
             del self.refused[header.producer_id]
 
-    def passed_on(self, header: BatchHeader) -> None:
+    def forwarded(self, header: BatchHeader) -> None:
         """Records that a batch was forwarded to another cluster, so that the next one may follow."""
         self.taken(header)
         if (refused := self.refused.get(header.producer_id)) is not None:

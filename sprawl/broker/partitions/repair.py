@@ -149,7 +149,7 @@ class DirectoryReports:
         self._unopenable = unopenable
         self._ask = ask
         self._broker_epoch = broker_epoch
-        self._offline = OFFLINE
+        self._offline_directory = OFFLINE
 
     async def send(self) -> bool:
         """Reports the replica states that the controller does not have yet. Returns False on failure."""
@@ -183,7 +183,7 @@ class DirectoryReports:
             elif replica.offline and partition.log.damaged is None:
                 yield key, str(partition), self._directory
         for topic_id, index in self._unopenable():
-            yield (topic_id, index), f"{topic_id}-{index}", self._offline
+            yield (topic_id, index), f"{topic_id}-{index}", self._offline_directory
 
     def _accepted(self, answer: AssignReplicasToDirsResponse) -> bool:
         errors = [(LOST, answer.error_code)] if answer.error_code else []
@@ -196,7 +196,7 @@ class DirectoryReports:
         ]
 
         if (OFFLINE, ErrorCode.LOG_DIR_NOT_FOUND) in errors:
-            self._offline = LOST  # a controller of an earlier release does not know the state OFFLINE
+            self._offline_directory = LOST  # a controller of an earlier release does not know the state OFFLINE
         if errors:
             names = ", ".join(sorted({ErrorCode(code).name for _, code in errors}))
             log_.warning("the controller rejected the replica state report, retrying: %s", names)
@@ -245,7 +245,7 @@ class SegmentRepair:
 
         try:
             for base in sorted(log.damaged_segments):
-                segment = log.segments[log.segments.holding(base)]
+                segment = log.segments[log.segments.index_for_offset(base)]
                 if (
                     segment.base_offset != base
                     or segment is log.segments.active

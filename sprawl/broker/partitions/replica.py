@@ -246,7 +246,7 @@ class Replica(LogOwner):
             )
 
     def reject_if_mirror(self) -> None:
-        """Raises `ApiError` if the partition is a link's mirror, or if its home is about to change."""
+        """Raises `ApiError` if the partition is a link's mirror, or if its writes are moving to another cluster."""
         if self.holds_producers:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{self} is about to move to another broker: retry")
         if self.log.config.sprawl_link:

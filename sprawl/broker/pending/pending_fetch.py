@@ -39,7 +39,7 @@ from sprawl_protocol.primitives import Buffer
 
 _STORAGE_ERROR_SINCE: Final = 6
 _SCAN_BYTES: Final = PASS_BYTES // ITEMS_PER_ITERATION
-"""The cost of scanning one partition, as bytes of `PASS_BYTES`."""
+"""Bytes charged for scanning one partition, so that a fetch of many idle partitions also yields to other requests."""
 BATCH_PREFIX: Final = struct.Struct(">qI")
 """A batch's offset and length fields. A relay gets only these if the batch exceeds its window."""
 Work = Callable[[], Awaitable[None]]

@@ -13,7 +13,7 @@ from typing import Final
 
 _MAX_SCAN_SECONDS: Final = 1.0
 """Maximum time until an empty queue is dropped. Clients choose their timeouts, so queues must not accumulate."""
-_ROUNDING: Final = 1e-6
+_CLOCK_TOLERANCE: Final = 1e-6
 
 
 class RequestTimeout:
@@ -70,7 +70,7 @@ class RequestTimeouts:
         loop = asyncio.get_running_loop()
         queue = self._queues[seconds]
         now = loop.time()
-        for timeout in list(takewhile(lambda waiting: waiting.deadline <= now + _ROUNDING, queue)):
+        for timeout in list(takewhile(lambda waiting: waiting.deadline <= now + _CLOCK_TOLERANCE, queue)):
             del queue[timeout]
             loop.call_soon(timeout.expire)
         if queue:

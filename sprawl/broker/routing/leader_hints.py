@@ -73,7 +73,7 @@ class LeaderHints:
         Only the node that the client is connected to knows the client's listener."""
         image, routes = self._image(), self._endpoints.routes(context)
         topic = image.topics.get(name) if name else image.topics_by_id.get(topic_id)
-        if context.passed_on or topic is None or not 0 <= index < len(topic.partitions):
+        if context.is_forwarded or topic is None or not 0 <= index < len(topic.partitions):
             return -1, -1, routes
         partition = topic.partitions[index]
         shown = routes.shown_as(self._endpoints.isolation.leader_of(topic, index))

@@ -76,7 +76,7 @@ class Rumour:
     state: State
     life: int
     incarnation: int
-    by: int = NOBODY
+    suspected_by: int = NOBODY
     """The broker that suspects the member. Independent suspicions shorten the timeout (Lifeguard, LHA-Suspicion)."""
     member: GossipMember | None = None
 
@@ -85,10 +85,10 @@ class Rumour:
         return self.life, self.incarnation, self.state
 
 
-def about(member: GossipMember, state: State, by: int = NOBODY, *, introduce: bool = False) -> Rumour:
+def about(member: GossipMember, state: State, suspected_by: int = NOBODY, *, introduce: bool = False) -> Rumour:
     """Creates a rumor about a member, with the full record if the member is alive or `introduce` is set."""
     record = member if introduce or state is State.ALIVE else None
-    return Rumour(member.node_id, state, member.life, member.incarnation, by, record)
+    return Rumour(member.node_id, state, member.life, member.incarnation, suspected_by, record)
 
 
 class MemberChange(Enum):

@@ -76,7 +76,7 @@ class _Record(Struct):
     life: int = field(int64, default=0)
     incarnation: int = field(int32, default=0)
     state: int = field(int8, default=0)
-    by: int = field(int32, default=NOBODY)
+    suspected_by: int = field(int32, default=NOBODY)
     directory_id: str = field(string, default="")
     host: str = field(string, default="")
     gossip_port: int = field(int32, default=0)
@@ -92,7 +92,7 @@ class _StateUpdate(Struct):
     life: int = field(int64, default=0)
     incarnation: int = field(int32, default=0)
     state: int = field(int8, default=0)
-    by: int = field(int32, default=NOBODY)
+    suspected_by: int = field(int32, default=NOBODY)
 
 
 class _DigestEntry(Struct):
@@ -191,7 +191,7 @@ def _encode_record(rumour: Rumour, member: GossipMember) -> _Record:
         life=rumour.life,
         incarnation=rumour.incarnation,
         state=rumour.state,
-        by=rumour.by,
+        suspected_by=rumour.suspected_by,
         directory_id=member.directory_id,
         host=member.host,
         gossip_port=member.gossip_port,
@@ -209,7 +209,7 @@ def _encode_state_update(rumour: Rumour) -> _StateUpdate:
         life=rumour.life,
         incarnation=rumour.incarnation,
         state=rumour.state,
-        by=rumour.by,
+        suspected_by=rumour.suspected_by,
     )
 
 
@@ -232,7 +232,7 @@ def _decode_rumour(entry: _Record | _StateUpdate, member: GossipMember | None) -
         state = State(entry.state)
     except ValueError:
         raise ProtocolError(f"unknown member state {entry.state}") from None
-    return Rumour(entry.node_id, state, entry.life, entry.incarnation, entry.by, member)
+    return Rumour(entry.node_id, state, entry.life, entry.incarnation, entry.suspected_by, member)
 
 
 def _decode_member(record: _Record) -> GossipMember:

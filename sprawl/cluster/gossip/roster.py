@@ -28,14 +28,14 @@ class RosterEntry:
     member: GossipMember
     state: State
     since: float
-    by: int = NOBODY
+    suspected_by: int = NOBODY
 
     @property
     def rank(self) -> tuple[int, int, State]:
         return self.member.life, self.member.incarnation, self.state
 
     def rumour(self, *, introduce: bool = False) -> Rumour:
-        return about(self.member, self.state, self.by, introduce=introduce)
+        return about(self.member, self.state, self.suspected_by, introduce=introduce)
 
 
 class Roster:
@@ -70,7 +70,7 @@ class Roster:
         if rumour.rank[:2] == entry.rank[:2] and rumour.member is not None:
             entry.member = rumour.member  # it may have been known only by rumours without a record
         if rumour.rank == entry.rank and rumour.state is State.SUSPECT:
-            return self.suspicions[rumour.node_id].confirm(rumour.by)
+            return self.suspicions[rumour.node_id].confirm(rumour.suspected_by)
         return False
 
     def next_to_probe(self) -> GossipMember | None:
@@ -110,7 +110,7 @@ class Roster:
         """Adds a new member unless it is dead, because push-pulls would otherwise keep dead members around forever."""
         if rumour.member is None or not rumour.state.present or len(self.entries) >= self._settings.max_members:
             return False
-        self.entries[rumour.node_id] = RosterEntry(rumour.member, rumour.state, now, rumour.by)
+        self.entries[rumour.node_id] = RosterEntry(rumour.member, rumour.state, now, rumour.suspected_by)
         self._on_state_change(rumour, None, now)
         return True
 
@@ -121,7 +121,7 @@ class Roster:
         entry.member = record
         entry.state = rumour.state
         entry.since = now
-        entry.by = rumour.by
+        entry.suspected_by = rumour.suspected_by
 
         self._on_state_change(rumour, before, now)
         if before is rumour.state is State.ALIVE and replace(old, incarnation=record.incarnation) == record:
@@ -142,7 +142,7 @@ class Roster:
 
         self.suspicions.pop(node_id, None)
         if after is State.SUSPECT:
-            self.suspicions[node_id] = Suspicion(self._settings, len(self._probe_order) + 1, rumour.by, now)
+            self.suspicions[node_id] = Suspicion(self._settings, len(self._probe_order) + 1, rumour.suspected_by, now)
 
         change = transition(before, after)
         if change is not None:

@@ -50,7 +50,7 @@ class QuorumReplica:
         self.history = history
         self.clock = clock
         self.log_ready = asyncio.Event()
-        """Clear while the follower is syncing, truncating or replacing the log."""
+        """An event that is set unless the follower is syncing, truncating or replacing the log."""
         self.log_ready.set()
 
         self._state = state

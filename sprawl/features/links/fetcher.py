@@ -169,10 +169,10 @@ class MirrorFetcher:
         requests = self._requests
         while True:
             self._check_changes()
-            if not requests.places:
+            if not requests.positions:
                 await self._followed.back_off()
                 continue
-            if not requests.places.keys().isdisjoint(self._left):
+            if not requests.positions.keys().isdisjoint(self._left):
                 requests.forget()  # in the old session, the source would not tell the end of an idle partition again
             self._left.clear()
             request = self._with_names(requests.request(-1))

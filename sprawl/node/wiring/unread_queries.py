@@ -33,7 +33,7 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.reading.key_sample import frequent_keys, shown_key
 from sprawl.broker.transactions.coordinator import TransactionCoordinator
 from sprawl.node.feature import NodeParts
-from sprawl.storage.cleanup.log_retention import awaited_from, wait_of
+from sprawl.storage.cleanup.log_retention import tombstones_kept_from, wait_of
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import headers
 
@@ -164,7 +164,7 @@ def _tombstones(partition: Partition, offset: int) -> TombstoneFacts | None:
     if not config.compacts:
         return None
     spans = tuple(span for span in here.index.tombstones() if offset <= span.last_offset < here.log_end_offset)
-    return TombstoneFacts(spans, config.delete_retention_ms, are_kept=awaited_from(here) <= offset)
+    return TombstoneFacts(spans, config.delete_retention_ms, are_kept=tombstones_kept_from(here) <= offset)
 
 
 async def _next_record(partition: Partition, offset: int) -> NextRecord:

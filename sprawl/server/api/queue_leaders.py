@@ -143,7 +143,7 @@ class QueueLeaders:
             caller.principal,
             caller.listener,
             next(self._channels),
-            passed_on=True,
+            is_forwarded=True,
         )
         try:
             if self._checked_epochs.get(node) != broker.epoch:  # an older version would lock records for no receipt

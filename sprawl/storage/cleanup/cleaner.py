@@ -26,7 +26,7 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.cleanup.compaction import BYTES_PER_KEY, Compactor, KeyMap, Rules
-from sprawl.storage.cleanup.log_retention import WAITS_FOR_TABLE_MS, awaited_from
+from sprawl.storage.cleanup.log_retention import WAITS_FOR_TABLE_MS, tombstones_kept_from
 from sprawl.storage.cleanup.walking import Pace, batches
 from sprawl.storage.files.large_batches import InThread, inspect_content
 from sprawl.storage.files.segment import DamagedError, Segment
@@ -331,7 +331,7 @@ class Cleaner:
             last_of_producers=log.producers.last_offsets(),
             epochs_without_batches=log.producers.epochs_without_batches(),
             stable_end=work.stable_offset,
-            awaited_from=awaited_from(log),
+            tombstones_kept_from=tombstones_kept_from(log),
             keeps_markers=log.config.remote_storage_enable,
         )
 

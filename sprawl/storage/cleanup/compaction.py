@@ -108,12 +108,12 @@ class Rules:
     dated_until: int
     """Offset below which tombstones get a delete horizon, and are removed once it has passed."""
     last_of_producers: Container[int]
-    """Last offsets of the batches with producers' newest sequence numbers."""
+    """The last offset of each producer's latest batch, which holds its current sequence number."""
     epochs_without_batches: Mapping[int, int]
     """Latest epochs, by producer ID, of the producers that have a marker but no later batch."""
     stable_end: int
     """The last stable offset."""
-    awaited_from: int = INT64_MAX
+    tombstones_kept_from: int = INT64_MAX
     """Tombstones from this offset on stay, because a group that the topic waits for has not read them."""
     tally: TombstoneTally = field(default_factory=TombstoneTally)
     keeps_markers: bool = False
@@ -274,7 +274,7 @@ class Compactor:
         horizon = rules.horizon_of(header)
         may_expire = rules.may_expire(header)
         is_expired = may_expire and horizon is not None and horizon < rules.now_ms
-        is_expired = is_expired and header.last_offset < rules.awaited_from
+        is_expired = is_expired and header.last_offset < rules.tombstones_kept_from
 
         records = bytes(content)
         retained: list[bytes] = []

@@ -182,7 +182,7 @@ def _count_below_start(log: Log) -> int:
     active = log.segments.active
     if active.next_offset <= log.log_start_offset and not active.is_empty:
         return len(log.segments)
-    return log.segments.holding(log.log_start_offset)
+    return log.segments.index_for_offset(log.log_start_offset)
 
 
 class IdleSegments:
@@ -193,7 +193,7 @@ class IdleSegments:
 
     def __init__(self) -> None:
         self._read_stats: dict[Hashable, dict[int, tuple[int, int]]] = {}
-        """Number of reads and the time of its last change, by log and base offset."""
+        """Each segment's read count and the time at which that count last changed, by log and base offset."""
 
     def count(self, log: Hashable, segments: Sequence[Segment], *, until: int, idle_ms: int, now_ms: int) -> int:
         """Counts a log's oldest closed segments that end by `until` and have not been read for `idle_ms`.
@@ -258,7 +258,7 @@ def wait_of(log: Log) -> GroupWait | None:
     return GroupWait(log.waits_from, log.config.sprawl_retention_wait_bytes)
 
 
-def awaited_from(log: Log) -> int:
+def tombstones_kept_from(log: Log) -> int:
     """Returns the offset from which compaction keeps tombstones for the groups that retention waits for."""
     wait = wait_of(log)
     return INT64_MAX if wait is None or log.size_bytes > wait.max_bytes else wait.offset

@@ -236,7 +236,7 @@ class LogIndex:
         return 0, segment
 
     def place_before(self, segment: int, timestamp: int) -> tuple[int, int]:
-        """Like `place_of`, for a position before which the segment has no record at or after `timestamp`."""
+        """Returns a position from which to search for `timestamp`, and its offset. All earlier records are older."""
         start = self._id + b"t" + _THREE_LONGS.pack(segment, 0, 0)
         end = self._id + b"t" + _THREE_LONGS.pack(segment, max(timestamp, 0), 0)
         for key, value in self._store.scan_back(start, end):

@@ -40,18 +40,18 @@ class Segments:
     def size_bytes(self) -> int:
         return sum(segment.size for segment in self.all)
 
-    def holding(self, offset: int) -> int:
+    def index_for_offset(self, offset: int) -> int:
         """Returns the index of the segment that contains `offset`, or would contain it."""
         return max(bisect_right(self.all, offset, key=_BASE_OFFSET) - 1, 0)
 
     def has(self, run: Sequence[Segment]) -> bool:
         """Returns True if exactly these segment objects are consecutive in the log."""
-        index = self.holding(run[0].base_offset)
+        index = self.index_for_offset(run[0].base_offset)
         current = self.all[index : index + len(run)]
         return len(current) == len(run) and all(one is other for one, other in zip(current, run, strict=True))
 
     def after(self, segment: Segment) -> Segment | None:
-        index = self.holding(segment.base_offset) + 1
+        index = self.index_for_offset(segment.base_offset) + 1
         return self.all[index] if index < len(self.all) else None
 
     def add(self, base_offset: int, now_ms: int) -> Segment:
@@ -95,7 +95,7 @@ class Segments:
 
     def replace(self, run: Sequence[Segment], new: Segment) -> None:
         """Replaces several segments with one that spans their offsets, and closes their files."""
-        index = self.holding(run[0].base_offset)
+        index = self.index_for_offset(run[0].base_offset)
         self.all[index : index + len(run)] = [new]
         for segment in run:
             segment.file.close()

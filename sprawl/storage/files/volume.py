@@ -28,7 +28,7 @@ SLICE_BYTES: Final = 1024 * 1024
 REQUEST_BYTES: Final = 32 * 1024
 """Cost of one disk request, in the bytes that a network volume transfers in the same time."""
 _TARGET_SECONDS: Final = 0.004
-"""Expected duration of a slice. A slower one was queued, so the pause after it is longer than the slice."""
+"""Expected I/O time for one slice. A longer time indicates a busy disk, and lengthens the following pause."""
 _MAX_PAUSE_FACTOR: Final = 3.0
 _MAX_PAUSE_SECONDS: Final = 0.05
 _MIN_PAUSE_SECONDS: Final = 0.001
@@ -190,7 +190,7 @@ class Volume:
             loop.call_later(limit, loop.call_later, _MIN_PAUSE_SECONDS, self._confirm_queue, sync)
 
     def record_baseline(self, sync: asyncio.Future[None]) -> None:
-        """Times an fsync of the metadata log. Those at startup show the volume's latency before producers load it."""
+        """Records the duration of a metadata log fsync. At startup, this shows the latency of the idle volume."""
         started_at = self._now()
 
         def end(_: asyncio.Future[None]) -> None:

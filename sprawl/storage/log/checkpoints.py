@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from sprawl.storage.log.log import Log
 
 _INTERVAL_BYTES: Final = 16 * 1024 * 1024
-"""Bytes between two written checkpoints, and so the most that recovery reads after `kill -9` (10 ms per log)."""
+"""Checkpoint interval in bytes, which limits what recovery must read after `kill -9` (10 ms per log)."""
 _INTERVAL_BYTES_PER_PRODUCER: Final = 64 * 1024
 """Extends the interval for each producer, because a checkpoint contains every producer's state."""
 _DEFERRAL_MIN_PRODUCERS: Final = 1000

@@ -105,7 +105,7 @@ class LogFlusher:
         return active.size - active.synced + self._tail.logged_bytes
 
     def schedule(self, batch_size: int) -> None:
-        """Schedules a new batch for the write-ahead log or `end_turn`, together with the others of this iteration."""
+        """Schedules one write, to the WAL or the segment, for all batches of this event loop iteration."""
         if self._is_scheduled:
             return
         self._is_scheduled = True

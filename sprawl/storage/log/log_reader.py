@@ -219,7 +219,7 @@ class LogReader:
     def next_closed(self, offset: int, until: int) -> Segment | None:
         """Returns the closed segment containing `offset`, or the next one, if all its records are below `until`."""
         segments = self._state.segments
-        segment = segments[segments.holding(offset)]
+        segment = segments[segments.index_for_offset(offset)]
         if segment.next_offset <= offset and segment is not segments.active:
             next_segment = segments.after(segment)
             assert next_segment is not None, "behind a closed segment there is another"
@@ -237,7 +237,7 @@ class LogReader:
         if segment is None:
             return None
         producers = self._state.index.producers_at(segment.next_offset)
-        return await self._part(offset, SegmentEnd(segment, segment.size, segment.next_offset, producers))
+        return await self._closed_part_from(offset, SegmentEnd(segment, segment.size, segment.next_offset, producers))
 
     def active_end(self) -> SegmentEnd:
         """Writes buffered records to the active segment, and returns its end."""
@@ -253,11 +253,11 @@ class LogReader:
         """
 
         async def read() -> ClosedPart | None:
-            return await self._part(offset, end) if self._state.segments.has([end.segment]) else None
+            return await self._closed_part_from(offset, end) if self._state.segments.has([end.segment]) else None
 
         return await self._with_retries(read)
 
-    async def _part(self, offset: int, end: SegmentEnd) -> ClosedPart:
+    async def _closed_part_from(self, offset: int, end: SegmentEnd) -> ClosedPart:
         segment = end.segment
         state = self._state
         base = max(offset, segment.base_offset)

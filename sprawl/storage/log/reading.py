@@ -167,7 +167,7 @@ class LogFiles:
 
     def _locate(self, offset: int) -> tuple[Segment, int, int]:
         """Returns the position at which to start reading, and the offset expected there."""
-        segment = self._segments[self._segments.holding(offset)]
+        segment = self._segments[self._segments.index_for_offset(offset)]
         cached = self._cached_positions.get(offset)
         if cached is not None and cached[0] == segment.base_offset:
             return segment, cached[1], offset

@@ -200,7 +200,7 @@ class SegmentReplacement:
     async def mend(self, interval: int) -> None:
         """Indexes the segments whose swap was interrupted by a crash. Raises `DamagedError`, `OSError`, `CutError`."""
         for base in self._index.swaps():
-            segment = self._segments[self._segments.holding(base)]
+            segment = self._segments[self._segments.index_for_offset(base)]
             if segment.base_offset != base or segment is self._segments.active:
                 self._index.write(self._index.swapped(base))
                 continue

@@ -198,7 +198,7 @@ class Truncation:
 
         The log is known to be damaged from `damaged_from` onward. Damage after `target` raises nothing.
         """
-        last = self._segments.holding(target)
+        last = self._segments.index_for_offset(target)
         now_ms = self._state.clock.expiry_ms()
         boundary, first = self._snapshot_before(last, target)
         for index in range(first, last + 1):

@@ -22,7 +22,10 @@ from sprawl.storage.log.tail import Stretch, Tail
 from sprawl.storage.wal.write_ahead_frames import LoggedBatches
 
 LARGE_RUN: Final = 64 * 1024
-"""Size from which batches get their own write and fsync. Smaller runs go to the WAL, and accumulate to this size."""
+"""Minimum size of a direct segment write with its own fsync.
+
+Smaller appends go to the WAL until they add up to this size.
+"""
 _MAX_PENDING_CHANGES: Final = 64
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sprawl.base.runtime.clock import Clock
-from sprawl.base.runtime.own_past import AGREEMENT_MS, ClockMemory
+from sprawl.base.runtime.own_past import MAX_CLOCK_SKEW_MS, ClockMemory
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS
@@ -23,7 +23,7 @@ class MovableClock(Clock):
 
 def test_a_clock_that_differs_from_the_majority_lets_nothing_expire() -> None:
     clock = MovableClock()
-    assert clock.compare([5_000 - AGREEMENT_MS, 5_000 + HOUR_MS]) == 5_000
+    assert clock.compare([5_000 - MAX_CLOCK_SKEW_MS, 5_000 + HOUR_MS]) == 5_000
     assert (clock.in_doubt, clock.expiry_ms(), clock.agreed_ms()) == (False, 15_000, 15_000)
     clock.ahead = HOUR_MS
     assert clock.in_doubt, "before any news from other nodes"

@@ -194,6 +194,6 @@ async def test_transactions_get_no_pause():
 async def test_a_relay_gets_the_round_in_a_way_that_older_nodes_ignore():
     node = FloodedNode()
     for client in node.clients:
-        client.connection.state.relayed = client.connection.state.of_request
+        client.connection.state.relay_resolver = client.connection.state.of_request
     times = await node.throttle_times()
     assert min(times) < 0 == max(times)

@@ -78,19 +78,22 @@ def answered_by(node: int) -> Handler:
     return handle
 
 
-def describe(asked: Asked, *resources: tuple[ConfigKind, str], passed_on: bool = False) -> list[tuple[str, str, int]]:
+def describe(
+    asked: Asked, *resources: tuple[ConfigKind, str], is_forwarded: bool = False
+) -> list[tuple[str, str, int]]:
     """Name, who answered, and error, by the order of the answer."""
     handler = SERVED_BY[ApiKey.DESCRIBE_CONFIGS].route(answered_by(1), cast("Forwarder", asked))
     request = DescribeConfigsRequest(
         resources=[DescribeConfigsResource(resource_type=kind, resource_name=name) for kind, name in resources]
     )
     return [
-        (each.resource_name, each.error_message, each.error_code) for each in run(handler, request, passed_on).results
+        (each.resource_name, each.error_message, each.error_code)
+        for each in run(handler, request, is_forwarded).results
     ]
 
 
-def run(handler: Handler, request: Any, passed_on: bool = False) -> Any:
-    context = RequestContext(4, "client", "10.0.0.9", ANONYMOUS, "PLAINTEXT", 1, passed_on=passed_on)
+def run(handler: Handler, request: Any, is_forwarded: bool = False) -> Any:
+    context = RequestContext(4, "client", "10.0.0.9", ANONYMOUS, "PLAINTEXT", 1, is_forwarded=is_forwarded)
 
     async def main() -> Any:
         answer: Any = handler(context, request)
@@ -122,7 +125,7 @@ def test_config_request_for_unknown_broker_is_answered_locally(name: str) -> Non
 
 def test_forwarded_config_request_is_not_forwarded_again() -> None:
     asked = Asked()
-    assert describe(asked, (ConfigKind.BROKER, "2"), passed_on=True) == [("2", "by 1", 0)]
+    assert describe(asked, (ConfigKind.BROKER, "2"), is_forwarded=True) == [("2", "by 1", 0)]
     assert asked.nodes == []
 
 
@@ -189,9 +192,9 @@ def directory_of(node: int) -> DescribeLogDirsResponse:
     return DescribeLogDirsResponse(results=[DescribeLogDirsResult(log_dir="/data", usable_bytes=node)])
 
 
-def directories(disks: Disks, *, passed_on: bool = False) -> Any:
+def directories(disks: Disks, *, is_forwarded: bool = False) -> Any:
     handler = AllLogDirs().route(lambda _, __: directory_of(2), cast("Forwarder", disks))
-    return run(handler, DescribeLogDirsRequest(topics=None), passed_on)
+    return run(handler, DescribeLogDirsRequest(topics=None), is_forwarded)
 
 
 def test_the_directories_of_all_nodes_are_told_apart() -> None:
@@ -214,7 +217,7 @@ def test_describe_log_dirs_is_refused_if_one_broker_denies_it() -> None:
 
 
 def test_a_node_that_is_asked_by_another_tells_its_own_directory() -> None:
-    assert [each.log_dir for each in directories(Disks(), passed_on=True).results] == ["/data"]
+    assert [each.log_dir for each in directories(Disks(), is_forwarded=True).results] == ["/data"]
 
 
 class Moves(Disks):

@@ -55,7 +55,7 @@ class Links:
             raise ConnectionLostError("node 1 is gone")
         there = self._nodes[node].handlers
         other: Any = there.share_fetch if isinstance(request, ShareFetchRequest) else there.share_acknowledge
-        inside = replace(self.connection.new_context(2, "client"), passed_on=True)
+        inside = replace(self.connection.new_context(2, "client"), is_forwarded=True)
         return await other(inside, request)
 
 

@@ -167,7 +167,7 @@ def test_request_refused_by_resigning_controller_goes_to_next_controller(answer:
     assert (found is not answer, node.asked) == (passed_on, [request] if passed_on else [])
     if passed_on:  # by another node, which then looks for the controller itself
         with pytest.raises(ApiError) as refusal:
-            asyncio.run(_awaited(handler(replace(context, passed_on=True), request)))
+            asyncio.run(_awaited(handler(replace(context, is_forwarded=True), request)))
         assert refusal.value.code is ErrorCode.NOT_CONTROLLER
 
 

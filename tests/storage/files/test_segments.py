@@ -64,7 +64,7 @@ def test_segment_files_are_known_by_their_names(name: str, base: int | None) -> 
 
 def test_which_segment_holds_an_offset(tmp_path: Path) -> None:
     segments = segments_at(tmp_path, 10, 20, 30)
-    assert [segments.holding(offset) for offset in (0, 10, 19, 20, 29, 30, 99)] == [0, 0, 0, 1, 1, 2, 2]
+    assert [segments.index_for_offset(offset) for offset in (0, 10, 19, 20, 29, 30, 99)] == [0, 0, 0, 1, 1, 2, 2]
     assert segments.active.base_offset == 30
     following = segments.after(segments[0])
     assert following is segments[1]

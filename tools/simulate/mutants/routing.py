@@ -32,7 +32,7 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
         Mutant(
             "odd-name-ends-relay",
             "sprawl.base.wire.pipeline:Pipeline._start_next",
-            "connection.state.relayed is None",
+            "connection.state.relay_resolver is None",
             "True",
             beside=_UNCHECKED_TEXT,
         ),

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.base.config.cluster import ReplicaSelector
-from sprawl.base.runtime.own_past import AGREEMENT_MS
+from sprawl.base.runtime.own_past import MAX_CLOCK_SKEW_MS
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.broker.tiers.catalog.segments import PAGES
 from sprawl_protocol.messages import AlterPartitionRequest
@@ -286,7 +286,7 @@ class FaultsStory(Story):
             self.choices,
             settings_of=lambda _: DISKLESS_TOPIC_SETTINGS if plan.diskless else on_disks,
             partitions=plan.partitions,
-            wrong_ms=CLOCKS_DIFFER_MS + AGREEMENT_MS * (FaultKind.CLOCK in kinds),
+            wrong_ms=CLOCKS_DIFFER_MS + MAX_CLOCK_SKEW_MS * (FaultKind.CLOCK in kinds),
             grace=plan.grace,
             loses_replicas=bool(kinds & LOSES_RECORDS),
             loses_kept_logs=bool(kinds & _TAKES_KEPT_LOGS),

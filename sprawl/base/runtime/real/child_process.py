@@ -84,8 +84,8 @@ _PREFIX_BYTES: Final = 8
 class Exchange(asyncio.BufferedProtocol):
     """Exchanges messages with a child process over a socket.
 
-    A message has a head for JSON and a body of any size. Messages arrive in order. A body is sent from its place in
-    memory and received in its final place, without a copy. Both sides trust each other.
+    A message has a JSON header and a body of any size, which is sent and received without copying. Messages arrive in
+    order, and both sides trust each other.
     """
 
     def __init__(self, on_message: Callable[[Any, bytearray], None], on_close: Callable[[], None]) -> None:

@@ -40,7 +40,7 @@ from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.storage.cleanup.cleaner import CleanerSettings, compacted, learn_keys, must_stay, retry_seconds
 from sprawl.storage.cleanup.compaction import Compactor, KeyMap, Rules
-from sprawl.storage.cleanup.log_retention import awaited_from
+from sprawl.storage.cleanup.log_retention import tombstones_kept_from
 from sprawl.storage.cleanup.walking import Pace
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.large_batches import cost_of
@@ -230,7 +230,7 @@ class TierCompaction:
             last_of_producers=partition.log.producers.last_offsets(),
             epochs_without_batches=partition.log.producers.epochs_without_batches(),
             stable_end=partition.last_stable_offset,
-            awaited_from=awaited_from(partition.log),
+            tombstones_kept_from=tombstones_kept_from(partition.log),
             tally=run.tally,
         )
         part, unfinished = _MergedSegments(sources), set(run.unfinished)

@@ -103,7 +103,7 @@ class MirrorWrites:
             find = rejected.reason_before if self._knows(batch.header.producer_id) else rejected.reason_for_first
             if (reason := find(batch.header, now)) is not None and reason.code.retriable:
                 raise ApiError(reason.code, f"an earlier batch of this producer is missing: {reason.message}")
-            rejected.passed_on(batch.header)
+            rejected.forwarded(batch.header)
         if queue is None:
             queue = self.queues[sender] = ForwardQueue()
         queue.add(batch, now)

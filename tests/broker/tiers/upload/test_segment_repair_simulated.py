@@ -76,7 +76,7 @@ def test_the_leader_takes_from_another_replica_what_it_does_not_have_itself() ->
         entry = await uploaded(world, ALL_STAYS)
         leader = world.leader
         assert leader is not None
-        count = leader.log.segments.holding(entry.end_offset) + 1
+        count = leader.log.segments.index_for_offset(entry.end_offset) + 1
         await world.cluster.members[leader.replica.leader].machine.run(
             leader.log.start.drop_segments(count, tiered=True)
         )
