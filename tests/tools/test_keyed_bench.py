@@ -22,7 +22,7 @@ def test_the_search_ends_if_no_rate_is_kept():
 
 
 def test_a_load_names_its_rates():
-    assert parse_cases("tls") == [KeyedCase(KeyedLoad(tls=True))]
+    assert parse_cases("lz4") == [KeyedCase(KeyedLoad(codec="lz4"))]
     assert parse_cases("java:700,highest") == [KeyedCase(KeyedLoad(700)), KeyedCase(KeyedLoad(), HIGHEST)]
 
 
@@ -32,9 +32,9 @@ def test_the_tables_show_medians_ranges_and_missed_aims():
         report.add(KeyedLoad(), "Kafka", KeyedResult(acknowledged, 20, 5, 20, 1, 100, 1))
         report.add(KeyedLoad(), "Sprawl", KeyedResult(8.0, 20, 10, math.inf, 0.5, 50, 1))
     lines = report.markdown().splitlines()
-    assert lines[2].startswith("| Java, 10,000 a second | Kafka | 5.0 (4.0 to 9.0) |")
+    assert lines[2].startswith("| Java, 10,000 records/s | Kafka | 5.0 (4.0 to 9.0) |")
     assert "falls behind" in lines[3]
-    assert lines[-1].endswith("a second | 1.60 | 1.00 | 2.00 **misses 1.0** | inf **misses 1.0** | 0.50 | 0.50 |")
+    assert lines[-1].endswith("records/s | 1.60 | 1.00 | 2.00 **misses 1.0** | inf **misses 1.0** | 0.50 | 0.50 |")
 
 
 def test_a_ratio_to_a_kafka_that_compiles_during_the_rounds_is_marked():
@@ -42,7 +42,7 @@ def test_a_ratio_to_a_kafka_that_compiles_during_the_rounds_is_marked():
     for rate, percent in ((1000, 1), (2000, 30)):
         report.add(KeyedLoad(rate), "Kafka", KeyedResult(1, 1, 1, 1, 1, 1, 1, compiling_percent=percent))
         report.add(KeyedLoad(rate), "Sprawl", KeyedResult(1, 1, 1, 1, 1, 1, 1))
-    assert ["still compiles" in row for row in report.markdown().splitlines()[-2:]] == [False, True]
+    assert ["JIT active" in row for row in report.markdown().splitlines()[-2:]] == [False, True]
 
 
 def test_the_chart_has_the_median_and_the_99th_percentile_for_each_rate_that_a_broker_keeps():

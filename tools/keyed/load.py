@@ -36,9 +36,7 @@ class KeyedLoad:
     consumers: int = 4
     size: int = 1000
     """Bytes of a value."""
-    replicas: int = 1
     codec: str = "none"
-    tls: bool = False
 
     def words(self, topic: str, settings: Mapping[str, str]) -> dict[str, object]:
         counts = {name: getattr(self, name) for name in ("rate", "partitions", "producers", "consumers", "size")}

@@ -7,7 +7,6 @@ Reported are medians over the rounds, and ratios.
 - `rdkafka`: librdkafka without Python in the way of each record, by ctypes over the library that confluent-kafka ships.
 - `loads`: one load per child process, so that the client's memory and threads are fresh each time.
 - `work`: what one load is told.
-- `paced`: single records at an even rate, until they are acknowledged or consumed.
 - `small_requests`: heartbeats, offset commits, and polls that find nothing.
 - `sink`: no broker, but what the machine itself takes for a produce request.
 - `contenders`: the two brokers, started alike; what they used of CPU and memory.

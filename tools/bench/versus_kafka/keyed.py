@@ -19,13 +19,10 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from tools.bench.kafka_dist import KafkaDist, obtain
+from tools.bench.kafka_dist import KafkaDist, KafkaServer, obtain
 from tools.bench.versus_kafka.contenders import Contender
 from tools.bench.versus_kafka.jvm import FINISHED_PART, CompilerWatch
-from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
 from tools.bench.versus_kafka.keyed_report import BESIDE, CONSUMED_WITHIN_MS, SPRAWL, KeyedReport
-from tools.certificates import Authority
-from tools.harness.ports import leased_port
 from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
 from tools.keyed.load import JAVA, LIBRDKAFKA, KeyedClients, KeyedLoad, KeyedResult
 
@@ -39,15 +36,12 @@ LOADS: Final = {
     "12-partitions": KeyedLoad(partitions=12),
     "50-producers": KeyedLoad(producers=50),
     "lz4": KeyedLoad(codec="lz4"),
-    "tls": KeyedLoad(tls=True),
     "1000-partitions": KeyedLoad(partitions=1000),
-    "3-replicas": KeyedLoad(rate=5000, replicas=3),
 }
 HIGHEST: Final = "highest"
 """Stands for the highest rate at which a broker's 99th percentile stays below `CONSUMED_WITHIN_MS`."""
 _IDLE_CORES: Final = 0.15
 _SPRAWLS: Final = (SPRAWL, BESIDE)
-_HOST: Final = "127.0.0.1"
 _GRACE_SECONDS: Final = 10.0
 _CLIENTS_WARM_SECONDS: Final = 25.0
 _WARM_TURN_SECONDS: Final = 8.0
@@ -107,45 +101,29 @@ class KeyedComparison:
         self._dist = dist
         self._directory = directory
         self._clients: dict[str, KeyedClients] = {}
-        self._tls_ports: dict[str, int] = {}
-        authority = Authority()
-        self._authority_file = authority.file(directory / "ca.pem")
-        self._key_file = authority.sign("broker", _HOST).pem(directory / "broker.pem")
 
     def run(self, cases: Sequence[KeyedCase]) -> None:
-        """Starts and warms the brokers once for all loads on one node, and once for all loads on three."""
         with (
             closing(KeyedClients.java(obtain(self._options.java_version), "KeyedLatency", logs=True)) as java,
             closing(KeyedClients.librdkafka()) as librdkafka,
+            self._brokers() as brokers,
         ):
             self._clients = {JAVA: java, LIBRDKAFKA: librdkafka}
-            for nodes in sorted({case.load.replicas for case in cases}):
-                fitting = [case for case in cases if case.load.replicas == nodes]
-                with self._brokers(nodes, tls=any(case.load.tls for case in fitting)) as brokers:
-                    self._warm(brokers[0], [case.load for case in fitting])
-                    for case in fitting:
-                        self._run_case(brokers, case)
+            self._warm(brokers[0], [case.load for case in cases])
+            for case in cases:
+                self._run_case(brokers, case)
 
     @contextmanager
-    def _brokers(self, nodes: int, *, tls: bool) -> Iterator[list[Contender]]:
+    def _brokers(self) -> Iterator[list[Contender]]:
         settings = dict(setting.split("=", 1) for setting in self._options.set)
-        sprawl = SprawlServer(self._directory / f"sprawl-{nodes}", settings=NO_UNDELETE | settings, nodes=nodes)
-        brokers = [Contender(SPRAWL, sprawl)]
-        if tls:
-            sprawl.settings |= self._tls_listener(SPRAWL, f"PLAINTEXT://{sprawl.bootstrap}")
+        brokers = [Contender(SPRAWL, SprawlServer(self._directory / "sprawl", settings=NO_UNDELETE | settings))]
         if self._options.beside is not None:
-            other = SprawlServer(self._directory / f"beside-{nodes}", settings=NO_UNDELETE, nodes=nodes)
-            other.program = self._options.beside
+            other = SprawlServer(self._directory / "beside", settings=NO_UNDELETE, program=self._options.beside)
             brokers.append(Contender(BESIDE, other))
-            if tls:
-                other.settings |= self._tls_listener(BESIDE, f"PLAINTEXT://{other.bootstrap}")
         if not self._options.sprawl_only:
-            kafka = KafkaCluster(self._dist, self._directory / f"kafka-{nodes}", nodes)
+            kafka = KafkaServer(self._dist, self._directory / "kafka")
             brokers.insert(0, Contender(f"Kafka {self._dist.version}", kafka))
-            if tls:
-                kafka.settings |= self._tls_listener(brokers[0].name, kafka.settings["listeners"])
-                kafka.settings["ssl.keystore.type"] = "PEM"
-                kafka.settings["listener.security.protocol.map"] = "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL"
+
         with ExitStack() as stack:
             for broker in brokers:
                 # A clean stop of Kafka's quorum takes half a minute, and the data is not needed again.
@@ -153,13 +131,9 @@ class KeyedComparison:
                 broker.server.start(wait=False)
             for broker in brokers:
                 broker.server.wait_ready()
-                broker.wait_for_nodes(nodes)
+                broker.wait_for_nodes(1)
                 _progress(f"{broker.name} on {broker.server.bootstrap}, pids {broker.server.pids}")
             yield brokers
-
-    def _tls_listener(self, broker: str, listeners: str) -> dict[str, str]:
-        port = self._tls_ports[broker] = leased_port()
-        return {"listeners": f"{listeners},SSL://{_HOST}:{port}", "ssl.keystore.location": self._key_file}
 
     def _warm(self, broker: Contender, loads: Sequence[KeyedLoad]) -> None:
         """Repeats the loads until the broker's JIT compilers are idle, which also warms the clients' JVM."""
@@ -170,7 +144,7 @@ class KeyedComparison:
             all_compilers = CompilerWatch([*broker.server.pids, self._clients[JAVA].pid])
             all_compilers.set_niceness(os.nice(0) - 10)
             stack.callback(all_compilers.set_niceness, os.nice(0))
-            topics = {load: stack.enter_context(broker.topic(load.partitions, load.replicas)) for load in light_loads}
+            topics = {load: stack.enter_context(broker.topic(load.partitions)) for load in light_loads}
             while True:
                 for load, topic in topics.items():
                     self._measure(broker, topic, load, min(_WARM_TURN_SECONDS, self._options.warm), "warm-up")
@@ -179,17 +153,17 @@ class KeyedComparison:
                 if (part < FINISHED_PART and seconds >= _CLIENTS_WARM_SECONDS) or seconds >= self._options.warm:
                     break
         if broker.name not in _SPRAWLS:
-            outcome = "" if part < FINISHED_PART else " **They do not rest yet: raise `--warm`.**"
+            outcome = "" if part < FINISHED_PART else " **Kafka is not warm yet: raise `--warm`.**"
             self.report.notes.append(
-                f"{broker.name}, cluster of {loads[0].replicas}: after a warm-up of {seconds:.0f} s, "
-                f"the compilers took {part:.1%} of the CPU time.{outcome}"
+                f"{broker.name}: after a warm-up of {seconds:.0f} s, "
+                f"JIT compilation took {part:.1%} of the CPU time.{outcome}"
             )
 
     def _run_case(self, brokers: Sequence[Contender], case: KeyedCase) -> None:
         """A first round does not count, because brokers open the partitions."""
         load = case.load
         with ExitStack() as stack:
-            topics = {broker: stack.enter_context(broker.topic(load.partitions, load.replicas)) for broker in brokers}
+            topics = {broker: stack.enter_context(broker.topic(load.partitions)) for broker in brokers}
             for broker, topic in topics.items():
                 self._measure(broker, topic, replace(load, rate=_WARM_RATE) if case.search else load, 1.0, "warm-up")
             if case.search == HIGHEST:
@@ -230,7 +204,7 @@ class KeyedComparison:
         grace_seconds: float = _GRACE_SECONDS,
     ) -> KeyedResult:
         os.sync()  # otherwise the kernel writes one broker's records during the other's turn
-        words = load.words(topic, self._client_settings(broker, load))
+        words = load.words(topic, {"bootstrap.servers": broker.server.bootstrap})
         clients = self._clients[load.client]
         compilers = CompilerWatch(broker.server.pids)
         compilers.compiling_part()
@@ -238,27 +212,17 @@ class KeyedComparison:
         result = replace(result, memory_mb=broker.memory() / 1e6, compiling_percent=100 * compilers.compiling_part())
         _progress(f"{purpose:8} {self.report.line(load, broker.name, result)}")
         if math.isinf(result.consumed_p99):
-            _wait_for_backlog(broker, load.replicas)
+            _wait_for_backlog(broker)
         return result
 
-    def _client_settings(self, broker: Contender, load: KeyedLoad) -> Mapping[str, str]:
-        if not load.tls:
-            return {"bootstrap.servers": broker.server.bootstrap}
-        return {
-            "bootstrap.servers": f"{_HOST}:{self._tls_ports[broker.name]}",
-            "security.protocol": "SSL",
-            "ssl.truststore.type": "PEM",
-            "ssl.truststore.location": self._authority_file,
-        }
 
-
-def _wait_for_backlog(broker: Contender, nodes: int) -> None:
+def _wait_for_backlog(broker: Contender) -> None:
     """A broker that has fallen behind still serves the requests in its sockets, and would disturb the next turn."""
     deadline = time.monotonic() + _GRACE_SECONDS
     while time.monotonic() < deadline:
         before = broker.cpu()
         time.sleep(0.25)
-        if (broker.cpu() - before) / 0.25 < _IDLE_CORES * nodes:
+        if (broker.cpu() - before) / 0.25 < _IDLE_CORES:
             return
     _progress(f"{broker.name} is still busy {_GRACE_SECONDS:.0f} s after its turn")
 

@@ -1,4 +1,4 @@
-"""Turns the rounds of keyed loads into tables in Markdown: medians with ranges, and ratios to Kafka with their aims."""
+"""Turns the rounds of keyed loads into tables in Markdown: p50s with ranges, and ratios to Kafka with their aims."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ SPRAWL: Final = "Sprawl"
 BESIDE: Final = "the other version"
 CONSUMED_WITHIN_MS: Final = 50
 _COLUMNS: Final = {
-    "acknowledged_p50": "until acknowledged, ms",
-    "acknowledged_p99": "99th percentile",
-    "consumed_p50": "until consumed, ms",
-    "consumed_p99": "99th percentile",
+    "acknowledged_p50": "produce p50, ms",
+    "acknowledged_p99": "p99",
+    "consumed_p50": "end-to-end p50, ms",
+    "consumed_p99": "p99",
     "cores": "cores",
-    "cpu_per_record": "CPU µs a record",
+    "cpu_per_record": "CPU µs per record",
 }
-_FIGURES: Final = _COLUMNS | {"memory_mb": "MB", "client_cores": "clients' cores", "compiling_percent": "compiling, %"}
-_LATENCIES: Final = {"consumed_p50": "median", "consumed_p99": "99th percentile"}
+_FIGURES: Final = _COLUMNS | {"memory_mb": "MB", "client_cores": "clients' cores", "compiling_percent": "JIT, %"}
+_LATENCIES: Final = {"consumed_p50": "p50", "consumed_p99": "p99"}
 _SHARED_AIMS: Final = dict.fromkeys(_LATENCIES, 1.0)
 _FIRST_CPU_AIM: Final = {"cpu_per_record": 0.6}
 _CPU_AIM: Final = {"cpu_per_record": 0.75}
@@ -52,18 +52,18 @@ class KeyedReport:
     def line(load: KeyedLoad, broker: str, result: KeyedResult) -> str:
         return (
             f"{load_title(load)}, {broker}: "
-            f"acknowledged {result.acknowledged_p50:.1f}/{result.acknowledged_p99:.1f} ms, "
-            f"consumed {result.consumed_p50:.1f}/{result.consumed_p99:.1f} ms, {result.cores:.2f} cores, "
-            f"{result.cpu_per_record:.0f} µs a record, clients {result.client_cores:.2f} cores, "
-            f"compiling {result.compiling_percent:.0f}%, {result.memory_mb:.1f} MB"
+            f"produce p50/p99 {result.acknowledged_p50:.1f}/{result.acknowledged_p99:.1f} ms, "
+            f"end-to-end {result.consumed_p50:.1f}/{result.consumed_p99:.1f} ms, {result.cores:.2f} cores, "
+            f"{result.cpu_per_record:.0f} µs per record, clients {result.client_cores:.2f} cores, "
+            f"JIT {result.compiling_percent:.0f}%, {result.memory_mb:.1f} MB"
         )
 
     def markdown(self) -> str:
         tables = (
             _table(["load", "broker", *_FIGURES.values()], self._figure_rows()),
-            _table(["Sprawl against", *_COLUMNS.values()], self._ratio_rows()),
+            _table(["ratio of Sprawl to", *_COLUMNS.values()], self._ratio_rows()),
             _table(
-                ["broker", f"most records a second, 99% consumed within {CONSUMED_WITHIN_MS} ms"],
+                ["broker", f"highest records/s with an end-to-end p99 below {CONSUMED_WITHIN_MS} ms"],
                 ([broker, _with_range(rates)] for broker, rates in self._highest.items()),
             ),
         )
@@ -78,7 +78,7 @@ class KeyedReport:
         return json.dumps({"loads": rounds, "highest": self._highest, "notes": self.notes}, indent=2)
 
     def chart(self) -> str:
-        """Draws the time until consumed for each load with several rates. A line ends where its broker falls behind."""
+        """Draws the end-to-end latency for each load with several rates. A line ends where its broker falls behind."""
         charts: dict[str, dict[str, list[Point]]] = defaultdict(lambda: defaultdict(list))
         for load in sorted(self._rounds, key=lambda load: load.rate):
             title = load_title(replace(load, rate=0))
@@ -88,7 +88,7 @@ class KeyedReport:
                     if (latency := median(_column(self._rounds[load][broker], name))) < math.inf:
                         line.append((load.rate, latency))
         curves = {title: lines for title, lines in charts.items() if any(len(line) > 1 for line in lines.values())}
-        return log_charts("Milliseconds until a record is consumed", "records a second", curves)
+        return log_charts("End-to-end latency in ms", "records/s", curves)
 
     def _figure_rows(self) -> Iterator[list[str]]:
         for load, brokers in self._rounds.items():
@@ -103,24 +103,22 @@ class KeyedReport:
                     aims = {} if broker == BESIDE else _aims(load)
                     ratios = (_ratio(brokers[SPRAWL], results, name, aims) for name in _COLUMNS)
                     compiles = median(_column(results, "compiling_percent")) > 100 * FINISHED_PART
-                    yield [f"{broker}{' **(still compiles)**' if compiles else ''}: {load_title(load)}", *ratios]
+                    yield [f"{broker}{' **(JIT active)**' if compiles else ''}: {load_title(load)}", *ratios]
 
 
 def _aims(load: KeyedLoad) -> Mapping[str, float]:
     if load == KeyedLoad(load.rate, load.client):
         return _SHARED_AIMS | (_FIRST_CPU_AIM if load == KeyedLoad() else _CPU_AIM)
-    return _SHARED_AIMS | (_CPU_AIM if load.tls or load.replicas > 1 or load.partitions >= 1000 else {})
+    return _SHARED_AIMS | (_CPU_AIM if load.partitions >= 1000 else {})
 
 
 def load_title(load: KeyedLoad) -> str:
     usual = KeyedLoad()
-    parts = [load.client, f"{load.rate:,} a second"] if load.rate else [load.client]
-    counts = {name: getattr(load, name) for name in ("partitions", "producers", "replicas")}
+    parts = [load.client, f"{load.rate:,} records/s"] if load.rate else [load.client]
+    counts = {name: getattr(load, name) for name in ("partitions", "producers")}
     parts += [f"{count:,} {name}" for name, count in counts.items() if count != getattr(usual, name)]
     if load.codec != usual.codec:
         parts.append(load.codec.upper())
-    if load.tls:
-        parts.append("TLS")
     return ", ".join(parts)
 
 

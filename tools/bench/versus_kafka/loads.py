@@ -22,7 +22,7 @@ from typing import Any
 from kafka.protocol.producer import ProduceRequest, ProduceResponse
 from kafka.record.default_records import DefaultRecordBatchBuilder
 
-from tools.bench.versus_kafka import paced, small_requests, transactions
+from tools.bench.versus_kafka import small_requests, transactions
 from tools.bench.versus_kafka.clients import SETTINGS
 from tools.bench.versus_kafka.exchange import PipelinedClient
 from tools.bench.versus_kafka.meter import Meter, percentiles
@@ -180,9 +180,6 @@ LOADS = {
     "small-transactions": transactions.small,
     "transactional-stream": transactions.stream,
     "transactional-copy": transactions.copy,
-    "paced": paced.paced,
-    "one-by-one": paced.one_by_one,
-    "end-to-end": paced.end_to_end,
 }
 
 

@@ -21,8 +21,6 @@ class Work:
     """A load ends after this time, even if it has not reached `count`."""
     connections: int = 24
     groups: int = 1
-    rate: int = 2000
-    """Records a second, for loads at an even rate."""
 
 
 def turns(count: int, seconds: float) -> Iterator[int]:
