@@ -49,13 +49,15 @@ async def find_writer(store: ObjectStore, runtime: Runtime, cluster_id: str, ign
     deadlines = [before[key] + renewal_ms + _MARGIN_MS for key, renewal_ms in renewals.items() if renewal_ms]
     if not deadlines:
         return ""
-    seconds = (max(deadlines) - await _store_time_ms(store, runtime)) / 1000
+
+    longest_ms = max(renewals.values()) + _MARGIN_MS  # a wrong clock can put a modification time in the future
+    seconds = min(max(deadlines) - await _store_time_ms(store, runtime), longest_ms) / 1000
     end = runtime.clock.monotonic() + seconds
     if seconds > 0:
         log.warning("%s was written recently; waiting %.0f s to check that its cluster has stopped", store.url, seconds)
     while True:
         is_last = runtime.clock.monotonic() >= end
-        if written := [key for key, time_ms in (await write_times()).items() if time_ms > before.get(key, 0)]:
+        if written := [key for key, time_ms in (await write_times()).items() if time_ms != before.get(key)]:
             return broker_of(written[0])
         if is_last:
             return ""
