@@ -104,12 +104,19 @@ def test_world_that_once_failed_is_well(story, seed):
     clean_outcome(WorldPlan(story, seed, workloads=(), options={"nodes_differ": False}))
 
 
+def test_restore_does_not_wait_for_a_backup_from_the_future():
+    clean_outcome(WorldPlan("restore", 117016))
+
+
+@pytest.mark.long
+def test_share_group_continues_after_its_state_is_lost():
+    (mutant,) = (mutant for mutant in MUTANTS if mutant.name == "lost-share-state-is-not-recreated")
+    clean_outcome(revealing_world(mutant, 2))
+
+
 @pytest.mark.long
 def test_plan_of_a_recovery_names_the_groups_that_go_back():
-    outcome = simulate(WorldPlan("repair", 9320, 25))
-    assert [problem for problem in outcome.problems if not problem.startswith("share-group:")] == []
-    if outcome.problems:
-        pytest.xfail("known bug: a share group stalls if a recovery loses its partition state but keeps the group")
+    clean_outcome(WorldPlan("repair", 9320, 25))
 
 
 @pytest.mark.parametrize("side", ["source", "copy"])

@@ -21,6 +21,7 @@ from sprawl.broker.groups.settings import GroupSettings
 from sprawl.broker.internal_topics.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.broker.partitions.transaction_verification import TransactionSupport
 from sprawl.broker.partitions.waiting import Commit
+from sprawl.broker.share.partition_state import PartitionState
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.transaction_markers import TransactionMarker
@@ -220,6 +221,11 @@ class FakeShareStates:
         for each in asked if self.refusal is None else ():
             self.offsets.pop(each, None)
         return dict.fromkeys(asked, self.refusal)
+
+    async def summaries(self, group_id, partitions):
+        await asyncio.sleep(0)
+        states = {partition: PartitionState(1, offset) for partition, offset in self.offsets.items()}
+        return {partition: self.refusal or states.get(partition, PartitionState(0, -1)) for partition in partitions}
 
 
 QUICK = replace(DEFAULTS, limits=AT_ONCE, topic=replace(DEFAULTS.topic, partitions=1))

@@ -39,6 +39,17 @@ _RESTORED: Final = {
 }
 _OF_REPAIRS: Final = (
     Mutant(
+        "lost-share-state-is-not-recreated",
+        "sprawl.broker.groups.share.group:ShareGroup.needs_verification",
+        "return now",
+        "return False and now",
+        world={
+            **_STALE_WITHOUT_BUCKET,
+            "workloads": ("records", "share-group"),
+            "settings": {"share.coordinator.state.topic.replication.factor": "1"},
+        },
+    ),
+    Mutant(
         "recovery-ignores-the-bucket",
         f"{_LOGS}.plan",
         "await self._repair_catalogs(self._bucket)",

@@ -3,13 +3,16 @@
 Most heartbeats change nothing, and get an immediate response. The others are queued for the next write
 (`HeartbeatGroups`). A partition can only be assigned once the share coordinator has initialized its state. A joining
 member waits for that, so that its first response has partitions.
+
+The group and its share partition states are in different topics, so an unclean election or a quorum recovery can lose
+only the states. The shell therefore verifies them periodically while the group has members, and recreates missing ones.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol
@@ -30,6 +33,18 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger("sprawl.groups.share_shell")
 
+_NO_STATE_EPOCH: Final = 0
+"""The epoch in the summary of a missing state. A recreated state has it too, so any existing state fences it."""
+_NO_OFFSET: Final = -1
+
+
+class StateSummary(Protocol):
+    @property
+    def state_epoch(self) -> int: ...
+
+    @property
+    def start_offset(self) -> int: ...
+
 
 class ShareCoordinators(Protocol):
     """The share coordinators, as a group coordinator asks them (`sprawl.broker.share.state_client`)."""
@@ -41,6 +56,10 @@ class ShareCoordinators(Protocol):
     async def delete(
         self, group_id: str, partitions: Iterable[TopicIdPartition]
     ) -> Mapping[TopicIdPartition, ApiError | None]: ...
+
+    async def summaries(
+        self, group_id: str, partitions: Collection[TopicIdPartition]
+    ) -> Mapping[TopicIdPartition, StateSummary | ApiError]: ...
 
 
 class ShareGroupShell(HeartbeatGroups[ShareGroup]):
@@ -60,16 +79,21 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         self._states = states
         self._is_created_in_pause = is_created_in_pause
         self._initializing = GroupTasks("states of its share partitions")
+        self._verifying = GroupTasks("verification of its share partitions")
 
     def end(self) -> None:
         self._initializing.end()
+        self._verifying.end()
         super().end()
 
     # Heartbeats
 
     async def heartbeat(self, group_id: str, beat: ShareHeartbeat) -> ShareHeartbeatAnswer:
-        """Raises `ApiError`."""
+        """Handles a heartbeat, and starts the work on the group's states that is due. Raises `ApiError`."""
         group = self._find(group_id)
+        if group is not None and group.needs_verification(self._now()) and not self._verifying.running(group_id):
+            self._verifying.begin(group_id, self._recreate_lost_states(group))
+
         quiet = None if group is None else group.quiet_answer(beat, self._now(), self._image())
         if quiet is not None and group is not None and not group.state.states.initializing:
             return quiet
@@ -97,7 +121,7 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         return self._initializing.begin(group_id, self._ask_for_states(group_id, wanted)) if wanted else None
 
     async def _ask_for_states(self, group_id: str, wanted: Mapping[TopicIdPartition, int]) -> None:
-        """Raises `ApiError`."""
+        """Records that the states are being initialized, and then initializes them. Raises `ApiError`."""
 
         def begin(draft: ShareGroup) -> int:
             draft.initializing(wanted, self._now(), self._image())
@@ -124,6 +148,27 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
 
         await self._submit(group_id, finish)
         return results
+
+    async def _recreate_lost_states(self, group: ShareGroup) -> None:
+        """Recreates the missing states of assignable partitions. After an error, the next heartbeat tries again."""
+        group_id = group.state.group_id
+        summaries = await self._states.summaries(group_id, group.assignable_partitions(self._image()))
+        is_complete = not any(isinstance(summary, ApiError) for summary in summaries.values())
+
+        # Meanwhile, the members may have left, and an administrator may have deleted states.
+        assignable = group.assignable_partitions(self._image())
+        lost = {partition: _NO_OFFSET for partition in assignable if _is_missing(summaries.get(partition))}
+        if lost:
+            log.warning(
+                "share group %s: the state of %d partitions was lost; they restart at share.auto.offset.reset",
+                group_id,
+                len(lost),
+            )
+            errors = await self._states.initialize(group_id, _NO_STATE_EPOCH, lost)
+            is_complete = is_complete and not any(errors.values())
+
+        if is_complete:
+            group.membership.verified_ms = self._now().monotonic_ms
 
     # Administration
 
@@ -167,10 +212,16 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
                 await self._submit(group_id, lambda draft: draft.forget_deleted_topics(image))
 
     def _new_group(self, group_id: str) -> tuple[ShareGroup, Iterable[GroupsRecord]]:
-        """Raises `ApiError` if the group is of another kind."""
+        """Creates a share group. Raises `ApiError` if a group of another type has its ID."""
         if group_id in self._shard.groups:
             raise ApiError(
                 ErrorCode.GROUP_ID_NOT_FOUND,
                 f"group {group_id!r} is not a share group: choose another group.id, or delete the existing group",
             )
         return self._shard.new(ShareGroup, group_id), ()
+
+
+def _is_missing(summary: StateSummary | ApiError | None) -> bool:
+    if summary is None or isinstance(summary, ApiError):
+        return False
+    return summary.state_epoch == _NO_STATE_EPOCH and summary.start_offset == _NO_OFFSET

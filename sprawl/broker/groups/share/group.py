@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from math import inf
 from typing import Final
 from uuid import UUID
 
@@ -96,6 +97,8 @@ class ShareMembership(GroupMembership[ShareGroupState, ShareGroupSettings]):
         super().__init__(state, defaults)
         self.asked: Final[dict[TopicIdPartition, tuple[float, int]]] = {}
         """Time of the last request for a state, and its start offset."""
+        self.verified_ms = -inf
+        """The time at which the share coordinators last confirmed that they have the group's states."""
         self.pausing: Final[set[str]] = set()
         """Members that were told of a pause. They may read on until their next heartbeat."""
 
@@ -213,6 +216,14 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         return None if details == known else details
 
     # States of share partitions
+
+    def assignable_partitions(self, image: MetadataImage) -> list[TopicIdPartition]:
+        """Returns the initialized partitions of the subscribed topics."""
+        subscribed = ids_of(self.state.subscribed_topics(), image)
+        return [partition for partition in self.state.states.initialized if partition[0] in subscribed]
+
+    def needs_verification(self, now: Instant) -> bool:
+        return now.monotonic_ms >= self.membership.verified_ms + self.membership.settings.initialize_retry_ms
 
     def wanted_states(self, now: Instant, image: MetadataImage) -> dict[TopicIdPartition, int]:
         """Returns subscribed partitions that need a state, each with its start offset.

@@ -254,3 +254,25 @@ async def test_a_compacted_log_has_the_whole_group() -> None:
         after = it.coordinator.share_group(GROUP).state
         assert list(after.records()) == list(before.records())
         assert UUID(int=0) not in after.states.names
+
+
+@on_virtual_time
+async def test_lost_state_is_recreated_and_the_others_are_kept() -> None:
+    async with Sharers() as it:
+        answer = await it.beat()
+        await it.beat(epoch=answer.epoch)
+        await settle()
+        lost, *kept = sorted(all_of("t"))
+        it.share_states.offsets = dict.fromkeys(kept, 7)
+
+        await asyncio.sleep(SETTINGS.shares.initialize_retry_ms / 1000 + 1)
+        it.share_states.refusal = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "no leader")
+        await it.beat(epoch=answer.epoch)
+        await settle()
+        assert it.share_states.epoch > 0, "an unknown state is not a lost one"
+
+        it.share_states.refusal = None
+        await it.beat(epoch=answer.epoch)
+        await settle()
+        assert it.share_states.offsets == {lost: -1, **dict.fromkeys(kept, 7)}
+        assert it.share_states.epoch == 0, "a concurrent reset must fence it"
