@@ -254,6 +254,8 @@ async def report_gap(world: ChurnStory) -> None:
 
     async with world.calm:
         await world.until("a broker reports the gap", lambda: _reports_gap(world))
+        await asyncio.sleep(20)  # a crash can undo a replica's last deletions, and the repair then shortens the gap
+        gap = range(gap.start, min(gap.stop, world.archive_catalog().runs[-1].start))
         await _expect_gaps(world, [gap])
         await world.alter_archive("unclean.leader.election.enable", "true")
         await world.check_archive({offset: value for offset, value in values.items() if offset not in gap})
