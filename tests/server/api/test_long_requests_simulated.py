@@ -164,7 +164,7 @@ def test_long_requests(story: Story, monkeypatch: pytest.MonkeyPatch) -> None:
         ),
         ("base.reporting.http:_Connection._on_admitted", "_Stage.ADMITTED", "_Stage.ORDINARY", "no HTTP slot"),
         ("base.reporting.http:_Connection._on_admitted", "self._transport.resume_reading()", "pass", "was missed"),
-        ("base.wire.peers:PeerConnections.drop_channel", "self._channels.pop(key).cut()", "pass", "keeps searching"),
+        ("base.wire.peers:PeerConnections.drop_channel", "self._channels.pop(key).abort()", "pass", "keeps searching"),
     ],
 )
 def test_planted_bugs_are_caught(where: str, old: str, new: str, symptom: str, monkeypatch: pytest.MonkeyPatch) -> None:
