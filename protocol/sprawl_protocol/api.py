@@ -132,4 +132,4 @@ CONTROLLER_APIS = frozenset(
         ApiKey.UNREGISTER_CONTROLLER,
     }
 )
-"""The APIs that clients can use on a listener of controllers."""
+"""The APIs that clients can use on a controller listener."""

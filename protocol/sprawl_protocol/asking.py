@@ -44,7 +44,7 @@ class AskedVersion:
         return behind_tags(frame, _ID_BYTES) if self._response_has_tags else _ID_BYTES
 
     def response(self, frame: Buffer) -> Response:
-        """Raises `ProtocolError`."""
+        """Parses a response frame. Raises `ProtocolError`."""
         return self._response.parse(frame, self._version, self.body_start(frame))
 
 
@@ -52,7 +52,10 @@ _asked: Final[dict[tuple[type[Request], int], AskedVersion]] = {}
 
 
 def asked_version(request: type[Request], version: int) -> AskedVersion:
-    """Raises `ProtocolError` if the API has no such version."""
+    """Returns the cached `AskedVersion` for a request type and version.
+
+    Raises `ProtocolError` if the API has no such version.
+    """
     asked = _asked.get((request, version))
     if asked is None:
         asked = _asked[request, version] = AskedVersion(request, version)
@@ -64,7 +67,7 @@ def frame_request(correlation_id: int, client_id: str, request: Request, version
 
 
 def correlation_id_of(response: Buffer) -> int:
-    """Raises `ProtocolError`."""
+    """Reads the correlation ID from a response header. Raises `ProtocolError`."""
     head = window(response, 0, _ID_BYTES)
     if len(head) < _ID_BYTES:
         raise ProtocolError("the response has a truncated header")

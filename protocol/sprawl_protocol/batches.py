@@ -49,7 +49,7 @@ from sprawl_protocol.primitives import STEPS_AT_ONCE, Buffer, let_other_threads_
 
 HEADER_SIZE: Final = 61
 LOG_OVERHEAD: Final = 12
-"""Base offset and batch length: what the batch length does not count."""
+"""Size of the base offset and batch length fields, which the batch length excludes."""
 MAGIC: Final = 2
 NO_PRODUCER_ID: Final = -1
 NO_SEQUENCE: Final = -1
@@ -63,14 +63,14 @@ DELETE_HORIZON: Final = 0x40
 
 _HEADER: Final = struct.Struct(">qiibIhiqqqhii")
 _PLACE: Final = struct.Struct(">qiibIhi")
-"""The beginning of it, up to the last offset delta."""
+"""The start of the batch header, through the last offset delta."""
 _STAMP_OFFSET: Final = struct.Struct(">q")
 _STAMP_EPOCH: Final = struct.Struct(">i")
 _CRC: Final = struct.Struct(">I")
 MAGIC_AT: Final = 16
 _CRC_AT: Final = 17
 CRC_FROM: Final = 21
-"""Position in the batch from which on the checksum covers it."""
+"""Position of the first byte that the checksum covers."""
 _ATTRIBUTES: Final = struct.Struct(">h")
 _MAX_TIMESTAMP_AT: Final = 35
 _LENGTH: Final = struct.Struct(">i")
@@ -127,7 +127,7 @@ class BatchHeader:
 
     @property
     def last_sequence(self) -> int:
-        """Sequences wrap to 0 behind 2^31 - 1. -1 if there are none."""
+        """The last record's sequence number, or -1 if the batch has none. Sequences wrap to 0 after 2^31 - 1."""
         if self.base_sequence < 0:
             return NO_SEQUENCE
         return (self.base_sequence + self.last_offset_delta) & 0x7FFFFFFF
@@ -138,7 +138,7 @@ class BatchHeader:
 
     @property
     def compression(self) -> Codec:
-        """Raises `ProtocolError` for a number that no codec has."""
+        """The batch's compression codec. Raises `ProtocolError` if the codec ID is unknown."""
         try:
             return Codec(self.attributes & CODEC_MASK)
         except ValueError:
@@ -158,12 +158,12 @@ class BatchHeader:
 
     @property
     def has_delete_horizon(self) -> bool:
-        """The base timestamp is the time from which on the batch's tombstones may be compacted away (KIP-534)."""
+        """True if the base timestamp is the time after which compaction may remove the tombstones (KIP-534)."""
         return bool(self.attributes & DELETE_HORIZON)
 
 
 def read_header(buf: Buffer, pos: int = 0) -> BatchHeader:
-    """The header at `pos`, whose batch lies whole in `buf`. Raises `ProtocolError`."""
+    """Reads the header of the batch at `pos`, which must be entirely in `buf`. Raises `ProtocolError`."""
     left = len(buf) - pos
     if left < HEADER_SIZE:
         raise ProtocolError(f"a batch header needs {HEADER_SIZE} bytes, but only {left} remain")
@@ -191,10 +191,10 @@ def headers(buf: Buffer) -> list[tuple[int, BatchHeader]]:
 
 
 def in_a_row(buf: memoryview, pos: int, end: int, due: int, epoch: int, until: int) -> tuple[int, int]:
-    """Returns the position and the next offset after the whole batches that follow each other from `pos` on.
+    """Scans consecutive complete batches from `pos`, and returns the position and the next offset after them.
 
     The batches must begin at offset `due`, belong to one leader epoch, stay below `until`, and have the right
-    checksums. For logs of small batches, which take most of a reader's time: 0.7 us each.
+    checksums. This is the fast path (0.7 us per batch) for logs of small batches, which dominate a reader's time.
     """
     while end - pos >= HEADER_SIZE:
         base, length, written_in, magic, crc, _, delta = _PLACE.unpack_from(buf, pos)
@@ -218,8 +218,7 @@ def end_of_whole(buf: memoryview, pos: int) -> int:
 
 
 def select(buf: memoryview, offset: int, until: int, room: int, minimum_one: bool) -> tuple[int, int, int]:
-    """Selects whole batches that fit in `room` bytes, from the one that contains `offset` on, and that begin below
-    `until`.
+    """Selects complete batches that fit in `room` bytes and begin below `until`, starting with the one at `offset`.
 
     With `minimum_one`, the first batch is selected whatever its size. Returns the start, the end, and the next
     offset, which is `offset` if nothing fits.
@@ -244,13 +243,13 @@ def check_crc(buf: Buffer, pos: int, header: BatchHeader) -> bool:
 
 
 def stamp(buf: memoryview | bytearray, pos: int, base_offset: int, leader_epoch: int) -> None:
-    """Write the batch's place into it. Outside of the checksum."""
+    """Writes the base offset and leader epoch into the batch. The checksum does not cover them."""
     _STAMP_OFFSET.pack_into(buf, pos, base_offset)
     _STAMP_EPOCH.pack_into(buf, pos + LOG_OVERHEAD, leader_epoch)
 
 
 def stamped(batch: Buffer, base_offset: int, leader_epoch: int) -> Buffer:
-    """Returns the batch with its place in it: the batch itself if it is writable, or else a copy."""
+    """Returns the batch with its base offset and leader epoch set. A read-only batch is copied first."""
     if not isinstance(batch, bytes):
         view = writable(batch)
         stamp(view, 0, base_offset, leader_epoch)
@@ -263,14 +262,14 @@ def stamped(batch: Buffer, base_offset: int, leader_epoch: int) -> Buffer:
 
 
 def stamp_log_append_time(buf: memoryview | bytearray, pos: int, header: BatchHeader, timestamp_ms: int) -> None:
-    """Make `timestamp_ms` the time of all records of the batch, and the checksum right again."""
+    """Sets the batch's log append time, and updates its checksum."""
     header.attributes |= LOG_APPEND_TIME
     _ATTRIBUTES.pack_into(buf, pos + CRC_FROM, header.attributes)
     stamp_max_timestamp(buf, pos, header, timestamp_ms)
 
 
 def stamp_max_timestamp(buf: memoryview | bytearray, pos: int, header: BatchHeader, timestamp_ms: int) -> None:
-    """Write the largest timestamp of the batch's records into its header, and make the checksum right again."""
+    """Sets the batch's max timestamp, and updates its checksum."""
     header.max_timestamp = timestamp_ms
     _TIMESTAMP.pack_into(buf, pos + _MAX_TIMESTAMP_AT, timestamp_ms)
     header.crc = crc32c(memoryview(buf)[pos + CRC_FROM : pos + header.size])
@@ -283,7 +282,7 @@ def as_produced(header: BatchHeader, content: Buffer, producer_id: int, epoch: i
         content,
         base_offset=0,
         leader_epoch=-1,
-        attributes=header.attributes & ~LOG_APPEND_TIME,  # brokers refuse it from producers
+        attributes=header.attributes & ~LOG_APPEND_TIME,  # brokers reject this flag from producers
         last_offset_delta=header.last_offset_delta,
         base_timestamp=header.base_timestamp,
         max_timestamp=header.max_timestamp,
@@ -295,7 +294,7 @@ def as_produced(header: BatchHeader, content: Buffer, producer_id: int, epoch: i
 
 
 def empty_batch(base_offset: int, next_offset: int, leader_epoch: int) -> bytearray:
-    """A batch without records, over the offsets from one up to the other: what compaction leaves."""
+    """Returns a batch that spans an offset range but has no records, as compaction leaves it."""
     return pack_batch(
         b"",
         base_offset=base_offset,
@@ -312,9 +311,9 @@ def empty_batch(base_offset: int, next_offset: int, leader_epoch: int) -> bytear
 
 
 def with_records(batch: Buffer, header: BatchHeader, records: Iterable[Buffer], count: int) -> bytearray:
-    """Returns a batch like the one at the start of `batch`, but with only some of its records, not compressed.
+    """Returns an uncompressed copy of the first batch in `batch`, with only some of its records.
 
-    2 us, because nothing of the header is packed anew but what differs.
+    This takes 2 us, because only the header fields that change are encoded again.
     """
     rebuilt = bytearray(batch[:HEADER_SIZE])
     for record in records:
@@ -340,7 +339,7 @@ def pack_batch(
     base_sequence: int,
     record_count: int,
 ) -> bytearray:
-    """A batch around `content`, records that are compressed already as `attributes` say."""
+    """Builds a batch from `content`, which is already compressed with the codec in `attributes`."""
     batch = bytearray(HEADER_SIZE)
     batch += content
     _HEADER.pack_into(

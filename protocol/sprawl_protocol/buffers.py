@@ -11,7 +11,7 @@ from typing import Final
 from sprawl_protocol.primitives import Buffer
 
 SMALL_BYTES: Final = 8 * 1024
-"""Fewer bytes than these are copied."""
+"""Buffers below this size are copied."""
 
 
 def cut(buffer: Buffer, start: int, end: int) -> Buffer:

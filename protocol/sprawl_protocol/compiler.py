@@ -41,7 +41,8 @@ if TYPE_CHECKING:
     from sprawl_protocol.message import Response, Struct
 
 BROKERS_MORE: Final = 32
-"""Answers and stored records come from brokers, and may tell of 100,000 partitions: so many times `FREE_ALLOCATION`."""
+"""Multiplier of `FREE_ALLOCATION` for responses and stored records, which come from brokers and may cover 100,000
+partitions."""
 
 
 def free_allocation(cls: type[Struct]) -> int:
@@ -180,7 +181,7 @@ class _ParserEmitter(_Emitter):
         return self.define("def compiled(buffer, pos=0, tail=0):", title)
 
     def flush(self) -> None:
-        """Read the waiting fixed-width fields at once."""
+        """Emits a single read for all pending fixed-width fields."""
         if not self.group:
             return
         letters = "".join(letter for letter, _ in self.group)
@@ -191,7 +192,7 @@ class _ParserEmitter(_Emitter):
         self.group.clear()
 
     def byte(self, name: str) -> None:
-        """Read one byte, together with the waiting fixed-width fields."""
+        """Emits a read of one byte, together with the pending fixed-width fields."""
         if self.group:
             self.group.append(("B", name))
             self.flush()
@@ -200,7 +201,7 @@ class _ParserEmitter(_Emitter):
             self.line("pos += 1")
 
     def layout(self, layout: Layout, target: str) -> None:
-        """Emit what puts a struct (or None) in `target`; afterwards `target` is readable."""
+        """Emits code that parses a struct (or None) into `target`, which subsequent code can then use."""
         if not layout.nullable:
             self.present(layout, target)
             return
@@ -233,7 +234,10 @@ class _ParserEmitter(_Emitter):
         self.line(f"{target} = {self.refer('cls', layout.cls)}({', '.join(arguments)})")
 
     def value(self, content: construct.Construct, target: str, convert: list[str]) -> None:
-        """Emit what reads one field. Fixed-width ones only join the group; `convert` lines run once it is read."""
+        """Emits code that reads one field.
+
+        A fixed-width field only joins the pending group, and its `convert` lines run after that group is read.
+        """
         match content:
             case Boolean():
                 self.group.append(("b", target))
@@ -252,7 +256,7 @@ class _ParserEmitter(_Emitter):
                 self.sequence(content, target)
 
     def length(self, content: Text | Blob | Sequence) -> str:
-        """Emit what reads a length (-1 for null), checked for sign."""
+        """Emits code that reads a length (-1 for null) and checks its sign."""
         n = self.var("n")
         if content.compact:
             self.byte(n)
@@ -324,7 +328,10 @@ class _ParserEmitter(_Emitter):
         self.depth -= 1
 
     def rows(self, element: Layout, letters: str, n: str, target: str) -> None:
-        """Emit what reads structs of numbers in one call. All have the same size unless one has tagged fields."""
+        """Emits code that reads an array of numeric structs in one call.
+
+        They have equal sizes unless one has tagged fields.
+        """
         size = element.minimum
         self.line(f"end = pos + {n} * {size}")
         self.line(f"if any(buf[pos + {size - 1}:end:{size}]):")
@@ -396,8 +403,10 @@ class _BuilderEmitter(_Emitter):
         return self.define("def compiled(message):", title)
 
     def framer(self, layout: Layout, header_version: int, title: str) -> Any:
-        """Length and correlation id take eight bytes, and the tagged fields of a newer header, of which there are none,
-        one more."""
+        """Emits a builder that also writes the length and the response header.
+
+        The length and correlation ID take eight bytes, and a flexible header's empty tagged fields take one more.
+        """
         self.line("parts = []")
         self.line(f"out = bytearray({9 if header_version else 8})")
         self.layout(layout, "message")
@@ -420,7 +429,7 @@ class _BuilderEmitter(_Emitter):
         self.group.clear()
 
     def flush_with(self, condition: str, *more: tuple[str, str]) -> None:
-        """Emit a branch that writes the waiting fields and `more` at once. They still wait for the other branches."""
+        """Emits a branch that writes the pending fields together with `more`. They stay pending for other branches."""
         waiting = self.group
         self.group = [*waiting, *more]
         self.line(condition)
@@ -455,7 +464,7 @@ class _BuilderEmitter(_Emitter):
             self.tags(layout, source)
 
     def differs(self, value: str, field: Any, default: str) -> str:
-        """The test for a value other than the default, which mostly is the very object."""
+        """Returns an expression that tests for a non-default value. Usually the value is the default object itself."""
         if default in ("None", "True", "False"):
             return f"{value} is not {default}"
         if isinstance(field.default, msgspec.Struct | UUID):
@@ -505,7 +514,7 @@ class _BuilderEmitter(_Emitter):
                 self.sequence(content, source, name)
 
     def length(self, content: Text | Blob | Sequence, data: str, name: str) -> None:
-        """Emit the length of `data`; then everything before it has been written."""
+        """Emits code that writes all pending fields and the length of `data`."""
         if not content.nullable and not isinstance(content, Text):
             self.line(f"if {data} is None: null_in('{name}')")
         if not content.compact:
@@ -614,7 +623,8 @@ def _row_letters(layout: Layout) -> str:
 
 
 def object_cost(content: construct.Construct) -> int:
-    """About how many bytes of memory one parsed element takes, beyond what its own arrays are charged for."""
+    """Estimates the memory of one parsed element in bytes, excluding its nested arrays, which are charged
+    separately."""
     match content:
         case Layout():
             return 56 + 8 * len(content.cls.FIELDS) + sum(_field_cost(c) for _, c in content.fields)

@@ -31,26 +31,26 @@ from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.primitives import Buffer
 
 MAX_DECOMPRESSED: Final = 128 * 1024 * 1024
-"""Largest decompressed size of a batch, whatever its ratio. A MiB of zeros shrinks 1,000-fold in gzip and
-10,000-fold in zstd, and is no attack. Most clients fill batches of up to 1 MB before they compress them. Java's
-producer counts them compressed, and divides a batch that is refused as too large."""
+"""Largest decompressed size of a batch, whatever its ratio. A MiB of zeros shrinks 1,000-fold in gzip and 10,000-fold
+in zstd, and is no attack. Most clients fill batches of up to 1 MB before they compress them. Java's producer measures
+the compressed size instead, and splits a batch that is rejected as too large."""
 
 _PIECE: Final = 1024 * 1024
-"""Bytes of which a copy is made at once."""
+"""Number of bytes copied per step."""
 _FIRST_GUESS: Final = 8
 _MIN_ROOM: Final = 16 * 1024
 _GROWTH: Final = 4
 _MAPPED: Final = 4 * 1024 * 1024
-"""Rooms beyond this are mapped. The system zeroes their pages when they are written to, which blocks no other thread.
-To zero a `bytearray` of 128 MiB blocked the event loop for up to 0.6 s."""
+"""Output buffers above this size use `mmap`, whose pages the kernel zeroes on first write without blocking other
+threads. Zeroing a 128 MiB `bytearray` blocked the event loop for up to 0.6 s."""
 _one_large: Final = threading.Lock()
-"""Held while data are decompressed into a mapped room, so that bombs in several threads do not add up."""
+"""Held while decompressing into a mapped buffer, so that concurrent decompression bombs cannot add up."""
 _MAX_BY_GZIP: Final = 1032
-"""Gzip shrinks nothing to less than one part in so many."""
+"""The maximum compression ratio of gzip."""
 _GZIP_MAGIC: Final = b"\x1f\x8b\x08"
 _GZIP_HEADER_SIZE: Final = 10
 _NO_ROOM: Final = "failed to write whole buffer"
-"""Error of cramjam if the data are fine but the output buffer is too short."""
+"""cramjam's error message for valid data that overflows the output buffer."""
 
 XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
 XERIAL_HEADER: Final = XERIAL_MAGIC + struct.pack(">ii", 1, 1)
@@ -59,7 +59,7 @@ _XERIAL_LENGTH: Final = struct.Struct(">i")
 
 _LZ4_DEFAULT_LEVEL: Final = 9
 _LZ4_FAST: Final = 0
-"""Kafka's writer uses the fast compressor at its default level, and the high one at any other."""
+"""Kafka's writer uses the fast compressor at its default level, and the high-compression one at any other."""
 
 
 class Codec(IntEnum):
@@ -76,13 +76,14 @@ def _codecs() -> Any:
 
 
 class TooLargeError(ProtocolError):
-    """The data would become larger than is allowed."""
+    """The decompressed data would exceed the limit."""
 
 
 def compress(codec: Codec, data: Buffer, level: int | None = None) -> Buffer:
-    """`level` as in Kafka's `compression.gzip.level`, `.lz4.level` and `.zstd.level`; none is the codec's default.
+    """Compresses the data and verifies that it can be decompressed. Raises `ApiError` if it cannot.
 
-    Raises `ApiError` if the data cannot be had back. To see that takes 7 % (gzip) to 40 % (snappy) of the time.
+    Verification takes 7% (gzip) to 40% (snappy) of the time. `level` is as in Kafka's `compression.gzip.level`,
+    `.lz4.level` and `.zstd.level`; None selects the codec's default.
     """
     if codec == Codec.NONE:
         return data
@@ -97,7 +98,10 @@ def compress(codec: Codec, data: Buffer, level: int | None = None) -> Buffer:
 
 
 def _holds(codec: Codec, packed: Buffer, data: Buffer) -> bool:
-    """Compares piece by piece. Two memoryviews would be compared byte by byte, which takes 30 times as long."""
+    """Returns whether the compressed data decompresses to the original.
+
+    It compares copied chunks, because memoryviews are compared byte by byte, which takes 30 times as long.
+    """
     try:
         unpacked = _decompressed(codec, packed, len(data), len(data))
     except ProtocolError:
@@ -123,7 +127,10 @@ def _compressed(codec: Codec, data: Buffer, level: int | None) -> Buffer:
 
 
 def decompress(codec: Codec, data: Buffer, limit: int = MAX_DECOMPRESSED) -> Buffer:
-    """Raises `ProtocolError` if the data are damaged, `TooLargeError` if they would become more than `limit` bytes."""
+    """Decompresses the data.
+
+    Raises `ProtocolError` if it is corrupt, or `TooLargeError` if the result would exceed `limit` bytes.
+    """
     return _decompressed(codec, data, limit, max(_FIRST_GUESS * len(data), _MIN_ROOM))
 
 
@@ -143,11 +150,13 @@ def _decompressed(codec: Codec, data: Buffer, limit: int, guess: int) -> Buffer:
 
 
 class DecompressedStream:
-    """Decompresses data in pieces, so that their size does not matter. Snappy, which shrinks nothing to less than one
-    part in 22, is decompressed at once."""
+    """Decompresses data of any size incrementally.
+
+    Snappy is decompressed in one step, because its compression ratio is at most 22.
+    """
 
     def __init__(self, codec: Codec, data: Buffer, limit: int) -> None:
-        """Raises as `decompress`; so does `read`."""
+        """Opens the data for reading. This method and `read` raise the same errors as `decompress`."""
         self._codec = codec
         self._data = data
         self._limit = limit
@@ -158,7 +167,7 @@ class DecompressedStream:
             self._source, self._damages = io.BytesIO(decompress(codec, data, limit)), ()
 
     def read(self, size: int) -> bytes:
-        """Returns fewer bytes only at the end."""
+        """Reads decompressed bytes. A short read occurs only at the end."""
         pieces = []
         try:
             while size > 0 and (piece := self._source.read(min(size, _PIECE))):
@@ -174,7 +183,7 @@ class DecompressedStream:
 
 
 def _decompress_gzip(view: memoryview, limit: int) -> Buffer:
-    """Ignores bytes behind the last member, as Java does."""
+    """Decompresses gzip data, ignoring bytes after the last member as Java does."""
     work = _codecs().gzip.decompress_into
     try:
         return _decompress_into(work, Codec.GZIP, view, limit, _size_told(view))
@@ -188,7 +197,7 @@ def _decompress_gzip(view: memoryview, limit: int) -> Buffer:
 
 
 def _end_of_gzip_members(view: memoryview, limit: int) -> int:
-    """Returns 0 if a member is damaged. Raises `TooLargeError`."""
+    """Returns the end of the last gzip member, or 0 if a member is corrupt. Raises `TooLargeError`."""
     at = size = 0
     while len(view) - at >= _GZIP_HEADER_SIZE and bytes(view[at : at + len(_GZIP_MAGIC)]) == _GZIP_MAGIC:
         member = zlib.decompressobj(zlib.MAX_WBITS + 16)
@@ -215,11 +224,11 @@ def _size_told(view: memoryview) -> int:
 
 
 def _decompress_into(work: Callable[[Any, Any], int], codec: Codec, data: Buffer, limit: int, guess: int) -> Buffer:
-    """Into a buffer that grows until the output fits, and begins again each time.
+    """Decompresses into a buffer, and restarts with a larger one until the output fits.
 
-    A ratio of up to eight takes one pass; what begins again costs at most a third more than its last pass. The copy
-    that gives room back costs 20 us for a MiB. (Shrinking the buffer in place costs 1,300: it keeps glibc from ever
-    learning that memory of this size comes and goes, so that each buffer is mapped, faulted in and unmapped anew.)
+    A ratio of up to eight needs one pass, and restarts add at most a third to the cost of the last pass. Copying the
+    result to release unused space costs 20 us per MiB. Shrinking the buffer in place costs 1,300 us, because glibc then
+    never adapts to allocations of this size, and maps, faults in and unmaps each buffer.
     """
     room = min(limit, guess)
     while room <= max(_MAPPED, _FIRST_GUESS * len(data)):
@@ -242,7 +251,7 @@ def _decompress_into(work: Callable[[Any, Any], int], codec: Codec, data: Buffer
 
 
 def _in_room(work: Callable[[Any, Any], int], codec: Codec, data: Buffer, room: int) -> Buffer | None:
-    """Returns None if the data become more than `room` bytes. Raises `ProtocolError`."""
+    """Decompresses the data, or returns None if it exceeds `room` bytes. Raises `ProtocolError`."""
     if room <= _MAPPED:
         output = _attempt(work, codec, data, bytearray(room))
         return output if output is None or 2 * len(output) >= room else bytes(output)
@@ -258,7 +267,7 @@ def _too_large(codec: Codec, data: Buffer, limit: int) -> TooLargeError:
 
 
 def _attempt(work: Callable[[Any, Any], int], codec: Codec, data: Buffer, out: bytearray | mmap.mmap) -> Buffer | None:
-    """Returns None if `out` is too small. Raises `ProtocolError`."""
+    """Decompresses into `out`, or returns None if it is too small. Raises `ProtocolError`."""
     try:
         return memoryview(out)[: work(data, out)]
     except _codecs().DecompressionError as error:
@@ -299,7 +308,7 @@ def _decompress_snappy(view: memoryview, limit: int) -> Buffer:
 
 
 def _snappy_block(block: memoryview, before: int, limit: int) -> Buffer:
-    """A block says at its beginning how large it becomes. `before`: what the blocks before it became."""
+    """Decompresses a block, which starts with its decompressed size. `before` is the output size of earlier blocks."""
     try:
         size = before + _codecs().snappy.decompress_raw_len(block)
         if size > limit:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from sprawl_protocol.contents_in_columns import Column
 
 FEW_RECORDS: Final = 300
-"""The interpreter reads more records than these as columns."""
+"""Above this record count, the interpreted build reads records as columns."""
 _IS_COMPILED: Final = not __file__.endswith((".py", ".pyc"))
 _STEP_NS: Final = 50 if _IS_COMPILED else 1500
 """Time for one record, or for one of its headers."""
@@ -32,7 +32,7 @@ _COLUMNS_NS: Final = 500_000_000
 _WINDOW: Final = 16 * 1024
 _INT_BYTES: Final = 5
 _LONG_BYTES: Final = 10
-"""Java's consumer reads no longer varints, also if they begin with zeros."""
+"""The longest varint that the Java consumer reads, including any zero padding."""
 
 
 @mypyc_attr(acyclic=True)
@@ -50,14 +50,14 @@ class Contents:
         offsets: Sequence[int] | Column,
     ) -> None:
         self.times = times
-        """Each record's timestamp, less the batch's base timestamp."""
+        """Each record's timestamp delta."""
         self.oldest = oldest
         self.newest = newest
-        """The least and the greatest of `times`."""
+        """The minimum and maximum of `times`."""
         self.keyless = keyless
         """Indexes of records without a key."""
         self.offsets = offsets
-        """Each record's offset, less the batch's base offset."""
+        """Each record's offset delta."""
 
     def times_and_offsets(self) -> Iterable[tuple[int, int]]:
         return zip(_listed(self.times), _listed(self.offsets), strict=True)
@@ -66,7 +66,9 @@ class Contents:
 def read_contents(
     content: Buffer, count: int, *, gaps: bool = False, with_times: bool = True, limit: WorkLimit | None = None
 ) -> Contents:
-    """Offsets must be 0, 1, 2, ... as in what producers send, unless `gaps`: compaction leaves some.
+    """Validates a batch's records, and returns their `Contents`.
+
+    Offset deltas must be 0, 1, 2, ..., as producers send them, unless `gaps` allows for compaction.
 
     Without `with_times`, the result may lack `times`, `offsets`, and all of `keyless` but the first. Raises
     `TooMuchWorkError` at the `limit`.
@@ -124,7 +126,7 @@ class _VarintReader:
             byte: i64 = self._window[at - self._start]
             if byte > 0x7F:
                 return self._read_long(max_bytes)
-            value += (byte - 1) << 7  # the 1 takes away the mark of the first byte
+            value += (byte - 1) << 7  # subtracting 1 cancels the first byte's continuation bit
             at += 1
         self.at = at
         return (value >> 1) ^ -(value & 1)
@@ -144,7 +146,10 @@ class _VarintReader:
 
 
 def read_in_a_loop(content: Buffer, count: i64, limit: WorkLimit, *, gaps: bool, with_times: bool) -> Contents:
-    """No field is compared with the record's end, because a field that is too long makes the fields end elsewhere."""
+    """Reads the records one by one.
+
+    Individual fields need no bounds check, because after an oversized field the record does not end where it should.
+    """
     limit.spend(count * _STEP_NS)
     reader = _VarintReader(content)
     total: i64 = len(content)
@@ -221,7 +226,7 @@ def _listed(column: Sequence[int] | Column) -> Sequence[int]:
 
 
 def read_varint(content: Buffer, at: int) -> tuple[int, int]:
-    """A zigzag varint of at most 64 bits, and where it ends. Raises `ProtocolError`, `IndexError` at the end."""
+    """Returns a zigzag varint of up to 64 bits and its end. Raises `ProtocolError`, or `IndexError` if truncated."""
     value = content[at]
     at += 1
     if value > 0x7F:

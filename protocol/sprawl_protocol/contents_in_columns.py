@@ -20,17 +20,17 @@ _AT_ONCE: Final = 4096
 """Records whose columns fit into a core's cache."""
 _PIECE: Final = 256 * 1024
 _MAX_HEADERS: Final = 50
-"""Headers of one record. Each takes a pass over all records, so records with more are left to the loop."""
+"""Maximum headers per record. Each takes a pass over all records, so records with more are left to the loop."""
 _LONGEST: Final = 28
 """Bits before the last byte of a varint that is read here; longer ones are rare enough for the loop."""
 
 
 class UnusualError(Exception):
-    """Something is there that only a loop can read, or name."""
+    """The content needs the record-by-record loop, either to read it or to report its error."""
 
 
 class Piece(NamedTuple):
-    """Some thousand records that follow each other."""
+    """A few thousand consecutive records."""
 
     begins: Column
     """Start of each record in the content."""
@@ -50,7 +50,7 @@ class Piece(NamedTuple):
 
 
 def read_in_columns(content: Buffer, count: int, *, gaps: bool) -> tuple[Column, Column, Column] | None:
-    """Times, which records have no key, and offsets; None where the loop must read them."""
+    """Returns the timestamps, keyless records and offsets, or None if the caller must fall back to the loop."""
     try:
         return _read(content, count, gaps=gaps)
     except UnusualError:
@@ -78,8 +78,8 @@ def _read(content: Buffer, count: int, *, gaps: bool) -> tuple[Column, Column, C
 
 
 def read_piece(column: Bytes, at: int, count: int) -> Piece:
-    """Records from byte `at` of the content on, `count` at most. Raises `UnusualError`."""
-    # A copy, for Python reads bytes faster than anything else. Of a longer record it has the beginning.
+    """Reads up to `count` records, starting at byte `at` of the content. Raises `UnusualError`."""
+    # Copied, because Python indexes `bytes` fastest. The copy may hold only the start of a long record.
     begins, end = _record_places(column[at : at + _PIECE].tobytes(), count)
     begin = np.array(begins, np.int64) + at
     size, place = _varints(column, begin)
@@ -102,8 +102,7 @@ def column_of(content: Buffer) -> Bytes:
 
 
 def _record_places(piece: bytes, count: int) -> tuple[list[int], int]:
-    """Returns the starts of at most `count` records in `piece`, and the end of the last, which may be behind
-    `piece`."""
+    """Returns the starts of at most `count` records in `piece`, and the end of the last, which may be past `piece`."""
     places: list[int] = []
     add = places.append
     at, last = 0, len(piece) - MIN_RECORD_BYTES
@@ -129,7 +128,7 @@ def _record_places(piece: bytes, count: int) -> tuple[list[int], int]:
 
 
 def _varints(column: Bytes, at: Column) -> tuple[Column, Column]:
-    """Zigzag varints, and where they end. What lies behind the content counts as its last byte."""
+    """Returns zigzag varints and their ends. Reads past the end of the content repeat its last byte."""
     byte = column.take(at, mode="clip")
     value = byte.astype(np.int64)
     at = at + 1
@@ -139,7 +138,7 @@ def _varints(column: Bytes, at: Column) -> tuple[Column, Column]:
         if shift > _LONGEST:
             raise UnusualError
         byte = column.take(at, mode="clip")
-        value += ((byte.astype(np.int64) - 1) << shift) * longer  # the 1 takes the mark of the byte before away
+        value += ((byte.astype(np.int64) - 1) << shift) * longer  # -1 cancels the previous continuation bit
         at += longer
         longer &= byte > 0x7F
         shift += 7
@@ -147,7 +146,7 @@ def _varints(column: Bytes, at: Column) -> tuple[Column, Column]:
 
 
 def _pass_headers(column: Bytes, left: Column, place: Column) -> None:
-    """Move `place` behind the headers of records that have some."""
+    """Advances `place` past each record's headers."""
     if left.min() < 0 or left.max() > _MAX_HEADERS:
         raise UnusualError
     having = np.flatnonzero(left)

@@ -40,12 +40,12 @@ def _read_zstd(data: Buffer) -> tuple[_Reader, tuple[type[Exception], ...]]:
 
 
 Open = Callable[[Buffer], tuple[_Reader, tuple[type[Exception], ...]]]
-"""Returns a stream of decompressed data, and the exceptions by which it refuses damaged data."""
+"""Returns a stream of decompressed data, and the exception types that it raises for corrupt data."""
 READERS: Final[dict[str, Open]] = {"gzip": _read_gzip, "lz4": _read_lz4, "zstd": _read_zstd}
 
 
 def decompressed_size(codec: str, data: Buffer, maximum: int) -> int:
-    """Ends as soon as the size is larger than `maximum`. Raises `ProtocolError` if the data are damaged."""
+    """Measures the decompressed size, stopping once it exceeds `maximum`. Raises `ProtocolError` for corrupt data."""
     reader, damages = READERS[codec](data)
     piece, size = bytearray(_PIECE), 0
     try:

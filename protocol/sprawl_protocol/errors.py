@@ -24,11 +24,11 @@ class TooMuchWorkError(Exception):
 
 
 _MAX_MESSAGE: Final = 8000
-"""Characters of a message. A response has room for 32767 bytes, and messages quote what clients sent."""
+"""Maximum characters in an error message. Messages quote client input, and must fit into 32,767 bytes."""
 
 
 class ApiError(Exception):
-    """A refusal. `message` says what was wrong, what the limit was and what to do."""
+    """An error with a Kafka error code. `message` gives the cause, the limit and the next step."""
 
     def __init__(self, code: ErrorCode, message: str = "") -> None:
         super().__init__(code, message)
@@ -40,14 +40,15 @@ class ApiError(Exception):
 
 
 MAX_NAMED_RECORDS: Final = 10_000
-"""Number of wrong records that an error names. If there are more, the whole batch counts as wrong."""
+"""Maximum number of invalid records that an error lists. With more, the whole batch counts as invalid."""
 
 
 class RecordsRefused(ApiError):
-    """`wrong`: which records of the batch, counted from 0, are to blame for its refusal (KIP-467). Clients tell their
-    callers which to mend, and which could be sent again as they are. Empty if it is all of them.
+    """A batch was rejected because of individual records (KIP-467).
 
-    `reasons` has messages for single records, by their indexes. librdkafka shows no other message."""
+    `wrong` has their zero-based indexes, or is empty if all are invalid. Clients use it to report which records need
+    fixing and which can be resent. `reasons` has a message per index; librdkafka shows no other message.
+    """
 
     def __init__(
         self, code: ErrorCode, message: str, wrong: tuple[int, ...], reasons: Mapping[int, str] | None = None
@@ -58,10 +59,10 @@ class RecordsRefused(ApiError):
 
 
 class UnansweredError(Exception):
-    """A request without an answer."""
+    """A request received no response."""
 
     not_done = False
-    """True if the broker has certainly not acted, so that asking again cannot make anything happen twice."""
+    """True if the broker definitely did not process the request, so that a retry is safe."""
 
 
 class ErrorCode(IntEnum):

@@ -35,7 +35,7 @@ PASS_THROUGH_BYTES: Final = 2048
 
 FREE_ALLOCATION: Final = 1 << 22
 ALLOCATION_FACTOR: Final = 10
-"""A message may become objects of at most this many times its own size, or `FREE_ALLOCATION` if that is more: enough to
+"""A parsed message may allocate this multiple of its wire size, or `FREE_ALLOCATION` if that is more. This is enough to
 ask a broker for the log ends of 20,000 partitions, as dashboards do."""
 
 _SHORT_WINDOW: Final = 256
@@ -51,9 +51,9 @@ _MAX_UUIDS: Final = 4096
 
 
 def uuid_of(raw: bytes) -> UUID:
-    """`UUID(bytes=raw)` without its checks.
+    """Returns `UUID(bytes=raw)`, without the constructor's validation.
 
-    Requests name the same topics again and again, so the objects are kept. A dict finds an identical key without
+    The objects are cached, because requests repeat the same topic IDs, and a dict finds an identical key without
     calling `UUID.__eq__`.
     """
     known = _uuids.get(raw)
@@ -116,7 +116,7 @@ class FieldReader:
         self._window_end: i64 = len(self._window)
 
     def _take(self, size: i64) -> i64:
-        """Passes `size` bytes, and returns their index in the window, which may be a new one."""
+        """Consumes `size` bytes, and returns their index in the window, which this call may replace."""
         start = self._position
         if start + size > self._window_end:
             self._move_window(size)
@@ -137,7 +137,7 @@ class FieldReader:
         return self._window[index : index + size]
 
     def _check_length(self, length: i64, minimum: i64) -> None:
-        """Refuses a number of things that cannot follow, if each takes `minimum` bytes."""
+        """Rejects an element count that cannot fit into the remaining bytes, at `minimum` bytes per element."""
         left = self._size - self._position
         if length < 0 or length * minimum > left:
             bad_length(length, left)
@@ -241,7 +241,7 @@ class FieldReader:
             self.skip_to(end)
 
     def end_message(self, tail: int) -> None:
-        """Refuses more than `tail` bytes behind the message."""
+        """Rejects more than `tail` trailing bytes after the message."""
         if self._size - self._position > tail:
             trailing(self._size - self._position)
 
@@ -352,7 +352,7 @@ class FieldWriter:
         self._out.write(value)
 
     def begin_response(self, correlation_id: int) -> None:
-        """Writes the header, behind room for the length of the `frame`."""
+        """Writes the response header, leaving room before it for the length that `frame` fills in."""
         self.int32(0)
         self.int32(correlation_id)
         self.tag_count(0)

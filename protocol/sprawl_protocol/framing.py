@@ -36,7 +36,7 @@ from sprawl_protocol.text import MAX_UNCHECKED_BYTES, decode_string
 DEFAULT_MAX_FRAME: Final = 100 * 1024 * 1024
 SCRATCH_BYTES: Final = 64 * 1024
 MIN_ROOM: Final = 16 * 1024
-"""Bytes of a frame after which it gets memory of its own."""
+"""A frame gets its own buffer once this many of its bytes have arrived."""
 _MAX_USUAL: Final = 2 * 1024 * 1024
 GROWTH: Final = 16
 """Ratio of a frame's memory to the bytes that have arrived."""
@@ -56,13 +56,13 @@ _FLEXIBLE: Final = {
     for key, request in REQUESTS.items()
     if request.FLEXIBLE_FROM is not None
 }
-"""The first and the last version whose request headers have tagged fields behind the client id."""
+"""The first and the last version whose request headers have tagged fields after the client id."""
 _HTTP_WORDS: Final = (b"GET ", b"POST", b"HEAD", b"PUT ", b"OPTI", b"DELE", b"CONN", b"PATC")
 _HTTP_ANSWER: Final = b"HTTP"
 _TLS_HANDSHAKE: Final = b"\x16\x03"
 _TLS_ALERT: Final = b"\x15\x03"
 _MINIMUM: Final = 64 * 1024
-"""Size of the smallest memory that is reused. Less takes the C library as little time."""
+"""The smallest buffer that is reused. The C library allocates smaller ones just as fast."""
 _KEPT: Final = 8 * 1024 * 1024
 
 
@@ -89,9 +89,9 @@ def api_key_of(frame: Buffer) -> int:
 
 
 def parse_request_header(frame: Buffer) -> FrameHeader:
-    """The header of a request of any API and version, known or not. Raises `ProtocolError`.
+    """Parses a request header, even for an unknown API or version. Raises `ProtocolError`.
 
-    For an API or version that is not known, `body` means nothing: whether tagged fields follow cannot be told.
+    In that case `body` is meaningless, because the header may or may not have tagged fields.
     """
     head = window(frame, 0, _CLIENT_ID_AT)
     if len(head) < _CLIENT_ID_AT:
@@ -118,7 +118,7 @@ def parse_request_header(frame: Buffer) -> FrameHeader:
 
 
 def behind_tags(frame: Buffer, pos: int) -> int:
-    """Returns the position behind the tagged fields of a header. Raises `ProtocolError`."""
+    """Returns the position after the tagged fields of a header. Raises `ProtocolError`."""
     try:
         if not frame[pos]:
             return pos + 1
@@ -176,10 +176,13 @@ class FrameReader:
         may_hold: Callable[[int], bool] = lambda _: True,
         allocate: Callable[[int], bytearray] = bytearray,
     ) -> None:
-        """`may_hold`: whether a frame that is arriving may take so many bytes of memory now. `allocate` returns at
-        least so many bytes."""
+        """Starts at a frame boundary.
+
+        `may_hold(size)` returns whether an incomplete frame may use `size` bytes of memory now. `allocate(size)`
+        returns a buffer of at least that size.
+        """
         self.max_frame = max_frame
-        """The largest frame taken. May be changed at any time; counts from the next frame on."""
+        """Maximum frame size. It may change at any time, and applies from the next frame."""
         self._may_hold = may_hold
         self._allocate = allocate
         self._scratch = bytearray(SCRATCH_BYTES) if scratch is None else scratch
@@ -187,14 +190,14 @@ class FrameReader:
         self._head = b""
         """The beginning of a frame, with its length, while only a little has arrived."""
         self._frame: memoryview | None = None
-        """The frame that is arriving: room for `_size` bytes in the end, of which `_arrived` are there."""
+        """Buffer of the incomplete frame. `_arrived` of its `_size` bytes have been received."""
         self._size = 0
         self._arrived = 0
         self._usual = MIN_ROOM
         """Size of the largest frame that has arrived in pieces, up to a limit."""
 
     def trust_sizes(self) -> None:
-        """Gives each frame all its memory at once, which saves a copy. Only for a sender that has proved itself."""
+        """Allocates each frame in full from now on, which saves a copy. Use it only for a trusted sender."""
         self._usual = self.max_frame
 
     @property
@@ -264,8 +267,9 @@ class FrameReader:
         return [frame]
 
     def _room(self, arrived: memoryview, minimum: int = 0) -> memoryview:
-        """More memory for the frame, beginning with what has arrived of it; only `minimum` more if it may not
-        hold it.
+        """Grows the frame's buffer, keeping the received bytes.
+
+        It grows only by `minimum` if `may_hold` denies more.
         """
         size = min(self._size, max(self._usual, GROWTH * len(arrived)))
         if not self._may_hold(size):
@@ -306,22 +310,24 @@ class ReusedMemory:
     """
 
     def __init__(self, limit: int = _KEPT) -> None:
-        """`limit`: bytes that wait for their next use, at most. One turn of the event loop may evict ten large
-        requests and read as many."""
+        """Creates a pool that holds at most `limit` bytes of free buffers.
+
+        One event loop iteration may evict ten large requests and read ten more.
+        """
         self._limit = limit
         self._free: list[bytearray] = []
         self.size = 0
-        """Bytes that wait for their next use."""
+        """Total size of the free buffers."""
 
     def allocate(self, size: int) -> bytearray:
-        """Returns at least `size` bytes, and an eighth more at most where they are new. They may hold old data."""
+        """Returns a buffer of at least `size` bytes, which may hold old data. A new one is up to an eighth larger."""
         if size < _MINIMUM:
             return bytearray(size)
         for at, memory in enumerate(self._free):
             if size <= len(memory) <= size + size // 4:
                 self.size -= len(memory)
                 return self._free.pop(at)
-        step = 1 << (size.bit_length() - 4)  # so that frames of about the same size can use each other's
+        step = 1 << (size.bit_length() - 4)  # so that frames of similar size can share buffers
         return bytearray(-(-size // step) * step)
 
     def give_back(self, memory: bytearray) -> None:

@@ -8,7 +8,7 @@ from typing import Final
 from uuid import UUID
 
 _RESERVED: Final = frozenset(UUID(int=number) for number in range(100))
-"""Kafka keeps these for itself: the metadata topic, directories that are unassigned, lost or migrating."""
+"""IDs that Kafka reserves: for the metadata topic, and for unassigned, lost or migrating directories."""
 
 
 def uuid_of(text: str) -> UUID:
@@ -21,7 +21,7 @@ def text_of(id_: UUID) -> str:
 
 
 def new_uuid(token_bytes: Callable[[int], bytes], taken: Container[UUID] = ()) -> UUID:
-    """Returns a random id (version 4) whose text no command line takes for an option."""
+    """Returns a random version 4 UUID whose text cannot be mistaken for a command-line option."""
     while True:
         made = UUID(bytes=token_bytes(16), version=4)
         if made not in _RESERVED and made not in taken and not text_of(made).startswith("-"):

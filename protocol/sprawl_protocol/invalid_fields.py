@@ -22,7 +22,10 @@ INTEGER_RANGES: Final = {
 
 @contextmanager
 def naming_invalid_field(message: Struct) -> Iterator[None]:
-    """Raises `InvalidFieldError` if the block fails to encode `message` because of a string or an integer."""
+    """Identifies the string or integer field of `message` that the block failed to encode.
+
+    Raises `InvalidFieldError` for that field.
+    """
     try:
         yield
     except (ValueError, OverflowError, struct.error):

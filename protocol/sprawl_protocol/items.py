@@ -26,23 +26,23 @@ _IDENTITY: Final = frozenset(
         *("group_id", "producer_id", "resource_type", "resource_name"),
     }
 )
-"""Fields that say which item is meant."""
+"""Fields that identify an item."""
 
 
 @dataclass(frozen=True)
 class Items:
     asked: str
-    """The request's list. Dots lead through lists within lists: "dirs.topics"."""
+    """Name of the request's list. Dots select nested lists, as in "dirs.topics"."""
     answered: str
     """The response's list."""
     within: Items | None = None
-    """Items of each item."""
+    """The items nested in each item."""
     renamed: Mapping[str, str] = field(default_factory=dict)
-    """Fields that name an item, where the answer calls them something else."""
+    """Identifying fields that have a different name in the response."""
     refused: Mapping[str, Any] = field(default_factory=dict)
-    """Other fields of an answer that refuses its item, where their defaults would say something."""
+    """Field values for an item's error result, where the defaults would be misleading."""
     until: int = 32767
-    """The last version in which items are refused one by one although the response has a code for all."""
+    """The last version that reports errors per item even though the response has a top-level error code."""
 
     def of(self, request: Any) -> Iterator[Any]:
         """Yields the items of a request. An item is a name if the request lists only names."""
@@ -63,7 +63,7 @@ class Items:
         return answer_field.type.element.struct
 
     def answer(self, response: type[Struct], item: Any) -> Any:
-        """An empty answer to `item`, as an element of `response`'s list."""
+        """Returns an empty result for `item`, as an element of `response`'s list."""
         struct = self.element(response)
         made = struct()
         names = [each.name for each in struct.FIELDS]
@@ -77,7 +77,7 @@ class Items:
         return made
 
     def refusal(self, response: type[Struct], item: Any, version: int, code: int, message: str | None) -> Any:
-        """The answer that refuses `item`, and with it all that it lists."""
+        """Returns the error result for `item` and all its nested items."""
         made = self.answer(response, item)
         has_code = next((name for name in _CODES if _is_in(type(made), name, version)), None)
         if has_code is None:
@@ -96,7 +96,7 @@ class Items:
 
 
 def error_response(request: Any, version: int, code: int, message: str | None = None) -> Response | None:
-    """The response that refuses all of `request`; None where this version has no field for an error code."""
+    """Returns an error response for the whole request, or None if this version has no error code field."""
     kind: type[Response] = type(request).RESPONSE
     lists = _refused_one_by_one(type(request), version)
     if lists:
@@ -113,7 +113,7 @@ def error_response(request: Any, version: int, code: int, message: str | None = 
 def refused_items(
     request: Any, lists: Iterable[Items], version: int, code: int, message: str | None = None
 ) -> Response:
-    """The response that refuses each item of `request`, whether or not it has a code for all."""
+    """Returns a response with an error for each item, even if it has a top-level error code."""
     response: Any = type(request).RESPONSE()
     for items in lists:
         refused = [items.refusal(type(response), item, version, code, message) for item in items.of(request)]

@@ -23,11 +23,11 @@ class KeyedRecords(NamedTuple):
     begins: list[int]
     """Start of each record in the content, and the end of the last one."""
     times: list[int]
-    """Less the batch's base timestamp."""
+    """Timestamp deltas."""
     behind_times: list[int]
     """Start of the rest of each record: its offset, key, value and headers."""
     offsets: list[int]
-    """Less the batch's base offset."""
+    """Offset deltas."""
     keys: list[bytes | None]
     tombstones: list[int]
     """Indexes of records without a value."""
@@ -84,7 +84,7 @@ def _read_in_columns(content: bytes, at: int, count: int) -> KeyedRecords | None
 
 
 def _read_in_a_loop(content: bytes, at: int, count: int) -> KeyedRecords:
-    """Most varints are read in place, because a call takes as long as the rest."""
+    """Reads the records one by one. Most varints are decoded inline, because a call would double the time."""
     begins: list[int] = []
     times: list[int] = []
     behind_times: list[int] = []

@@ -43,11 +43,11 @@ _UUID: Final = Uuid()
 
 
 class UnsupportedField(ValueError):
-    """Ours: a field is set that the version to be built does not have."""
+    """A field is set that the target version lacks. This is the caller's error."""
 
 
 class Tags(construct.Construct):
-    """The tagged fields behind a flexible struct (KIP-482): known ones by name, unknown ones skipped."""
+    """The tagged fields at the end of a flexible struct (KIP-482). Unknown tags are skipped."""
 
     def __init__(self, known: dict[int, tuple[Field, construct.Construct]]) -> None:
         super().__init__()
@@ -92,7 +92,10 @@ class Tags(construct.Construct):
 
 
 class Layout(construct.Construct):
-    """One struct in one version: `fields` in order, `tags` behind them if it is flexible, `absent` ones checked."""
+    """One version of a struct: its `fields` in order, then `tags` if it is flexible.
+
+    `absent` fields are only checked.
+    """
 
     def __init__(
         self,
@@ -155,7 +158,7 @@ def min_size(content: construct.Construct) -> int:
 
 @cache
 def construct_of(cls: type[Struct], version: int) -> Layout:
-    """Raises `ProtocolError` if the message has no such version."""
+    """Returns the Construct layout of a message version. Raises `ProtocolError` if the message has no such version."""
     if not cls.MIN_VERSION <= version <= cls.MAX_VERSION:
         raise ProtocolError(f"{cls.__name__} has versions {cls.MIN_VERSION} to {cls.MAX_VERSION}, not {version}")
     return _layout(cls, version, cls.is_flexible(version), nullable=False)

@@ -87,7 +87,10 @@ records: Final = FieldType("records")
 
 
 def array(of: FieldType | type[Struct] | type[CompiledRow]) -> FieldType:
-    """A compiled row stands in for its declared struct: it has the same `FIELDS`, attributes and constructor."""
+    """Returns an array type.
+
+    A compiled row stands in for its declared struct: it has the same `FIELDS`, attributes and constructor.
+    """
     return FieldType("array", element=of if isinstance(of, FieldType) else struct(cast("type[Struct]", of)))
 
 
@@ -105,7 +108,7 @@ class Field:
     tagged: Versions
     tag: int
     flexible: Versions | None
-    """Overrides the message's: the request header's client id is never compact."""
+    """Overrides the message's flexible versions, because the request header's client ID is never compact."""
     ignorable: bool
     default: Any
     factory: Callable[[], Any] | None
@@ -142,7 +145,7 @@ def field(
 
 @dataclass_transform(kw_only_default=True, field_specifiers=(field,))
 class _Declared(msgspec.StructMeta):
-    """Gives msgspec the defaults of the `field()`s in a class body, and the class its keywords (`Struct._declare`)."""
+    """Passes the defaults of `field()`s to msgspec, and the class keywords to `Struct._declare`."""
 
     def __new__(
         mcls, name: str, bases: tuple[type, ...], namespace: dict[str, Any], frozen: bool = False, **declaration: Any
@@ -203,17 +206,16 @@ class Struct(msgspec.Struct, metaclass=_Declared):
 
     @classmethod
     def parse(cls, buffer: Buffer, version: int, offset: int = 0, tail: int = 0) -> Self:
-        """The message that fills `buffer` from `offset` to its end. Bytes fields are views into it, but small
-        records are `bytes`.
+        """Parses the message that fills `buffer` from `offset` to its end. Raises `ProtocolError`.
 
-        Up to `tail` bytes behind the message are passed over. Raises `ProtocolError` for anything else.
+        Up to `tail` trailing bytes are ignored. Bytes fields are views into the buffer, but small records are `bytes`.
         """
         parser = cls._parsers.get(version) or cls.parser(version)
         parsed: Self = parser(buffer, offset, tail)
         return parsed
 
     def build(self, version: int) -> list[Buffer]:
-        """The message as buffers to send one behind the other; large bytes fields are passed through, not copied.
+        """Encodes the message as a sequence of buffers. Large bytes fields are not copied.
 
         Raises `ValueError` if a field is set that this version cannot carry.
         """
@@ -225,18 +227,20 @@ class Struct(msgspec.Struct, metaclass=_Declared):
 
 
 class StoredRecord(Struct):
-    """The key or value of a record in a log that only brokers write. A two-byte version precedes it; the one before a
-    key also tells the kind of record."""
+    """The key or value of a record in a log that only brokers write.
+
+    It has a two-byte version prefix, which for a key also identifies the record type.
+    """
 
     IS_FROM_BROKER: ClassVar[bool] = True
 
     def stored(self, version: int = 0, *, kind: int | None = None) -> bytes:
-        """`kind` takes the place of the version if kinds of records share this key."""
+        """Encodes the message with a version prefix, or with `kind` instead if several record types share this key."""
         return _STORED_VERSION.pack(version if kind is None else kind) + self.encode(version)
 
     @staticmethod
     def version_of(stored: Buffer) -> int:
-        """Raises `ProtocolError`."""
+        """Reads the version prefix of a stored key or value. Raises `ProtocolError`."""
         if len(stored) < _STORED_VERSION.size:
             raise ProtocolError(f"{len(stored)} bytes are too few for the version at the start of a record")
         (version,) = _STORED_VERSION.unpack_from(stored)
@@ -244,12 +248,12 @@ class StoredRecord(Struct):
 
     @classmethod
     def restore(cls, stored: Buffer, version: int | None = None) -> Self:
-        """Reads the version that `stored` begins with, unless it is given. Raises `ProtocolError`."""
+        """Parses a stored key or value, by default in the version of its prefix. Raises `ProtocolError`."""
         return cls.parse(stored, cls.version_of(stored) if version is None else version, _STORED_VERSION.size)
 
 
 class Response(Struct):
-    """An answer. Its header has tagged fields where the answer is flexible, save for ApiVersions (KIP-511)."""
+    """A response. Its header has tagged fields in flexible versions, except for ApiVersions (KIP-511)."""
 
     API_KEY: ClassVar[ApiKey]
     IS_FROM_BROKER: ClassVar[bool] = True
@@ -283,7 +287,7 @@ class Request(Struct):
     API_KEY: ClassVar[ApiKey]
     RESPONSE: ClassVar[type[Response]]
     ITEMS: ClassVar[tuple[Items, ...]] = ()
-    """The lists that the response answers item by item, each with an error code of its own."""
+    """The request's lists for which the response has a result and an error code per item."""
 
     @classmethod
     def _declare(  # type: ignore[override]
@@ -297,7 +301,7 @@ class Request(Struct):
         cls.ITEMS = tuple(items)
 
     def error_response(self, version: int, code: int, message: str | None = None) -> Response | None:
-        """The response that refuses all of this request; None where `version` has no field for an error code."""
+        """Returns an error response for the whole request, or None if `version` has no error code field."""
         return error_response(self, version, code, message)
 
     @classmethod

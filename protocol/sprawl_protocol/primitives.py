@@ -19,7 +19,7 @@ from sprawl_protocol.text import MAX_TEXT_BYTES, check_text, decode_string
 Buffer = bytes | bytearray | memoryview
 
 NO_ID: Final = UUID(int=0)
-"""Topic id that means none."""
+"""The null topic ID."""
 INT32_MAX: Final = 2**31 - 1
 INT64_MAX: Final = 2**63 - 1
 INT64_MIN: Final = -(2**63)
@@ -177,7 +177,7 @@ class Text(construct.Construct):
 
 
 class Blob(construct.Construct):
-    """Bytes behind their length."""
+    """Length-prefixed bytes."""
 
     def __init__(self, compact: bool, nullable: bool) -> None:
         super().__init__()
@@ -203,8 +203,11 @@ class RecordsBlob(Blob):
 
 
 class Sequence(construct.Construct):
-    """Elements behind their number. `minimum` is the smallest an element can be: a number that the bytes left
-    cannot hold is refused before anything is allocated."""
+    """A count-prefixed array.
+
+    `minimum` is the smallest size of an element. A count that cannot fit into the remaining bytes is rejected before
+    any allocation.
+    """
 
     def __init__(self, element: construct.Construct, compact: bool, nullable: bool, minimum: int) -> None:
         super().__init__()

@@ -55,8 +55,8 @@ from sprawl_protocol.topic_rules import TopicRules
 from sprawl_protocol.work_limit import WorkLimit
 
 IMPORT: Final = "sprawl.import"
-"""The transactional id of a request whose batches say themselves at which offsets they are to be: what
-`sprawl-admin topic import` sends. No producer has it, for batches of transactions are refused then."""
+"""The transactional ID with which `sprawl-admin topic import` marks batches that specify their own offsets. A real
+producer cannot use it, because transactional batches are rejected under this ID."""
 
 _LENGTH_AT: Final = 8
 _LENGTH: Final = struct.Struct(">i")
@@ -74,18 +74,18 @@ _CODECS: Final[dict[str, Codec | None]] = {
 """Codecs by `compression.type`. None keeps the producer's choice."""
 
 _SIZE_BYTES: Final = 5
-"""Most bytes of the size in front of a record."""
+"""Maximum size of a record's length prefix."""
 _DECOMPRESS_NS: Final = (0, 5, 1, 1, 1)
 """Time for each byte that goes into or comes out of a decompressor, by the codec's number."""
 _COMPRESS_NS: Final = 60
 """Time for compressing a byte with the slowest codec."""
 _NAMING_NS: Final = 2000
-"""Time for a record in a second pass, which names the records that break a rule."""
+"""Time per record for the second pass, which identifies the invalid records."""
 _NO_KEY: Final = "the record has no key, and compaction (cleanup.policy) would drop it: give every record a key"
 
 
 def read_produced(buf: Buffer) -> BatchHeader:
-    """Exactly one batch, whole and undamaged, of records that a client may send."""
+    """Reads the header, and checks that this is exactly one intact batch of a type that clients may produce."""
     try:
         header = read_header(buf)
     except ProtocolError:
@@ -129,7 +129,7 @@ def read_produced(buf: Buffer) -> BatchHeader:
 
 
 def _reject_header(buf: Buffer) -> NoReturn:
-    """Raises the error for a header that is none. Checks in Kafka's order, because the order decides on the code."""
+    """Rejects an invalid batch header. The checks run in Kafka's order, which determines the error code."""
     size = len(buf)
     if size <= MAGIC_AT:
         raise ApiError(
@@ -195,7 +195,7 @@ def check_records(
 
 
 def _decompress(data: memoryview, header: BatchHeader, rules: TopicRules, limit: WorkLimit) -> tuple[Buffer, bool]:
-    """Returns as `decompress_produced`. Raises `ApiError`, `ProtocolError`, `TooMuchWorkError`."""
+    """Returns the result of `decompress_produced`. Raises `ApiError`, `ProtocolError`, `TooMuchWorkError`."""
     codec, byte_ns = _CODEC_BY_NUMBER[header.codec_number], _DECOMPRESS_NS[header.codec_number]
     limit.spend(len(data) * byte_ns)
     max_total_records = header.record_count * (_SIZE_BYTES + rules.max_decompressed_message_bytes)
@@ -252,7 +252,10 @@ def _check_contents(
 
 
 def _reject_records(found: Contents, base: int, rules: TopicRules, now_ms: int, is_untimely: bool) -> None:
-    """Raises `RecordsRefused`, unless the only untimely records are those without a time."""
+    """Rejects records that have an out-of-range timestamp or lack a required key, by raising `RecordsRefused`.
+
+    A missing timestamp alone is not an error.
+    """
     keyless = found.keyless[: MAX_NAMED_RECORDS + 1] if rules.compacts else ()
     if is_untimely:
         _reject_times(found, base, rules, now_ms, set(map(int, keyless)))
@@ -267,7 +270,10 @@ def _reject_records(found: Contents, base: int, rules: TopicRules, now_ms: int, 
 
 
 def _reject_times(found: Contents, base: int, rules: TopicRules, now_ms: int, keyless: set[int]) -> None:
-    """KIP-937. Records without a time are not held to the topic's limits; then nothing may be wrong."""
+    """Rejects timestamps outside the topic's limits (KIP-937).
+
+    Records without a timestamp are exempt, so this function may return normally.
+    """
     ahead, behind = rules.message_timestamp_after_max_ms, rules.message_timestamp_before_max_ms
     wrong: dict[int, int] = {}
     for delta, index in found.times_and_offsets():
@@ -299,7 +305,7 @@ def _reject_times(found: Contents, base: int, rules: TopicRules, now_ms: int, ke
 def _with_codec(
     codec: Codec, content: Buffer, header: BatchHeader, rules: TopicRules, newest: int
 ) -> tuple[memoryview, BatchHeader]:
-    """The same records with the same producer id, epoch and sequence, compressed as the topic wants them."""
+    """Recompresses a batch with the topic's codec, keeping its producer ID, epoch and sequence."""
     packed = pack_batch(
         compress(codec, content, None if rules.compression_type == "producer" else rules.compression_level),
         base_offset=0,

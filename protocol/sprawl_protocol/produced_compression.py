@@ -47,7 +47,7 @@ def decompress_produced(codec: Codec, data: memoryview, max_bytes: int, limit: W
 
 
 def _is_one_gzip_member(data: memoryview, content_size: int) -> bool:
-    """A member ends with the size of its own content."""
+    """Returns whether the data is a single gzip member, based on the content size in its trailer."""
     return int.from_bytes(data[-4:], "little") == content_size and not _BEHIND_EMPTY_GZIP_MEMBER.search(data)
 
 
@@ -80,7 +80,7 @@ def _is_snappy_header(data: memoryview, at: int) -> bool:
 
 
 def _one_snappy_stream(data: memoryview, limit: WorkLimit) -> bytearray | None:
-    """Returns all blocks behind the usual header; None if `data` is just that."""
+    """Rewrites the blocks as one stream with the standard header. Returns None if `data` already has that form."""
     runs: list[memoryview] = []
     at = start = blocks = 0
     while at + 4 <= len(data):

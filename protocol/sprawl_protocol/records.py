@@ -67,7 +67,7 @@ __all__ = [
 ]
 
 _NAME_ERRORS: Final = "surrogateescape"
-"""Names of record headers should be UTF-8. Those that are not are kept as they are: Kafka takes them too."""
+"""Header keys should be UTF-8, but invalid ones are preserved, because Kafka accepts them too."""
 
 
 @dataclass(slots=True)
@@ -81,9 +81,9 @@ class Record:
 
 
 def records_of(buf: Buffer, pos: int = 0, limit: int = MAX_DECOMPRESSED) -> Iterator[Record]:
-    """The records of the batch at `pos`, in memory of the batch or of its decompressed content.
+    """Iterates over the records of the batch at `pos`, as views of the batch or of its decompressed content.
 
-    `limit` bounds what it may decompress to. Raises `ProtocolError`, at the latest with the last record.
+    `limit` bounds the decompressed size. Raises `ProtocolError`, possibly as late as the last record.
     """
     header = read_header(buf, pos)
     yield from records_in(content_of(buf, pos, header, limit), header, header.record_count)
@@ -124,7 +124,7 @@ def records_in(content: memoryview, header: BatchHeader, count: int) -> Iterator
 
 
 def content_of(buf: Buffer, pos: int, header: BatchHeader, limit: int = MAX_DECOMPRESSED) -> memoryview:
-    """The decompressed records of a batch: as many as it says may be in there. Raises `ProtocolError`."""
+    """Returns a batch's decompressed records, and checks that its record count is plausible. Raises `ProtocolError`."""
     body = memoryview(buf)[pos + HEADER_SIZE : pos + header.size]
     content = memoryview(decompress(header.compression, body, limit)) if header.codec_number else body
     if not 0 <= header.record_count * MIN_RECORD_BYTES <= len(content):
@@ -135,10 +135,10 @@ def content_of(buf: Buffer, pos: int, header: BatchHeader, limit: int = MAX_DECO
 
 
 def newest_timestamp(buf: Buffer, pos: int, header: BatchHeader) -> int:
-    """The largest timestamp of the batch's records; -1 if none has one.
+    """Returns the largest timestamp of the batch's records, or -1 if none has one.
 
-    A header that names a time before the first record's is wrong: Sarama before 1.45.1 writes -1 there, and logs may
-    hold that. Then the records tell. Other headers are believed, for brokers correct them when they append.
+    If the header's max timestamp precedes the first record's, the records are scanned: Sarama before 1.45.1 writes -1
+    there, and logs may contain such batches. Other headers are trusted, because brokers correct them on append.
     """
     newest = header.max_timestamp
     if newest >= header.base_timestamp or header.attributes & (LOG_APPEND_TIME | DELETE_HORIZON):
@@ -194,7 +194,7 @@ def build_batch(
     transactional: bool = False,
     control: bool = False,
 ) -> bytearray:
-    """One batch of `records`, numbered from `base_offset` on in the order given; their own offsets do not count."""
+    """Builds a batch with consecutive offsets from `base_offset`. The records' own offsets are ignored."""
     if not records:
         raise ValueError("a batch holds at least one record")
     base_timestamp = records[0].timestamp

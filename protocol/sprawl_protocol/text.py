@@ -44,7 +44,10 @@ def is_unicode(text: str) -> bool:
 
 
 def check_text(text: str, field: str, max_bytes: int | None = MAX_TEXT_BYTES) -> None:
-    """Raises `InvalidFieldError`. The message does not quote the text, which may be a password."""
+    """Checks that a string is valid Unicode and fits into `max_bytes`.
+
+    Raises `InvalidFieldError`, whose message omits the string because it may be a password.
+    """
     try:
         size = len(text) if text.isascii() else len(text.encode())
     except UnicodeEncodeError as error:

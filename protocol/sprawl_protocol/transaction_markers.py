@@ -30,7 +30,7 @@ class TransactionMarker:
 
 
 def build_marker(marker: TransactionMarker, producer_id: int, producer_epoch: int, timestamp_ms: int) -> bytearray:
-    """Returns the batch, without its place in a log."""
+    """Returns a marker batch whose offset and leader epoch are not assigned yet."""
     key = _KEY.pack(0, _COMMIT if marker.commit else _ABORT)
     value = _VALUE.pack(0, marker.coordinator_epoch)
     return build_batch(
@@ -61,12 +61,13 @@ def read_marker(buf: Buffer, pos: int, header: BatchHeader) -> TransactionMarker
 
 
 class ReadCommitted:
-    """Hides control batches and aborted transactions from a read_committed consumer of one partition. Show it every
-    batch, in the order of the log.
+    """Hides control batches and aborted transactions from a read_committed consumer of one partition.
+
+    It must receive every batch, in log order.
     """
 
     def __init__(self, aborted: Iterable[AbortedTransaction] | None) -> None:
-        """`aborted`: what the response says; it names none for a read_uncommitted consumer."""
+        """Takes the aborted transactions of a Fetch response. A read_uncommitted consumer receives none."""
         self._ahead = sorted(
             ((transaction.first_offset, transaction.producer_id) for transaction in aborted or ()), reverse=True
         )
@@ -74,7 +75,10 @@ class ReadCommitted:
         """Producers whose aborted transaction is open at the present batch."""
 
     def sees(self, batches: Buffer, position: int, header: BatchHeader) -> bool:
-        """Raises `ProtocolError`."""
+        """Returns whether the next batch is visible, meaning neither a control batch nor aborted.
+
+        Raises `ProtocolError`.
+        """
         while self._ahead and self._ahead[-1][0] <= header.last_offset:
             self._aborting.add(self._ahead.pop()[1])
         if header.is_control:

@@ -23,7 +23,7 @@ class WorkLimit:
         self.left = nanoseconds
 
     def spend(self, nanoseconds: int) -> None:
-        """Precedes the work. Raises `TooMuchWorkError` if less is left."""
+        """Charges for work before it is done. Raises `TooMuchWorkError` if the remaining budget is too small."""
         if nanoseconds > self.left:
             raise TooMuchWorkError
         self.left -= nanoseconds

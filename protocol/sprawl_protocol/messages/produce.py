@@ -62,5 +62,5 @@ class ProduceRequest(
     topic_data: list[TopicProduceData] = field(array(TopicProduceData), default_factory=list)
 
     def error_response(self, version: int, code: int, message: str | None = None) -> Response | None:
-        """None with acks=0: that producer expects no response, and learns of errors by the end of its connection."""
+        """Returns an error response, or None with acks=0, where closing the connection signals the error."""
         return super().error_response(version, code, message) if self.acks else None

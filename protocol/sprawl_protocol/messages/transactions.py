@@ -155,7 +155,7 @@ class WriteTxnMarkersRequest(
 ):
     markers: list[WritableTxnMarker] = field(array(WritableTxnMarker), default_factory=list)
     sender_epoch: int = field(int64, "1+", default=-1, tagged="1+", tag=OWN_TAG, ignorable=True)
-    """Sprawl's own: grows each time that the sending node has given up a request to the receiving one."""
+    """Sprawl's own: incremented whenever the sender abandons a request to this receiver."""
 
 
 class TxnOffsetCommitResponseTopic(Struct):

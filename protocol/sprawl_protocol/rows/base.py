@@ -10,7 +10,7 @@ from mypy_extensions import mypyc_attr
 from sprawl_protocol.message import Field, Struct, array
 
 NEW_LIST: Final[list[Any]] = []
-"""Default of an argument, for which the row makes an empty list of its own. None is a value of some lists."""
+"""Sentinel default that makes a row create its own empty list. None cannot serve, because some lists are nullable."""
 
 
 @mypyc_attr(acyclic=True)
@@ -35,7 +35,7 @@ def fields_of(declared: type[Struct], **lists: type[CompiledRow]) -> tuple[Field
 def keep_encoded(row: Any, version: int) -> None:
     """Encodes a `PartitionData` once for many responses. It must not change afterwards.
 
-    Only the interpreter gains by that, for readers of hundreds of partitions without a session.
+    This speeds up only the interpreted build, for readers of hundreds of partitions without a session.
     """
     if not isinstance(row, CompiledRow):
         row.encoded = row.encode(version)

@@ -18,7 +18,7 @@ from sprawl_protocol.primitives import INT64_MAX, NO_ID, Buffer
 _NO_DIVERGENCE: Final = EpochEndOffset()
 _NO_LEADER: Final = LeaderIdAndEpoch()
 _NO_SNAPSHOT: Final = SnapshotId()
-"""Shared by all answers that have nothing to say there. Assign another object, and leave these as they are."""
+"""Defaults that all responses share. Assign a new object instead of mutating them."""
 
 
 class PartitionProduceData(Struct):
