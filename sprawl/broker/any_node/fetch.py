@@ -36,7 +36,7 @@ from sprawl_protocol.messages import FetchRequest, FetchResponse, PartitionData
 from sprawl_protocol.rows.base import keep_encoded
 
 _GATHER_SECONDS: Final = 0.02
-"""Time for which a response with records waits for the first answers of other leaders."""
+"""How long a response that has records waits for the first responses of other leaders."""
 _REFILL_SECONDS: Final = 0.1
 """Time after which a leader is asked again, while the response lacks `min_bytes`."""
 _LONGEST_GATHER: Final = 1.0
@@ -72,18 +72,18 @@ class AnyNodeFetch(ConsumerFetch):
         self._routing = routing
         self._is_full = request.session_epoch <= INITIAL_EPOCH
         self._relayed: dict[Wanted, int] = {}
-        """Partitions whose row has records or a verdict of another leader, each with the size of its records."""
+        """Partitions whose row has records or an error from another leader, with the size of their records."""
         self._at_follower: dict[Wanted, bool] = {}
         """Partitions that were read here as a follower; False if that has failed."""
         self._refill: asyncio.TimerHandle | None = None
         self._has_grown = False
         """True if a leader has filled its window since the last refill, so that a larger piece may bring more."""
         self._is_incomplete = False
-        """True if the present look must ask a leader, because this node has failed as a follower."""
+        """True if the current scan must fetch from a leader, because a local follower read failed."""
         self._ahead: list[int] = []
-        """Nodes whose backlog sits out in the present look (`fetch_turns.py`)."""
+        """Brokers whose backlog is skipped in the current scan (`fetch_turns.py`)."""
         self._waits_since = inf
-        """Time since which the response waits for the turn of a leader."""
+        """When the response started to wait for a leader's turn."""
 
     def begin(self) -> FetchResponse | Awaitable[FetchResponse] | Later:
         session, sessions = self.session, self._sessions()
@@ -98,7 +98,7 @@ class AnyNodeFetch(ConsumerFetch):
             sessions.is_suspended = False
             sessions.turns.record_pause(max(session.latest_fetch.at - session.answered_at, 0.0))
             if not session.due and session.partitions:
-                session.due[next(iter(session.partitions))] = False  # a look ends with the requests to the leaders
+                session.due[next(iter(session.partitions))] = False  # each scan ends by fetching from the leaders
         return super().begin()
 
     def _sessions(self) -> LeaderSessions | None:
@@ -154,7 +154,7 @@ class AnyNodeFetch(ConsumerFetch):
             return None
         is_here = node == routing.node_id or (node != NOBODY and self._follower_has(wanted))
         if wanted in self._relayed or (wanted in self.sent_until and not is_here):
-            self.session.due[wanted] = False  # a row has the records of one node; the next request goes on
+            self.session.due[wanted] = False  # a row holds one broker's records; the next request continues
             self.is_urgent = True
             return None
         if sessions is not None and remote is not None and (is_here or remote.leader.node != node):
@@ -211,7 +211,7 @@ class AnyNodeFetch(ConsumerFetch):
         )
 
     def reject(self, wanted: Wanted, error: ErrorCode) -> None:
-        """Asks the leader in place of an error of a follower."""
+        """Falls back to the leader instead of returning a follower's error."""
         if self._at_follower.get(wanted, False):
             self._at_follower[wanted] = False
             make_due(wanted)
@@ -220,7 +220,7 @@ class AnyNodeFetch(ConsumerFetch):
             super().reject(wanted, error)
 
     def _relay(self, remote: RemotePartition) -> None:
-        """Adds the leader's news of a partition."""
+        """Adds the leader's latest data for a partition."""
         wanted, row = remote.wanted, remote.held
         if row is not None and self._has_room_for(wanted, row):
             self._put_relayed(remote, row)
@@ -246,7 +246,7 @@ class AnyNodeFetch(ConsumerFetch):
             wanted.idle_row = state
 
     def _has_room_for(self, wanted: Wanted, row: PartitionData) -> bool:
-        """Only the first batch of the whole response may be larger than the limits (KIP-74)."""
+        """Checks the size limits, which only the first batch of the whole response may exceed (KIP-74)."""
         size, others = len(row.records or b""), self.size - self._relayed.get(wanted, 0)
         return not (size and others) or (others + size <= self.max_bytes and size <= wanted.place.partition_max_bytes)
 
@@ -290,7 +290,8 @@ class AnyNodeFetch(ConsumerFetch):
             if leader.is_behind and leader.node in self._ahead:
                 continue
             if leader.is_served and leader.is_behind and not leader.asked_for_piece and self._allowance(sessions) > 0:
-                leader.is_served = False  # a piece replaces the rows, because the initial window is no whole turn
+                # A piece replaces the rows, because the initial window is less than a full turn.
+                leader.is_served = False
             if leader.is_served and not is_enough and self._refill is None:
                 pause = 0.0 if self._has_grown else _REFILL_SECONDS
                 self._refill = asyncio.get_running_loop().call_later(pause, self._ask_for_more)
@@ -307,7 +308,7 @@ class AnyNodeFetch(ConsumerFetch):
         return partial(self._gather, due, seconds) if seconds > 0 else None
 
     def _seconds_to_gather(self, sessions: LeaderSessions, prompt_since: float, is_loading: bool) -> float:
-        """Returns the time for which the response waits for answers that are on their way."""
+        """Returns how long the response should wait for in-flight fetches."""
         if self.size and is_loading and self.node.memory.exhausted:
             self.is_urgent = True  # the piece may wait for the memory of this response
             return 0.0
@@ -319,7 +320,7 @@ class AnyNodeFetch(ConsumerFetch):
         return min(left, _LONGEST_GATHER)
 
     async def _gather(self, due: list[Wanted], seconds: float) -> None:
-        """Waits for news, and adds its partitions to the present look."""
+        """Waits for updates, and adds their partitions to the current scan."""
         session = self.session
         if session.sent_until is self.sent_until and not session.has_news:
             news = asyncio.Event()
@@ -330,7 +331,7 @@ class AnyNodeFetch(ConsumerFetch):
             due += session.take_due()
 
     def _ask_for_more(self) -> None:
-        """The leaders repeat their records together with the newer ones, which replace the rows."""
+        """Fetches again. The leaders return the same records plus newer ones, which replace the rows."""
         self._refill = None
         self._has_grown = False
         sessions = self._sessions()
@@ -349,13 +350,13 @@ class AnyNodeFetch(ConsumerFetch):
         if sessions is not None and (behind := sessions.behind()):
             sessions.turns.record_wait(max(self.node.clock.monotonic() - self._waits_since, 0.0))
             self._count_turns(sessions, behind)
-        for wanted in self._relayed:  # at the end of the line, so that the others get their turn
+        for wanted in self._relayed:  # move them to the back of the queue, for fairness
             session.due.pop(wanted, None)
             session.due[wanted] = False
         return super()._respond()
 
 
 def _mean_turns(sizes: dict[Wanted, int]) -> float:
-    """Returns the part of their limit that partitions have got. A larger batch is one turn, too."""
+    """Returns the mean fraction of their limit that partitions received. An oversized batch counts as one turn."""
     turns = [min(size / max(wanted.place.partition_max_bytes, 1), 1.0) for wanted, size in sizes.items()]
     return sum(turns) / len(turns) if turns else 0.0

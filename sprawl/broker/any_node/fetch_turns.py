@@ -25,7 +25,7 @@ class FetchTurns:
         self.allowance = _FIRST_ALLOWANCE
         """Seconds for which responses may still wait for the turn of other leaders."""
         self._leads: dict[int, float] = {}
-        """Turns that the partitions of each node have had more than those of the last leader with a backlog."""
+        """Number of turns by which each broker's partitions are ahead of the least served leader with a backlog."""
 
     def record_pause(self, seconds: float) -> None:
         self.allowance = min(self.allowance + seconds, _MAX_ALLOWANCE)
@@ -34,14 +34,17 @@ class FetchTurns:
         self.allowance = max(self.allowance - seconds, 0.0)
 
     def mark_served(self, turns: dict[int, float], behind: list[int]) -> None:
-        """`turns` has the mean for each node's partitions with a backlog. `behind` are the leaders with a backlog."""
+        """Updates how far each leader is ahead of the least served one.
+
+        `turns` has each node's mean over its partitions with a backlog. `behind` lists the leaders with a backlog.
+        """
         for node, served in turns.items():
             self._leads[node] = self._leads.get(node, 0.0) + served
         minimum = self._minimum(behind)
         self._leads = {node: min(lead - minimum, _MAX_LEAD) for node, lead in self._leads.items() if lead > minimum}
 
     def ahead_of(self, behind: list[int]) -> list[int]:
-        """Returns the nodes that must sit out."""
+        """Returns the brokers that must skip their turn."""
         minimum = self._minimum(behind)
         return [node for node, lead in self._leads.items() if lead - minimum > _FAIR_LEAD]
 

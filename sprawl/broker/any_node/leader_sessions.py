@@ -35,18 +35,18 @@ from sprawl_protocol.messages import (
 
 _STANDING_MS: Final = 500
 _ROUND_MS: Final = 100
-"""Time for which a request without a session waits. It cannot be replaced when the consumer moves."""
+"""Maximum wait of a sessionless fetch, which cannot be replaced when the consumer's position changes."""
 _TIMEOUT_MARGIN: Final = 3.0
 _AWAY_SECONDS: Final = 1.0
-"""Time without a request of the consumer after which its sessions end, so that no old answers are held."""
+"""Idle time after which a consumer's sessions close, so that stale responses do not stay buffered."""
 _BUSY_SECONDS: Final = 10.0
-"""The same for a consumer with a backlog, which needs time for its records. It holds while memory is plentiful.
-Such a consumer then loses its held answers, but keeps its turns for as long as it is connected."""
+"""The idle limit for a lagging consumer, which needs time to process records. It applies while memory is plentiful.
+After it, the consumer loses its buffered responses, but keeps its turns while it stays connected."""
 _PIECE_TIMEOUT: Final = 30.0
 _SESSIONS_SINCE: Final = 7
 _LARGEST_EPOCH: Final = 2**31 - 1
 _NO_LEADER: Final = int(ErrorCode.NOT_LEADER_OR_FOLLOWER)
-"""Consumers ask for the leader again. Java's `poll` would fail with LEADER_NOT_AVAILABLE."""
+"""Makes consumers refresh their metadata. LEADER_NOT_AVAILABLE would fail Java's `poll`."""
 _SESSION_ERRORS: Final = frozenset(
     {
         ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
@@ -71,7 +71,7 @@ def has_more(wanted: Wanted, row: PartitionData) -> bool:
 
 
 def make_due(wanted: Wanted) -> None:
-    """Lets a waiting fetch look at the partition, after all answers of this turn of the event loop."""
+    """Makes a waiting fetch check the partition, after all responses of this event loop iteration."""
     session = wanted.session
     if session.resume is not None and not session.has_news:
         asyncio.get_running_loop().call_soon(session.resume)
@@ -87,11 +87,11 @@ class RemotePartition:
         self.key = key
         self.place: FetchPartition = wanted.place
         self.named_in = 0
-        """Number of the first request with `place`. Earlier answers are about another position."""
+        """Number of the first request that specified `place`. Earlier responses are for another position."""
         self.held: PartitionData | None = None
-        """Records or a verdict for `place` that the consumer has not got."""
+        """Records or an error for `place`, not yet delivered to the consumer."""
         self.high_watermark = UNTOLD
-        """With the next two fields, the state that the leader has told last."""
+        """This field and the next two hold the state that the leader last reported."""
         self.last_stable_offset = UNTOLD
         self.log_start_offset = UNTOLD
 
@@ -102,7 +102,7 @@ class RemotePartition:
             self.leader.memory.clear()
 
     def move(self) -> None:
-        """Follows the consumer to its present position."""
+        """Updates the fetch position to the consumer's."""
         self.hold(None)
         self.place = self.wanted.place
         self.named_in = self.leader.requests + 1
@@ -128,17 +128,18 @@ class LeaderSession:
         self.partitions: dict[object, RemotePartition] = {}
         self.moved: dict[RemotePartition, None] = {}
         self.forgotten: dict[object, RemotePartition] = {}
-        """Like `moved`, the changes that the leader has not been told."""
+        """Removed partitions. Like `moved`, they have not been sent to the leader yet."""
         self.held = 0
-        """Number of partitions with a held answer. The leader would repeat these, so it is not asked meanwhile."""
+        """Number of partitions with a buffered response. Fetching pauses meanwhile, because the leader would resend
+        them."""
         self.is_served = False
-        """True while the consumer's present response has an answer of this leader, which it would repeat, too."""
+        """True while the consumer's pending response has data from this leader, which a new fetch would also resend."""
         self.requests = 0
         self.is_asking = False
         self.prompt_since = inf
-        """Time since which the consumer needs an answer that does not wait for news."""
+        """When the consumer started to need an immediate response rather than a long poll."""
         self.needs_prompt = False
-        """True until the request for that answer is sent."""
+        """True until the request for that immediate response is sent."""
         self.is_behind = False
         """True if the next request is for a piece."""
         self.is_loading = False
@@ -146,10 +147,10 @@ class LeaderSession:
         self.asked_for_piece = False
         """True if the latest request was for a piece."""
         self.memory = AnswerRecords(relays.windows.memory)
-        """Counts the held answer."""
+        """Accounts for the memory of the buffered response."""
         self._piece = FIRST_PIECE
         self._next_batch = 0
-        """Size of the batch that did not fit into the last answer; 0 if there is none."""
+        """Size of the batch that did not fit into the last response; 0 if there is none."""
         self._relays = relays
         self._id = NO_SESSION
         self._epoch = INITIAL_EPOCH
@@ -162,7 +163,7 @@ class LeaderSession:
         self.prompt_since = min(self.prompt_since, asyncio.get_running_loop().time())
 
     def ask(self, context: RequestContext, consumer: FetchRequest, max_bytes: int, is_kept: bool) -> None:
-        """Sends a request, unless the one under way will do."""
+        """Sends a request, unless the one in flight is sufficient."""
         if self.is_asking and not (self._may_be_replaced and (self.needs_prompt or bool(self.moved))):
             return
         self.asked_for_piece = self.is_behind
@@ -266,11 +267,11 @@ class LeaderSession:
 
     def _wake_consumer(self) -> None:
         for remote in self.partitions.values():
-            make_due(remote.wanted)  # one is enough, because each look ends with the next requests
+            make_due(remote.wanted)  # one is enough, because each scan ends by sending the next requests
             break
 
     def _take(self, number: int, response: FetchResponse) -> int:
-        """Returns the size of the records."""
+        """Processes the leader's response, and returns the size of its records."""
         size = 0
         for topic in response.responses:
             topic_key = topic.topic or topic.topic_id.int
@@ -285,7 +286,7 @@ class LeaderSession:
                 remote = self.partitions.get(key)
                 if remote is not None and number >= remote.named_in:
                     remote.observe(row)
-                elif remote is not None:  # the leader tells each state only once
+                elif remote is not None:  # the leader reports each state only once
                     remote.observe_state(row)
                     make_due(remote.wanted)
                 elif key in self.forgotten:
@@ -293,12 +294,12 @@ class LeaderSession:
         return size
 
     def mark_served(self, remote: RemotePartition) -> None:
-        """Puts the partition at the end of the line, because a new session begins in this order."""
+        """Moves the partition to the back of the queue, which determines the order in a new session."""
         self.is_served = True
         self.partitions[remote.key] = self.partitions.pop(remote.key)
 
     def suspend(self, context: RequestContext) -> None:
-        """Forgets what the leader has told. Keeps the order of the partitions, and the size of pieces."""
+        """Discards the leader's responses, but keeps the partition order and the piece size."""
         for remote in self.partitions.values():
             remote.move()
             remote.high_watermark = UNTOLD
@@ -321,7 +322,7 @@ class LeaderSession:
 
 
 class LeaderSessions:
-    """All that one consumer's session reads at other nodes."""
+    """The sessions with other leaders that serve one consumer's fetch session."""
 
     def __init__(
         self, session: FetchSession, context: RequestContext, forwarder: Forwarder, relays: FetchRelays
@@ -329,7 +330,7 @@ class LeaderSessions:
         self.partitions: dict[Wanted, RemotePartition] = {}
         self.leaders: dict[int, LeaderSession] = {}
         self.context = context
-        """The circumstances of the consumer's latest request."""
+        """The context of the consumer's latest request."""
         self.turns = FetchTurns()
         self.is_suspended = False
         self._session = session
@@ -363,7 +364,7 @@ class LeaderSessions:
             self.remove(wanted)
 
     def follow_leaders(self) -> None:
-        """Makes the partitions due that have a new leader, because a former leader may never answer."""
+        """Marks partitions with a new leader as due, because the former leader may never respond."""
         image = self._forwarder.image
         if image is not self._image:
             self._image = image
@@ -424,4 +425,4 @@ def _forgotten(remote: RemotePartition) -> ForgottenTopic:
 
 
 def _ignore(outcome: Any) -> None:
-    """A leader evicts a session whose end it has missed."""
+    """Ignores the outcome of closing a session, because the leader eventually evicts it anyway."""

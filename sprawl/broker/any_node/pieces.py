@@ -16,7 +16,7 @@ from sprawl.base.wire.memory import INITIAL_WINDOW, MEMORY_SECONDS, AnswerMemory
 FIRST_PIECE: Final = 1024 * 1024
 _SMALLEST_PIECE: Final = 128 * 1024
 _PIECE_SECONDS: Final = 0.25
-"""Time that a piece should take, so that consumers take turns on a slow link, and fill a long one."""
+"""Target duration of a piece, so that consumers take turns on a slow link, and saturate a high-latency one."""
 
 
 def next_piece(size: int, seconds: float) -> int:
@@ -25,7 +25,7 @@ def next_piece(size: int, seconds: float) -> int:
 
 
 class PieceWindows:
-    """Limits the pieces on their way from one leader to a quarter of the memory, because that leader may be slow."""
+    """Limits the pieces in flight from one leader to a quarter of the memory, because that leader may be slow."""
 
     def __init__(self, memory: AnswerMemory) -> None:
         self.memory = memory
@@ -41,7 +41,7 @@ class PieceWindows:
 
 
 class PieceReservation:
-    """The turn and the memory of one piece, until it has arrived."""
+    """The window share and the memory reserved for one piece until it arrives."""
 
     def __init__(self, windows: PieceWindows, leader: int) -> None:
         self._memory = windows.memory

@@ -49,18 +49,18 @@ _TICK_SECONDS: Final = 0.5
 _PING_SECONDS: Final = 1.0
 _SILENT_SECONDS: Final = 3.0
 _ABSENT_SECONDS: Final = 5.0
-"""Time after a node's silence in which requests do not wait for the next connection to it."""
+"""For this long after a broker times out, requests do not wait for a new connection to it."""
 _WRITE_BYTES: Final = 256 * 1024
 _LONGEST_NAME: Final = 8000
-"""Characters that surely fit into a client id. A client with a longer name gets envelopes."""
+"""Number of characters that always fit into a client id. A client with a longer name gets envelopes."""
 _REFUSAL_BYTES: Final = 4
-"""The answer to a request that the other node cannot read has only the correlation id."""
+"""Size of the response to an unparsable request, which has only the correlation ID."""
 _LARGEST_ID: Final = 0x7FFFFFFF
 _CLIENTS_OF_RELAY: Final = 2**32
-"""Connection ids for each relay. They are negative, so that they differ from those of a node's own clients."""
+"""Number of connection IDs per relay. They are negative, so that they differ from those of a node's own clients."""
 
 Answered = Callable[[Any], None]
-"""Gets a response, a `ClientError` or an `ApiError`. It is never called before the function that took it returns."""
+"""Callback for a response, a `ClientError` or an `ApiError`. It is never called synchronously."""
 
 
 class _RelayedRequest:
@@ -79,7 +79,7 @@ class _RelayedRequest:
 
 
 class NodeRelays:
-    """One relay to each node that is asked."""
+    """Maintains one relay per target broker."""
 
     def __init__(self, peers: PeerConnections, forwarder: Forwarder, channel: str) -> None:
         self.peers = peers
@@ -95,14 +95,15 @@ class NodeRelays:
         return all(relay.is_idle for relay in self._relays.values())
 
     def is_open(self, node: int, context: RequestContext) -> bool:
-        """Returns True if a request of this client that waits at `node` holds up no other request."""
+        """Returns True if this client's request can wait at `node` without blocking other requests."""
         relay = self._relays.get(node)
         return relay is not None and relay.client is not None and len(_name_of(context)) <= _LONGEST_NAME
 
     def ask(self, node: int, context: RequestContext, request: Request, seconds: float, answered: Answered) -> None:
-        """Sends a request that has an answer. The requests of one client arrive in their order.
+        """Sends a request that expects a response. Each client's requests arrive in order.
 
-        `seconds` limits the wait for an older node, and the life of an unsent request whose client has gone."""
+        `seconds` limits the wait for an older broker, and the lifetime of a disconnected client's unsent request.
+        """
         relayed = _RelayedRequest(context, request, seconds, answered)
         relay = self._relays.get(node)
         if relay is None:
@@ -123,7 +124,7 @@ class NodeRelays:
         self.follow(relayed.request, relayed.answered, asking)
 
     def follow(self, request: Request, answered: Answered, outcome: Outcome) -> None:
-        """Hands over the outcome of a handler of this node, like the answer of another node."""
+        """Delivers a local handler's result in the same way as another broker's response."""
         if isinstance(outcome, Later):
             outcome.when_settled(partial(self._settled, request, answered))
         elif outcome is None or isinstance(outcome, Response):
@@ -144,7 +145,7 @@ class NodeRelays:
         task.add_done_callback(self._tasks.discard)
 
     async def _run(self, node: int, relay: _Relay) -> None:
-        """Ends with the connection, which the node closes when it stops."""
+        """Runs a relay until its connection closes, which includes broker shutdown."""
         reason = f"the connection to broker {node} was lost"
         try:
             await relay.run()
@@ -177,12 +178,12 @@ class _Relay:
         self.client: KafkaClient | None = None
         """Set while the relay is open."""
         self.is_refused = False
-        """True for an older node. The end of the connection shows that the node may have been upgraded."""
+        """True for an older broker without relays. Once the connection closes, that broker may have been upgraded."""
         self._relays = relays
         self._node = node
         self._has_receipts = True
         self._unsent: dict[int, deque[_RelayedRequest]] = {}
-        """By the ids of the clients' connections, in the order of their turns."""
+        """Unsent requests by client connection ID, in round-robin order."""
         self._sent: dict[int, _RelayedRequest] = {}
         self._correlation_id = 0
         self._clients: set[int] = set()
@@ -194,7 +195,10 @@ class _Relay:
         return not (self._unsent or self._sent)
 
     async def run(self) -> None:
-        """Raises `ClientError` if the relay cannot be opened."""
+        """Opens the relay and receives responses until its connection closes.
+
+        Raises `ClientError` if the relay cannot be opened.
+        """
         client = await self._relays.peers.client_of(self._node, self._relays.channel)
         try:
             await self._open(client)
@@ -293,7 +297,7 @@ class _Relay:
     def _receive(self, frame: Buffer) -> None:
         relayed = self._sent.pop(correlation_id_of(frame), None)
         if relayed is None:
-            return  # a receipt, or the answer to a farewell
+            return  # a receipt, or the response to a disconnect notice
         asked = asked_version(type(relayed.request), relayed.context.api_version)
         outcome: object
         try:
@@ -303,7 +307,7 @@ class _Relay:
         relayed.hand_over(outcome)
 
     def _watch(self, received_before: int, silence: float) -> None:
-        """Ends the relay if no byte arrives. Counts ticks, because a pause of this process is no silence of another."""
+        """Closes the relay if no bytes arrive. It counts ticks, so that a local pause does not cause a timeout."""
         client = self.client
         self._is_watching = bool(self._sent)
         if client is None or not client.connected or not self._sent:
@@ -340,20 +344,20 @@ def _farewell(connection_id: int) -> list[Buffer]:
 
 
 class _RelayedClients:
-    """The receiving end: finds the circumstances of each request, as if its client had asked here."""
+    """The receiving end of a relay. It builds each request's context as if the client were connected directly."""
 
     def __init__(self, own: RequestContext, has_window: bool) -> None:
-        """`own`: the circumstances of the request that has opened the relay."""
+        """Derives the base context of relayed requests from `own`, the context of the request that opened the relay."""
         self._own = replace(own, connection=None, peer=None, passed_on=True, principal=ANONYMOUS, has_window=has_window)
         if has_window and own.connection is not None:
             self._own.takes_files = own.connection.takes_files
             self._own.certificate_hash = own.connection.certificate_hash
         self._connection_id = -(own.connection_id + 1) * _CLIENTS_OF_RELAY
         self._latest: dict[str, RequestContext] = {}
-        """The circumstances of each client's latest request, by the number of its connection to the other node."""
+        """The context of each client's latest request, by its connection number at the forwarding broker."""
 
     def context_of(self, version: int, name: str) -> RequestContext:
-        """Raises `ProtocolError`."""
+        """Returns the request context of the relayed client that `name` identifies. Raises `ProtocolError`."""
         number, _, client = name.partition(" ")
         latest = self._latest.get(number)
         if latest is not None and latest.relayed_as == name and latest.api_version == version:

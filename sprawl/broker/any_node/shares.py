@@ -45,11 +45,11 @@ from sprawl_protocol.messages.share_groups import (
 _ROUND_MS: Final = 50
 """Time for which a leader may wait for records, while another one may have some already."""
 _TIMEOUT: Final = 15.0
-"""Seconds for a leader's answer. It may have to store acknowledgements, and to load its state before."""
+"""Timeout in seconds for a leader, which may first have to load its state and store acknowledgements."""
 _WAITING_SHARE: Final = 64
-"""A round that waits for news reserves so many times less, because idle members would take the memory of busy ones."""
+"""Divisor for the memory that a long-polling round reserves, so that idle members do not starve busy ones."""
 _IN_SESSION: Final = 1
-"""Epoch of passed-on requests that do not end the session. Leaders do not count them."""
+"""Epoch of forwarded requests that do not close the session. Leaders do not count them."""
 _NO_LEADER: Final = ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "the partition currently has no leader: retry")
 
 
@@ -65,7 +65,7 @@ class _LeaderFetch:
 
 class AnyNodeShares:
     def __init__(self, own: ShareFetchHandlers, forwarder: Forwarder, memory: AnswerMemory) -> None:
-        """`own` answers for the partitions that this node leads."""
+        """Wraps `own`, which serves the partitions that this broker leads."""
         self._own = own
         self._forwarder = forwarder
         self._memory = memory
@@ -155,7 +155,7 @@ class AnyNodeShares:
     def _parts(
         self, max_records: int, max_bytes: int, leaders: Mapping[int, Sequence[TopicIdPartition]]
     ) -> list[_LeaderFetch]:
-        """Divides the limits evenly, so that the answers together keep them."""
+        """Divides the limits evenly, so that the combined responses stay within them."""
         nodes = list(leaders)
         turn = next(self._turns) % max(len(nodes), 1)
         nodes = nodes[turn:] + nodes[:turn]
@@ -209,7 +209,7 @@ class AnyNodeShares:
     # Leaders
 
     def _by_leader(self, partitions: Iterable[TopicIdPartition], *, closing: bool) -> dict[int, list[TopicIdPartition]]:
-        """Groups partitions by leader. A request that ends the session also comes to this node, which keeps it."""
+        """Groups partitions by leader. A request that closes the session also goes to this broker, which holds it."""
         by_leader: dict[int, list[TopicIdPartition]] = {self._forwarder.node_id: []} if closing else {}
         for topic_id, index in dict.fromkeys(partitions):
             leader = self._forwarder.leader_of("", topic_id, index)
@@ -220,7 +220,7 @@ class AnyNodeShares:
     async def _ask(
         self, node: int, context: RequestContext, request: ShareFetchRequest | ShareAcknowledgeRequest
     ) -> Iterable[tuple[TopicIdPartition, Any]]:
-        """Returns a leader's answer for each partition. Raises `ApiError`."""
+        """Returns a leader's result for each partition. Raises `ApiError`."""
         if node == NOBODY:
             raise _NO_LEADER
         own: Any = self._own.share_fetch if isinstance(request, ShareFetchRequest) else self._own.share_acknowledge
@@ -268,7 +268,7 @@ def _part_of(
 
 
 def _is_due(answer: ShareFetchResponsePartitionData) -> bool:
-    """Returns True if the member must hear of this partition at once."""
+    """Returns True if this partition's result must be sent to the member immediately."""
     return bool(answer.acquired_records) or answer.error_code not in (ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
 

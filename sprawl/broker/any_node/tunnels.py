@@ -43,13 +43,16 @@ class Tunnels:
         routes_with: Callable[[bool], Mapping[ApiKey, Handler]],
         any_node_listeners: Container[str],
     ) -> None:
-        """`routes_with(True)` returns the routes of `sprawl.routing=any`, and `routes_with(False)` the direct ones."""
+        """Sets up tunnels for `any_node_listeners`.
+
+        `routes_with(True)` returns the routes of `sprawl.routing=any`, and `routes_with(False)` the direct ones.
+        """
         self._forwarder = forwarder
         self._routes_with = routes_with
         self._any_node_listeners = any_node_listeners
 
     def api_versions(self, handler: Handler, context: RequestContext, request: ApiVersionsRequest) -> Outcome:
-        """Opens a tunnel if the request asks for one. Otherwise `handler` answers."""
+        """Opens a tunnel if the request asks for one, and otherwise calls `handler`."""
         connection = context.connection
         if request.client_software_name != TUNNEL_SOFTWARE or connection is None:
             return handler(context, request)
@@ -59,7 +62,7 @@ class Tunnels:
         return self._open(connection, context, request)
 
     async def _open(self, connection: RequestContext, context: RequestContext, request: ApiVersionsRequest) -> Response:
-        """Returns the versions of the wanted broker. Raises `ApiError`, `Hangup`."""
+        """Returns the API versions of the target broker. Raises `ApiError`, `Hangup`."""
         image, me = self._forwarder.image, self._forwarder.node_id
         broker = me if request.node_id < 0 else request.node_id
         if request.cluster_id not in (None, image.cluster_id) or (broker != me and broker not in image.brokers):
@@ -74,7 +77,10 @@ class Tunnels:
         return answer
 
     async def _ask(self, broker: int, context: RequestContext, request: Request) -> Response | None:
-        """Raises `ApiError`. Ends the connection if the broker is away, as a direct connection would end."""
+        """Sends a request to a broker, which may be the local one. Raises `ApiError`.
+
+        If the broker is unreachable, the client is disconnected, as it would be from a direct connection.
+        """
         if broker == self._forwarder.node_id:
             return await answer_of(self._routes_with(False)[request.API_KEY](context, request))
         waits = max(request.max_wait_ms, 0) / 1000 if isinstance(request, FetchRequest) else 0.0
