@@ -57,7 +57,7 @@ class ClientInstance:
         self._last_error = ErrorCode.NONE
 
     def ask(self, now: float) -> None:
-        """Judges a request for the subscription. Raises `ApiError`."""
+        """Validates a request for the subscription. Raises `ApiError`."""
         recent = [at for at in (self._asked_at, self._pushed_at) if at is not None]
         if recent and not self._interval_is_over(max(recent), now) and self._last_error not in _ASK_AGAIN_AT_ONCE:
             raise self._too_early("its subscription is unchanged")
@@ -66,7 +66,7 @@ class ClientInstance:
         self._last_error = ErrorCode.NONE
 
     def push(self, attempt: PushAttempt, max_bytes: int, now: float) -> None:
-        """Judges a push. Raises `ApiError`."""
+        """Validates a push. Raises `ApiError`."""
         try:
             self._judge(attempt, max_bytes, now)
         except ApiError as refusal:

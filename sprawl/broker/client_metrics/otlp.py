@@ -17,9 +17,10 @@ from sprawl_protocol.compression import TooLargeError
 from sprawl_protocol.errors import ProtocolError
 
 MAX_POINTS: Final = 10_000
-"""Points of one push. A point of a real client takes more than 100 bytes, so that a push of 1 MiB has fewer."""
+"""Maximum data points per push. A point of a real client takes more than 100 bytes, so that a push of 1 MiB
+has fewer."""
 MAX_ATTRIBUTES: Final = 64
-"""Attributes of a point or client."""
+"""Maximum attributes per data point or client."""
 
 AttributeValue = str | bool | int | float
 Attributes = Mapping[str, AttributeValue]
@@ -73,7 +74,7 @@ _UNSIGNED: Final = struct.Struct("<Q")
 _LONGEST_VARINT: Final = 10
 
 Span = tuple[int, int]
-"""Begin and end of a field's value in the payload. A varint is its value, and 0."""
+"""Start and end of a field's value in the payload. For a varint, this is (value, 0)."""
 
 
 def _number(field: int) -> int:
@@ -160,7 +161,7 @@ _VALUE: Final = _bytes(2)
 
 
 def read_metrics(data: bytes) -> PushedMetrics:
-    """Raises `ProtocolError`."""
+    """Parses an OTLP metrics payload. Raises `ProtocolError`."""
     return _MetricsReader(data).read()
 
 
@@ -259,7 +260,7 @@ class _MetricsReader:
             points.append(MetricPoint(value, attributes, began_ns, time_ns))
 
     def _add_attribute(self, span: Span, attributes: dict[str, AttributeValue]) -> None:
-        """Lists and maps are left out, because no client of Kafka has any."""
+        """Adds an attribute. Lists and maps are skipped, because no Kafka client sends them."""
         key = self._data[span[0] : span[1]]
         attribute = self._attributes.get(key)
         if attribute is None:

@@ -36,7 +36,7 @@ _RESERVED_IDS: Final = frozenset({UUID(int=0), UUID(int=1)})
 
 @dataclass(frozen=True, slots=True)
 class ClientPush:
-    """The metrics of one push, with the client that they are of."""
+    """The metrics of one push, and the client that sent them."""
 
     instance_id: UUID
     client: ClientAttributes
@@ -46,7 +46,7 @@ class ClientPush:
 
 class MetricsReceiver(Protocol):
     def receive(self, push: ClientPush) -> None:
-        """Takes the metrics, or counts them as left out. Must not wait."""
+        """Accepts the metrics, or counts them as dropped. Must not block."""
         ...
 
 
@@ -57,14 +57,14 @@ class TelemetryConnection:
     id: int
     when_closed: Callable[[Callable[[], None]], None]
     attributes: ClientAttributes
-    """Describes the client, but for its instance id."""
+    """The client's attributes, except its instance ID."""
 
 
 class ClientTelemetry:
     def __init__(
         self, runtime: Runtime, max_bytes: int, configs: Callable[[], Mapping[str, Mapping[str, str]]]
     ) -> None:
-        """`configs` returns the settings of all subscriptions. It must return another object after a change."""
+        """Reads the subscriptions' settings from `configs`, which must return a new object after each change."""
         self.max_bytes = max_bytes
         self._runtime = runtime
         self._configs = configs
@@ -73,7 +73,8 @@ class ClientTelemetry:
         self._instances: dict[UUID, tuple[ClientInstance, tuple[Subscription, ...]]] = {}
         """Client instances with the subscriptions that their requested metrics come from."""
         self._by_connection: dict[int, UUID] = {}
-        """The latest instance of each connection. Older ones are forgotten, so that connections limit their number."""
+        """The latest instance of each connection. Older ones are dropped, so the connection count bounds the
+        instances."""
         self._receivers: list[MetricsReceiver] = []
         self._complaints = LogLimiter()
 
@@ -104,7 +105,7 @@ class ClientTelemetry:
     async def push(
         self, instance_id: UUID, connection: TelemetryConnection, attempt: PushAttempt, payload: Buffer
     ) -> None:
-        """Raises `ApiError`."""
+        """Validates and decodes a telemetry push, and passes it to the receivers. Raises `ApiError`."""
         if instance_id in _RESERVED_IDS:
             raise ApiError(
                 ErrorCode.INVALID_REQUEST,
@@ -126,9 +127,9 @@ class ClientTelemetry:
             receiver.receive(push)
 
     def _refused(self, instance: ClientInstance, problem: ProtocolError) -> ApiError:
-        """Returns the answer to a push that cannot be read, and logs the reason.
+        """Returns the error for an unreadable push, and logs the reason.
 
-        A client never pushes again after INVALID_RECORD. One whose metrics are only too many gets another code.
+        A client never pushes again after INVALID_RECORD, so a push that is merely too large gets another code.
         """
         too_large = isinstance(problem, TooLargeError)
         if self._complaints.due("large push" if too_large else "invalid push", self._runtime.clock.monotonic()):
