@@ -49,7 +49,7 @@ class LedPartitions(Generic[ShardT]):
         *,
         clock_in_doubt: Callable[[], bool],
     ) -> None:
-        """`partition_count` returns the partitions of the topic, or None while it does not exist."""
+        """Starts with no partitions. `partition_count` returns None while the topic does not exist."""
         self._settings = settings
         self._log = log
         self._make_shard = make_shard
@@ -93,8 +93,11 @@ class LedPartitions(Generic[ShardT]):
             self._load(partition, epoch)
 
     def reload(self, partition: int) -> None:
-        """Drops the state of a leader in doubt, and refuses its waiting requests. Loads the state again once the doubt
-        has ended, because records that were refused may have been committed by then."""
+        """Drops the state and fails waiting requests while the leadership is uncertain.
+
+        The state is reloaded once the leadership is confirmed, because the failed writes may have been committed by
+        then.
+        """
         current = self._led.get(partition)
         if current is not None:
             self._load(partition, current.epoch)
@@ -137,20 +140,22 @@ class LedPartitions(Generic[ShardT]):
         return self.shard(partition)
 
     def shard(self, partition: int) -> ShardT:
-        """Raises `ApiError` if this node does not lead the partition or is still loading it."""
+        """Returns a partition's shard. Raises `ApiError` if this broker is not the leader or is still loading it."""
         led, topic = self._led.get(partition), self._settings.topic
         if led is None:
             message = f"{topic}-{partition} is not led by this broker: find the coordinator again"
             raise ApiError(ErrorCode.NOT_COORDINATOR, message)
-        self._proof(partition)  # the replica follows, or is in doubt, some turns before its shard is dropped
+        # The replica loses its confirmed leadership a few iterations before its shard is dropped.
+        self._proof(partition)
         if led.shard is None:
             raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, f"{topic}-{partition} is still loading: try again")
         return led.shard
 
     def proofs(self, keys: Iterable[str] | None) -> list[LeaderProof]:
-        """Begins the proofs that this node coordinates the keys of a request; None: all that it leads.
+        """Starts leadership proofs for a request's keys, or for all led partitions if they are None.
 
-        Keys that `shard_of` refuses need no proof."""
+        Keys that `shard_of` rejects need no proof.
+        """
         proofs = []
         for partition in self._led if keys is None else {self.partition_of(key) for key in keys}:
             if partition in self._led:
@@ -159,7 +164,7 @@ class LedPartitions(Generic[ShardT]):
         return proofs
 
     def _proof(self, partition: int) -> LeaderProof:
-        """Raises `ApiError`."""
+        """Returns the proof of leadership for a partition. Raises `ApiError`."""
         try:
             return self._log.proof(partition)
         except ApiError as refusal:
@@ -190,7 +195,7 @@ class LedPartitions(Generic[ShardT]):
 
 _REMEMBERED: Final = 4096
 _LONGEST: Final = 256
-"""Characters of the longest key that is remembered, because clients choose the keys."""
+"""Maximum length of a cached key, because clients choose the keys."""
 
 
 def java_hash(text: str) -> int:
@@ -205,7 +210,7 @@ def java_hash(text: str) -> int:
 def partition_of(key: str, partitions: int) -> int:
     """Returns the partition of a key. Kafka computes the same, so a log can move between Kafka and Sprawl.
 
-    Each heartbeat and each commit asks for it: 12 us for a group id of 25 characters, if it is not remembered.
+    Every heartbeat and commit needs it, and without the cache it takes 12 us for a 25-character group ID.
     """
     return _remembered(key, partitions) if len(key) <= _LONGEST else _partition_of(key, partitions)
 
@@ -239,7 +244,7 @@ _RECORD_COST: Final = 256
 
 
 class LedPartition(Generic[ShardT]):
-    """One partition that this node leads in one leader epoch: loads its shard, then runs its journal.
+    """One partition that this node leads in one leader epoch: loads its shard, then runs its writer.
 
     Loading replays the log in short steps, so that other requests are served meanwhile.
     """

@@ -22,19 +22,25 @@ class CoordinatorShard(Protocol):
         """Applies one record of the log. Returns False if its kind is unknown or it is damaged."""
 
     async def loaded(self) -> None:
-        """Called once after the last record was replayed. The shard may use its journal from now on, and gets requests
-        once this returns. It pauses for other tasks, because the state may be large."""
+        """Finishes loading after the last record was replayed.
+
+        The shard may use its writer from now on, and receives requests once this returns. It must yield to other tasks,
+        because the state may be large.
+        """
 
     def snapshot(self) -> Iterator[Sequence[KeyValue]]:
         """Yields all live state as records, in chunks of some 100 KB. The state may change between two chunks.
 
-        Each chunk must hold the state at the time when it is yielded, because the journal writes it between two
+        Each chunk must hold the state at the time when it is yielded, because the writer writes it between two
         decisions.
         """
 
     def end(self, error: ApiError) -> None:
-        """Answers all waiting requests with `error` and stops all timers, because this node no longer leads the
-        partition. The journal fails everything that it has not written."""
+        """Fails all waiting requests with `error` and stops all timers, because this node no longer leads the
+        partition.
+
+        The writer fails everything that it has not written.
+        """
 
 
 ShardT = TypeVar("ShardT", bound=CoordinatorShard)

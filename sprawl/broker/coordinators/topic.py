@@ -32,7 +32,7 @@ class CoordinatorKind(IntEnum):
 
 
 CreateTopic = Callable[[str, int, int, Mapping[str, str]], Awaitable[None]]
-"""Takes name, partitions, replication factor and settings. Raises `ApiError`."""
+"""Creates a topic from its name, partition count, replication factor and settings. Raises `ApiError`."""
 
 WaitUntilApplied = Callable[[int], Awaitable[None]]
 """Waits until this node's partitions match the image at that offset."""
@@ -60,9 +60,11 @@ class CoordinatorTopic(Generic[ShardT]):
         sweeps: Sequence[Sweep[ShardT]] = (),
         forget: Callable[[Mapping[UUID, str]], Awaitable[None]] | None = None,
     ) -> None:
-        """`forget` gets the names of deleted topics by their ids, after the coordinators have followed the image.
+        """Sets up the coordinators of an internal topic.
 
-        It gets a kept topic again when that is purged or undeleted, and must look at the image."""
+        `forget` receives the names of deleted topics by ID, after the coordinators have applied the image. It is called
+        again when a soft-deleted topic is purged or undeleted, so it must check the image.
+        """
         self._settings = settings
         self._node = node
         self._forget = forget

@@ -36,7 +36,7 @@ Apply = Callable[[], None]
 
 _BATCH_BYTES: Final = 256 * 1024
 _ENTRY_COST: Final = 500
-"""Telling the result of an entry takes as long as writing this many bytes."""
+"""Completing an entry takes as long as writing this many bytes."""
 _QUEUE_BYTES: Final = 16 * 1024 * 1024
 
 
@@ -67,11 +67,14 @@ class _PendingAppend:
 
 
 class CoordinatorWriter:
-    """Queues entries. Either the task in `run` works, or at most one entry is under way without it."""
+    """Writes entries in order, either through the task in `run` or directly, with at most one direct write in
+    flight."""
 
     def __init__(self, log: KeyedLog, topic: str, partition: int, epoch: int, snapshot_bytes: int) -> None:
-        """`epoch` is the leader epoch in which this node leads the partition. A snapshot follows once the log has grown
-        by `snapshot_bytes` and by the size of its live state."""
+        """Creates the writer for one leader epoch of a partition.
+
+        A snapshot is written once the log has grown by `snapshot_bytes` and by the size of its live state.
+        """
         self.partition: Final = partition
         self.epoch: Final = epoch
         self.name: Final = f"{topic}-{partition}"
@@ -85,7 +88,7 @@ class CoordinatorWriter:
         self._at_once: _QueuedWrite | None = None
         """The entry that was appended without the task, until it is committed."""
         self._bug: Exception | None = None
-        """Raised by the append or the callback of such an entry. The task fails with it."""
+        """An exception from the append or callback of a direct write. The task re-raises it."""
         self._closed: ApiError | None = None
         self._grown = 0
         self._last_snapshot_size = 0
@@ -136,7 +139,7 @@ class CoordinatorWriter:
             raise client_error(refusal) from None
 
     def check_room(self) -> None:
-        """Raises `ApiError` if too many bytes are queued."""
+        """Checks that the write queue has room. Raises `ApiError` if too many bytes are queued."""
         if self._queued_bytes > _QUEUE_BYTES:
             raise ApiError(
                 ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -167,7 +170,10 @@ class CoordinatorWriter:
         self._put(_QueuedWrite((), done, end=end))
 
     def _put(self, entry: _QueuedWrite, *, may_finish: bool = False) -> None:
-        """`may_finish`: the caller expects that the entry may be done when this returns."""
+        """Appends an entry immediately if possible, and queues it otherwise.
+
+        With `may_finish`, the entry is allowed to complete before this method returns.
+        """
         if self._closed is not None:
             entry.done(self._closed)
             return
@@ -179,13 +185,13 @@ class CoordinatorWriter:
         self._rouse()
 
     def _rouse(self) -> None:
-        """Lets the task work, unless an entry is under way without it."""
+        """Wakes the task, unless a direct write is in flight."""
         if self._at_once is None:
             self._is_idle = False
             self._wake.set()
 
     def _append_at_once(self, entry: _QueuedWrite, may_finish: bool) -> bool:
-        """Returns False if the append fails. The task then handles the entry."""
+        """Appends an entry directly. Returns False if that fails, in which case the task handles the entry."""
         try:
             commit = self._log.put(self.partition, entry.records, self.epoch, write=may_finish)
         except ApiError:
@@ -203,7 +209,7 @@ class CoordinatorWriter:
     def _written_at_once(self, commit: Commit) -> None:
         entry, self._at_once = self._at_once, None
         if entry is None:
-            return  # the journal was closed
+            return  # the writer was closed
         error = self._observe(_PendingAppend([entry], commit, commit.error))
         try:
             entry.done(error)
@@ -215,7 +221,7 @@ class CoordinatorWriter:
     # The owner's side
 
     def close(self, error: ApiError) -> None:
-        """Refuses further entries and fails all queued ones with `error`, in order."""
+        """Rejects further entries and fails all queued ones with `error`, in order."""
         self._closed = error
         entry, self._at_once = self._at_once, None
         if entry is not None:
@@ -240,7 +246,7 @@ class CoordinatorWriter:
                 self._wake.clear()
                 self._is_idle = True
                 await self._wake.wait()
-                if self._has_grown:  # by entries without this task
+                if self._has_grown:  # through direct writes
                     self._begin_snapshot(snapshot)
 
     @property
@@ -263,11 +269,11 @@ class CoordinatorWriter:
                 for _ in append.entries:
                     entries.popleft().done(error)
         finally:
-            # After a cancellation or a bug, `close` follows and fails those that were not told their result.
+            # After a cancellation or a bug, `close` fails the entries that have not completed.
             self._queue.extendleft(reversed(entries))
 
     def _append(self, entries: Iterable[_QueuedWrite]) -> list[_PendingAppend]:
-        """Appends plain entries together, and transactional ones alone, because the log may refuse each of them."""
+        """Appends plain entries together, and transactional ones alone, because the log may reject each of them."""
         appends: list[_PendingAppend] = []
         for entry in entries:
             if entry.is_plain and appends and appends[-1].entries[0].is_plain:
@@ -332,7 +338,7 @@ class CoordinatorWriter:
             open_since = self._log.stable_offset(self.partition)
             self._snapshot_start = min(open_since, self._log.end_offset(self.partition))
         except ApiError:
-            return  # this node lost the leadership, and the journal will be closed
+            return  # this node lost the leadership, and the writer will be closed
         self._snapshot = snapshot()
         self._snapshot_size = 0
         self._grown = 0
