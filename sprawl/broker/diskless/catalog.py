@@ -15,7 +15,7 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 
 
 class LeaderReplaced(Exception):
-    """A later leader has claimed the partition, or the same one has moved its records."""
+    """A later leader has claimed the partition, or the same leader has moved its records to another section."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +23,7 @@ class PartitionStanding:
     """A partition as its former leaders left it."""
 
     section: str
-    """Has all records behind the tier's end. Empty: no leader has taken records yet."""
+    """The section with all records past the tier's end, or empty if no leader has accepted records yet."""
     beginning: Beginning
     """The end of the tier's records."""
     log_start: int
@@ -39,29 +39,33 @@ class PartitionCatalog(Protocol):
     After the last three, the record may still take effect."""
 
     async def claim(self, key: TopicIdPartition, leader_epoch: int) -> PartitionStanding:
-        """Voids all later records of former leaders. Raises `StoreError`, too."""
+        """Claims the partition, which invalidates all later records of former leaders. Also raises `StoreError`."""
 
     async def name_section(self, key: TopicIdPartition, leader_epoch: int, section: str, former: str) -> None:
-        """The section has all records that `former` had. Raises `LeaderReplaced` if the newest ones are elsewhere."""
+        """Records that the section has all records of `former`.
+
+        Raises `LeaderReplaced` if the newest records are in another section.
+        """
 
     async def leave_section(self, key: TopicIdPartition, leader_epoch: int, section: str, until: int) -> None:
-        """This node writes no more to the section. The journal's objects from `until` on have nothing of it."""
+        """Records that this broker has ended the section. Journal objects from `until` on have none of its records."""
 
     async def record_start(self, key: TopicIdPartition, leader_epoch: int, log_start: int) -> None: ...
 
     def left_until(self, key: TopicIdPartition, section: str) -> int:
-        """Returns what the section's owner has told with `leave_section`; -1 if it has not."""
+        """Returns the `until` that the section's owner passed to `leave_section`, or -1 if it has not left."""
 
     async def named_journals(self, exists: Callable[[TopicIdPartition], bool]) -> frozenset[str] | None:
         """Returns the journals with the newest records of any partition that `exists`, as of a moment after the call.
 
-        Returns None if another node is to delete the other journals, or if this one cannot tell.
+        Returns None if another broker is responsible for deleting journals, or if the result is unknown.
         """
 
     def needs(self, key: TopicIdPartition, section: str, end_offset: int, *, recent: bool) -> bool:
         """Returns False if nobody will read the section's records below `end_offset` again.
 
-        Recent records count also after DeleteRecords: their producers may repeat them to the next leader."""
+        Recent records are needed even after DeleteRecords, because their producers may retry them at the next leader.
+        """
 
 
 class JournalFence(Protocol):

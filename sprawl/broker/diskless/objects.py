@@ -89,7 +89,7 @@ class JournalHeader:
     """All objects below this number were stored when this one was closed."""
 
     def pack(self, parts: Iterable[str] | None = None) -> bytes:
-        """`parts`: the packed ones, if there are so many that they are packed in turns."""
+        """Serializes the header. Callers that serialize many parts incrementally pass the results as `parts`."""
         packed = ",".join(part.pack() for part in self.parts) if parts is None else ",".join(parts)
         fields = {"version": 1, "journal": self.journal, "number": self.number}
         fields |= {"seal": True} if self.seal else {"stored": self.stored}

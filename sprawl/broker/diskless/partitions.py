@@ -59,24 +59,24 @@ from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 log_ = logging.getLogger("sprawl.journal.partitions")
 
 _HANDOVER_SECONDS: Final = 5.0
-"""Time in which a former leader that is alive must have ended its section. Then its journal is sealed."""
+"""Time that a live former leader gets to end its section before its journal is sealed."""
 _LED_SECONDS: Final = 10.0
-"""Longest time for which a start, or the answer to the creation of a topic, waits for takeovers."""
+"""Maximum time that startup or a CreateTopics response waits for takeovers."""
 _AWAITED_SECONDS: Final = 3.0
 """Age of a takeover up to which requests wait for it. A waiting request also delays its client's other partitions."""
 _POLL_SECONDS: Final = 0.05
 _SHORTEN_SECONDS: Final = 2.0
 _MAX_BYTES: Final = 128 * 1024 * 1024
-"""Records of this node that are in no segment. Its successors must read them, and store them again."""
+"""Limit on this broker's records that are not in a segment yet, because its successors must copy them."""
 _MAX_OBJECTS: Final = 1200
-"""Number of objects in a journal. With more, the oldest records go to segments before their time."""
+"""Limit on a journal's objects. Above it, the oldest records are uploaded as segments early."""
 _ROLLED_AT_ONCE: Final = 8
 _REPEATED_SECONDS: Final = 300.0
-"""Time for which clients repeat a record without an answer."""
+"""How long clients retry an unacknowledged record."""
 _MIN_PAUSE: Final = 0.2
 _MAX_PAUSE: Final = 5.0
 _AT_ONCE: Final = 64
-"""Takeovers at the same time, and those that begin in one turn of the event loop."""
+"""Maximum number of concurrent takeovers, and of those that start in one event loop iteration."""
 _BRING_BACK: Final = (
     ". Restore the object from an older version or a copy of the bucket, or restore the cluster with --accept-loss"
 )
@@ -106,7 +106,7 @@ class BrokerStanding:
     is_sure: Callable[[], bool]
     """Returns True if no other broker can lead this broker's partitions yet."""
     until_sure: Callable[[], Awaitable[None]]
-    """Returns once `is_sure` does."""
+    """Waits until `is_sure` returns True."""
 
 
 @dataclass(slots=True)
@@ -149,9 +149,12 @@ class DisklessPartitions:
         fence: JournalFence,
         others: JournalNames | None = None,
     ) -> None:
-        """`delete_seconds`: time for which unneeded objects stay. `sweep_seconds`: time between two deletions of former
-        journals, and the age at which these may be deleted. `others` returns journals that no partition names, and that
-        are needed. It raises `StoreError`."""
+        """Creates the broker's first journal writer.
+
+        Unneeded objects are retained for `delete_seconds`. `sweep_seconds` is both the interval between sweeps of
+        former journals and their minimum age for deletion. `others` returns the journals that are needed although no
+        partition references them, or raises `StoreError`.
+        """
         self._broker = broker
         self._fence = fence
         self._confirm = fence.confirm
@@ -174,13 +177,13 @@ class DisklessPartitions:
         self._leaving: dict[TopicIdPartition, asyncio.Task[None]] = {}
         """Partitions whose former logs are still being deleted."""
         self._ending: set[str] = set()
-        """Sections that a record under way to `__sprawl_tier` may still name."""
+        """Sections that an in-flight write to `__sprawl_tier` may still reference."""
         self._seals: dict[str, asyncio.Task[int]] = {}
         self._numbers = count(1)
         self._slots = asyncio.Semaphore(_AT_ONCE)
         self._former_puts = 0
         self._ended_writer: JournalWriter | None = None
-        """The last writer whose journal this node has sealed itself. It notices with its next object."""
+        """The last writer whose journal this broker sealed itself. The writer detects the seal on its next put."""
         self.writer = self._new_writer()
 
     @property
@@ -195,14 +198,17 @@ class DisklessPartitions:
         return JournalWriter(journal, self._store, self._runtime, self._limits, self._broker.until_sure, is_in_bucket)
 
     async def _has_same_bucket(self, losses: int, key: str) -> bool:
-        """A journal ends with the first loss of the bucket, because the bucket may lack any of its later objects."""
+        """Returns whether the fence's count of bucket losses still equals `losses`.
+
+        A journal ends with the first loss of the bucket, because the bucket may lack any of its later objects.
+        """
         if self._fence.losses == losses:
             with suppress(ForeignBucket):
                 await self._fence.verify(key, cached=True)
         return self._fence.losses == losses
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Runs the journal until the broker stops."""
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._write_journals())
@@ -237,7 +243,7 @@ class DisklessPartitions:
                     self._take_over_again(assigned)
 
     async def _shorten_journal(self) -> None:
-        """Keeps the time short that the next leaders need to read the journal."""
+        """Limits the journal's length, so that the next leaders can read it quickly."""
         while True:
             await sleep(_SHORTEN_SECONDS)
             async for log in cooperatively(self._logs_to_upload(), _ROLLED_AT_ONCE):
@@ -300,17 +306,21 @@ class DisklessPartitions:
         return due
 
     async def sweep(self) -> None:
-        """Deletes former journals. Ends with the node."""
+        """Deletes former journals until the broker stops."""
         while True:
             await sleep(self._sweep_seconds)
             before, now_ms, grace_ms = self._image(), self._runtime.clock.expiry_ms(), int(self._sweep_seconds * 1000)
 
             def owner_of(journal: str, before: MetadataImage = before) -> BrokerImage | None:
-                """Partitions may name the journal of a run that has ended since."""
+                """Returns the broker that owns a journal.
+
+                Partitions may reference the journal of a run that has since ended.
+                """
                 return _owner(self._image(), journal) or _owner(before, journal)
 
             try:
-                journals = await list_journals(self._store)  # first: this node may sleep while others begin new ones
+                # Listed first, because this broker may be paused while others start new journals.
+                journals = await list_journals(self._store)
                 named = await self._catalog.named_journals(lambda key: is_live_or_kept(self._image(), key[0]))
                 if named is None:
                     continue
@@ -346,7 +356,7 @@ class DisklessPartitions:
             self.remove(topic.id, wanted.index, _moved(topic, wanted))
             return
         if known is not None:
-            # The epoch is raised with each change of the leader: no other node led in between.
+            # Every leader change bumps the epoch, so no other broker led in between.
             goes_on = known.wanted.leader_epoch <= wanted.leader_epoch <= known.wanted.leader_epoch + 1
             if known.partition is not None and goes_on:
                 known.topic, known.wanted, known.config = topic, wanted, config
@@ -372,7 +382,7 @@ class DisklessPartitions:
             await asyncio.wait(takeovers, timeout=_LED_SECONDS)
 
     def remove(self, topic_id: UUID, index: int, why: ApiError) -> None:
-        """Gives up a partition. Producers and consumers that wait get the reason."""
+        """Releases a partition, and fails waiting producers and consumers with the reason."""
         gone = self._assigned.pop((topic_id, index), None)
         if gone is None:
             return
@@ -396,9 +406,11 @@ class DisklessPartitions:
         leaving.add_done_callback(lambda _: self._ending.discard(section.name))
 
     async def _leave(self, gone: _Assigned, section: JournalSection, writer: JournalWriter) -> None:
-        """Tells the next leader that it need not seal the journal.
+        """Records the end of a section, so that the next leader need not seal the journal.
 
-        Goes on until `__sprawl_tier` has the record, because an earlier one that names the section may be under way."""
+        Retries until `__sprawl_tier` has the record, because an earlier record that references the section may be in
+        flight.
+        """
         until = await writer.settled()
         while not writer.sealed.is_set():
             try:
@@ -555,7 +567,7 @@ class DisklessPartitions:
         return end
 
     async def _record_start(self, key: TopicIdPartition, leader_epoch: int, offset: int) -> None:
-        """Raises `ApiError`."""
+        """Stores a new log start offset in the catalog. Raises `ApiError`."""
         try:
             await self._catalog.record_start(key, leader_epoch, offset)
         except (ClientError, TimeoutError, LeaderReplaced) as problem:

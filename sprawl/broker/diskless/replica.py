@@ -33,11 +33,14 @@ class DisklessReplica(Replica):
         holds_lease: Callable[[], bool],
         events: ReplicaEvents,
     ) -> None:
-        """`record_start` makes the log's start known to later leaders. It raises `ApiError`. `holds_lease`: see
-        `Replica`."""
+        """Creates a replica that has no journal section yet.
+
+        `record_start` stores the log start offset for later leaders, or raises `ApiError`. For `holds_lease`, see
+        `Replica`.
+        """
         super().__init__(log, node_id=node_id, clock=clock, holds_lease=holds_lease, events=events)
         self.section: JournalSection | None = None
-        """Takes the log's records from its beginning on."""
+        """The journal section that receives the log's records."""
         self._writer = writer
         self._record_start = record_start
 
@@ -78,7 +81,7 @@ class DisklessReplica(Replica):
 
     def settle_when_safe(self, commit: Commit, *, all_replicas: bool) -> None:
         super().settle_when_safe(commit, all_replicas=True)
-        commit.by_replicas = True  # the producer's timeout counts
+        commit.by_replicas = True  # the producer's timeout applies
 
     async def until_room(self) -> None:
         """Waits until more of the former leader's records may be appended."""

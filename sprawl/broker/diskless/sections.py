@@ -17,10 +17,13 @@ class JournalSection:
     def __init__(
         self, journal: str, number: int, log: Log, unreadable: Callable[[ApiError], None] | None = None
     ) -> None:
-        """`unreadable` is called if the log cannot be read. None: `take` raises the `ApiError`."""
+        """Starts a section at the log end offset.
+
+        `unreadable` is called if the log cannot be read. Without this callback, `take` raises the `ApiError`.
+        """
         self._unreadable = unreadable
         self.name = f"{journal}/{number}"
-        """As `__sprawl_tier` has it."""
+        """The section's name in `__sprawl_tier`."""
         self.number = number
         self.log = log
         self.next_offset = log.log_end_offset

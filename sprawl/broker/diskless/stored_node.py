@@ -76,18 +76,18 @@ _FILES: Final = "node/files/"
 _STATE: Final = "state.json"
 """The rows of `node.sqlite` in a copy. The file itself may change while it is read."""
 _LEFT_OUT: Final = ("acknowledged", ".deleted", "-delete", "-stray", ".damaged")
-"""Endings of files that a copy does not need."""
+"""Suffixes of the files that a copy omits."""
 _KEPT: Final = (LOCK_FILE, CACHE_FILE, "lost+found")
 """Names in the data directory that a start does not replace."""
 _FORMATTED: Final = (SECRET_FILE, STATE_FILE, COPY_FILE)
 """Files that `sprawl format` makes."""
 _OWN_TOPICS: Final = INTERNAL_TOPICS | {METADATA_TOPIC}
 _OBJECTS: Final = 500
-"""Journal objects after which a new copy is stored. A start reads no more of them."""
+"""Number of journal objects after which a new copy is stored, which bounds the replay at startup."""
 _POLL_SECONDS: Final = 10.0
 _COPY_TRIES: Final = 5
 _SURELY_OLDER_MS: Final = 600_000
-"""More than the clocks of a store's servers differ."""
+"""Exceeds the clock skew between a store's servers."""
 _RETRY_SECONDS: Final = 2.0
 _TAKEOVER_SECONDS: Final = 60.0
 """Time in which a node that has sealed a journal should have replaced `current.json`."""
@@ -159,8 +159,10 @@ class StoredNode:
         await self._delete_copies("" if former is None else former.files)
 
     async def _reject_lost_state(self) -> None:
-        """Only a node that has stored its state marks the bucket. An old cache on the disk must not replace that state.
-        Raises `StoreError`."""
+        """Rejects a bucket that has a marker but no broker state. Raises `StoreError`.
+
+        A broker writes the marker only after it has stored its state, which a stale cache on disk must not replace.
+        """
         if await read_marker(self._store) is not None:
             raise StoreError(
                 f"{_CURRENT} is missing in {self._store.url}, although this broker has used the bucket",
@@ -169,7 +171,7 @@ class StoredNode:
             )
 
     def _mark_directory(self) -> None:
-        """Makes sure that no start deletes files which are nowhere else. Raises `ConfigError`."""
+        """Marks the directory as a cache, unless it has files that startup would destroy. Raises `ConfigError`."""
         files, root = self._runtime.files, self._directory
         if files.exists(f"{root}/{CACHE_FILE}"):
             return
@@ -191,7 +193,10 @@ class StoredNode:
         return identity.cluster_id
 
     async def _has_state(self, key: str) -> bool:
-        """Raises `NotFound` while a directory is unmounted, so that the journal waits for its return."""
+        """Verifies that the store contains both the broker's state and `key`.
+
+        Raises `NotFound` while a directory is unmounted, so that the journal waits until it is mounted again.
+        """
         if can_change_silently(self._store):
             await self._store.head(_CURRENT)
             await self._store.head(key)
@@ -258,11 +263,11 @@ class StoredNode:
     # -- running --------------------------------------------------------------------------------------------------
 
     def keep_log(self, log: Log) -> None:
-        """The log's records are durable once they are in the journal."""
+        """Attaches a log to the journal. Its records are durable once they are stored there."""
         self.writer.begin(next(self._numbers), log)
 
     async def run(self, state: SmallState) -> str:
-        """Returns the reason when the node must stop, and may start again. Raises `TakenOver`."""
+        """Runs until the broker must restart, and returns the reason. Raises `TakenOver`."""
         copying = asyncio.create_task(self._copy_for_ever(state), name="copy broker state")
         writing = asyncio.create_task(self.writer.run(), name="node journal")
         try:
@@ -295,7 +300,7 @@ class StoredNode:
         while True:
             await sleep(_POLL_SECONDS)
             try:
-                # Without new records, this node would not meet the seal, and go on answering consumers.
+                # Without new records, this broker would never hit the seal, and would keep serving consumers.
                 if (await self._store.head(_CURRENT)).etag != self._etag:
                     await self._read_own()
                 if self.writer.kept < _OBJECTS:
@@ -308,7 +313,10 @@ class StoredNode:
                 log_.warning("cannot store a new copy of the broker's state, retrying: %s", problem)
 
     async def _store_copy(self, state: SmallState) -> None:
-        """Raises `TakenOver`, `StoreError`, `OSError`."""
+        """Uploads a copy of the broker's state, and makes it current with a conditional write.
+
+        Raises `TakenOver`, `StoreError`, `OSError`.
+        """
         rows = dict(state)
         packed = await self._runtime.in_thread(lambda: self._pack(rows))
         files = f"{_FILES}{self._runtime.token_bytes(8).hex()}"
@@ -326,8 +334,10 @@ class StoredNode:
         self._etag, self._files = info.etag, files
 
     async def _read_own(self) -> None:
-        """Reads `current.json` again, which may be this node's, although the answer to its put was lost. Raises
-        `TakenOver`, `StoreError`."""
+        """Rereads `current.json`, which this broker may have written in a put whose response was lost.
+
+        Raises `TakenOver`, `StoreError`.
+        """
         found = await self._read_current()
         if found is None or found.journal != self.writer.journal:
             raise TakenOver(self._store.url)
@@ -381,9 +391,9 @@ class StoredNode:
 async def restored_node(
     config: BrokerConfig, runtime: Runtime, opened: OpenStore | None
 ) -> tuple[StoredNode, ObjectStore]:
-    """Returns the node once its directory is complete, and the open store. `opened`: opens it in place of `open_store`.
+    """Returns the node once its directory is complete, and the open store. If given, `opened` replaces `open_store`.
 
-    Waits for a store that does not answer. Raises `ConfigError`, `OSError`.
+    Waits for a store that does not respond. Raises `ConfigError`, `OSError`.
     """
     url, setting = config.sprawl_tier_url, "sprawl.tier.url"
     try:
@@ -407,7 +417,7 @@ async def restored_node(
 
 
 def _append_new(log: Log, part: JournalPart, data: memoryview) -> int:
-    """Appends the batches behind the log's end, and returns their number. Raises `ApiError`, `ValueError`."""
+    """Appends the batches past the log's end, and returns their number. Raises `ApiError`, `ValueError`."""
     held = memoryview(bytearray(data))
     found = [each for each in headers(held) if each[1].next_offset > log.log_end_offset]
     if found:
@@ -416,4 +426,4 @@ def _append_new(log: Log, part: JournalPart, data: memoryview) -> int:
 
 
 async def _no_wait() -> None:
-    """Only the seal tells a node without others that it has a successor."""
+    """Returns immediately, because a single broker detects a successor only through the seal."""

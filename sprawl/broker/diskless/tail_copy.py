@@ -21,7 +21,7 @@ from sprawl_protocol.records import headers
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 
 _AT_ONCE: Final = 500
-"""Batches that are appended in one turn of the event loop: about 3 ms."""
+"""Batches to append per event loop iteration, which takes about 3 ms."""
 
 
 class MissingRecords(Exception):
@@ -59,13 +59,16 @@ class TailCopy:
         self._leader_epoch = leader_epoch
         self._new_section = new_section
         self._first = standing.beginning.offset
-        """The first offset that is copied. Deleted records are, too: their producers may repeat them."""
+        """The first offset to copy. Deleted records are copied too, because their producers may retry them."""
         self._due = max(self._first, standing.deleted_until)
-        """The next part must not begin behind it."""
+        """The next part must not begin past it."""
         self._begun = False
 
     async def take(self, part: JournalPart, data: memoryview) -> None:
-        """Raises `MissingRecords`, `ApiError`, `ProtocolError`, `OSError`, `ValueError`."""
+        """Appends the batches of a journal part to the replica, skipping those that it does not need.
+
+        Raises `MissingRecords`, `ApiError`, `ProtocolError`, `OSError`, `ValueError`.
+        """
         if part.end_offset <= self._first:
             return
         gap_accepted = self._standing.restored and not self._begun  # by `cluster restore --accept-loss`
@@ -106,7 +109,7 @@ class TailCopy:
         assert section is not None, "begun"
         log = self._replica.log
         if self._standing.restored:
-            await self._replica.until_durable()  # another restore would take a section of a newer epoch for complete
+            await self._replica.until_durable()  # another restore would treat a section with a newer epoch as complete
             self._abort_open_transactions(log)
         await self._replica.until_durable()
         if self._standing.log_start > log.log_start_offset:

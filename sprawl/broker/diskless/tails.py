@@ -52,7 +52,7 @@ Loaded = list[tuple[JournalPart, memoryview]]
 
 
 async def seal(store: ObjectStore, journal: str) -> int:
-    """Returns the number of the seal. Raises `StoreError`, `BadJournalObject`."""
+    """Seals a journal, and returns the seal's object number. Raises `StoreError`, `BadJournalObject`."""
     content = seal_of(journal)
     while True:
         start = await first_number(store, journal)
@@ -82,8 +82,10 @@ async def seal(store: ObjectStore, journal: str) -> int:
 
 
 async def _reject_loss(store: ObjectStore, journal: str, end: int, keys: Iterable[str]) -> None:
-    """Objects may follow a journal's end, because several are put at the same time. Raises `BadJournalObject` if they
-    tell that object `end` was stored, and so was lost since."""
+    """Checks that object `end` was never stored, rather than lost. Raises `BadJournalObject`.
+
+    Puts are concurrent, so objects may exist past a journal's end. Their headers show whether `end` was stored.
+    """
     last = max((number_in(key) or -1 for key in keys), default=-1)
     if last > end and (await _header_of(store, journal, last)).stored > end:
         raise _unusable(store, key_of(journal, end), "is missing, but later objects exist")
@@ -96,7 +98,7 @@ def _unusable(store: ObjectStore, key: str, why: str) -> BadJournalObject:
 async def _probable_end(store: ObjectStore, journal: str, start: int, seal_bytes: int) -> int:
     """Returns the first number that is free or has a seal, by the store's list, which may be outdated.
 
-    Seals are smaller than all other objects. Objects may follow them that were under way.
+    Seals are smaller than all other objects. Objects that were in flight may follow a seal.
     """
     number = start
     async for each in list_all(store, f"{ROOT}{journal}/", key_of(journal, start - 1) if start else None):
@@ -202,7 +204,7 @@ class _Pass:
         self._readers: dict[int, tuple[Take, asyncio.Future[None]]] = {}
 
     def begin(self, closed: Callable[[], object]) -> None:
-        """`closed` is called when no further sections can join."""
+        """Starts reading the journal, and calls `closed` once no further sections can join."""
         self._task = asyncio.create_task(self._run(closed), name=f"read journal {self._journal}")
 
     async def join(self, section: int, take: Take) -> None:
@@ -257,10 +259,10 @@ class _Pass:
 @dataclass(slots=True)
 class ListedJournal:
     keys: dict[str, int] = field(default_factory=dict)
-    """Times of their last change, in milliseconds."""
+    """The last-modified time of each object, in milliseconds."""
     newest_ms: int = 0
     seals: list[int] = field(default_factory=list)
-    """Ascending. Those below `start` count for nothing."""
+    """Object numbers of the seals, ascending. Those below `start` are ignored."""
 
 
 async def list_journals(store: ObjectStore) -> dict[str, ListedJournal]:
@@ -286,7 +288,7 @@ class LeftRecords:
     first: int
     """Number of the journal's first object, which may lie below `start`."""
     until: int
-    """Number behind the last object with records of the section."""
+    """One more than the number of the last object with records of the section."""
     base_offset: int
     end_offset: int
     """Exclusive."""
@@ -301,8 +303,11 @@ class LeftRecords:
 async def find_left_records(
     store: ObjectStore, *, deep: bool = True
 ) -> tuple[dict[TopicIdPartition, list[LeftRecords]], dict[str, str]]:
-    """Searches all journals, for a restore without `__sprawl_tier`. Also returns damages by key: records behind them
-    are left out. `deep`: reads all records, not only the headers. Raises `StoreError`."""
+    """Searches all journals, for a restore without `__sprawl_tier`. Raises `StoreError`.
+
+    Also returns the damaged objects by key, and omits the records after them. With `deep`, it reads all records instead
+    of only the headers.
+    """
     found: dict[TopicIdPartition, list[LeftRecords]] = defaultdict(list)
     damages: dict[str, str] = {}
     for journal, listed in (await list_journals(store)).items():
@@ -378,7 +383,7 @@ def _undecided(before: Mapping[int, range], batches: memoryview) -> dict[int, ra
 
 
 _SEAL_MS: Final = 30 * 86_400_000
-"""A suspended machine does not notice that time passes. It must find the seal when it wakes up after a weekend."""
+"""Retention of a seal. A suspended host is unaware of elapsed time, and must still find the seal after a weekend."""
 
 
 async def sweep(
@@ -393,9 +398,10 @@ async def sweep(
     """Deletes journals that no partition needs any more, and returns the number of deleted objects.
 
     A journal must have had no new object for `grace_ms`. Without a seal, it belongs to its owner while that is alive.
-    Later it is sealed first, because the owner may sleep, and must not acknowledge anything in it. The seal stays a
-    month longer, and as long as the cluster knows that run of the owner. `named`: journals that partitions named after
-    the list of `journals` was read. `owner_of` returns None if the run has ended. Raises `StoreError`."""
+    Later it is sealed first, because the owner may be paused, and must not acknowledge anything in it. The seal stays a
+    month longer, and as long as the cluster knows that run of the owner. `named` has the journals that partitions
+    referenced after the list of `journals` was read. `owner_of` returns None if the run has ended. Raises `StoreError`.
+    """
     deleted = 0
     for journal, found in journals.items():
         if journal in named or now_ms - found.newest_ms < grace_ms:
@@ -415,7 +421,10 @@ async def _sweep_journal(
     now_ms: int,
     confirm: ConfirmHistory,
 ) -> int:
-    """Raises `StoreError`, `BadJournalObject`."""
+    """Seals a former journal and deletes its objects, if that is safe. Returns the number of deleted objects.
+
+    Raises `StoreError`, `BadJournalObject`.
+    """
     sealed = bool(found.seals) and found.seals[-1] >= await first_number(store, journal)
     if owner is not None and not owner.fenced and not sealed:
         return 0
@@ -428,7 +437,7 @@ async def _sweep_journal(
         end = await seal(store, journal)
         if not sealed and key_of(journal, end - 1) not in found.keys:
             return 0  # nothing is left, or the owner has written more since the list was read
-        await raise_start(store, journal, end)  # so that the seal of a node that slept counts for nothing
+        await raise_start(store, journal, end)  # so that a late seal from a paused broker is ignored
         rest = [key for key in rest if key != key_of(journal, end)]
     await delete_objects(store, rest, confirm)
     return len(rest)

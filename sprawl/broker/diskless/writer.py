@@ -43,16 +43,16 @@ from sprawl_protocol.errors import ApiError
 log_ = logging.getLogger("sprawl.journal.writer")
 
 JOURNAL_POLICY: Final = Policy(deadline=15.0, attempt=3.0, max_pause=1.0)
-"""Producers wait for these requests, so the store is asked again soon."""
+"""Retries quickly, because producers wait for these requests."""
 _AT_ONCE: Final = 4
 """Objects that are put at the same time."""
 _TOGETHER: Final = 64
 """Objects that are deleted together."""
 _SECTIONS_PER_ITERATION: Final = 64
-"""Sections from which batches are taken in one turn of the event loop: 2 ms."""
+"""Sections to drain per event loop iteration, which takes 2 ms."""
 _FIRST_LATENCY: Final = 0.2
 _LONG: Final = 3.0
-"""A put without an answer is sent again after so many times the usual latency."""
+"""A put without a response is resent after this multiple of the usual latency."""
 _MIN_WAIT: Final = 0.05
 _MIN_PAUSE: Final = 0.1
 _MAX_PAUSE: Final = 1.0
@@ -76,7 +76,7 @@ class JournalLimits:
 
 @dataclass(slots=True, eq=False)
 class StoredObjects:
-    """Some objects in a row. Remembering each part of each object would take a gigabyte for thousands of partitions."""
+    """A summary of consecutive objects. Tracking every part would take a gigabyte with thousands of partitions."""
 
     first: int
     end: int
@@ -107,8 +107,11 @@ class JournalWriter:
         until_sure: Callable[[], Awaitable[None]],
         is_in_bucket: Callable[[str], Awaitable[bool]],
     ) -> None:
-        """`until_sure` returns when no other node can lead this node's partitions yet. `is_in_bucket` returns whether
-        an object that was just put is in the cluster's bucket, or raises `StoreError`."""
+        """Creates the writer of a new journal.
+
+        `until_sure` waits until it is certain that no other broker leads this broker's partitions. `is_in_bucket`
+        returns whether a newly written object is in the cluster's bucket, or raises `StoreError`.
+        """
         self._is_in_bucket = is_in_bucket
         self.journal = journal
         self.sealed = asyncio.Event()
@@ -165,14 +168,16 @@ class JournalWriter:
         return self.unstored_bytes >= self._limits.unstored_bytes
 
     def begin(self, number: int, log: Log, unreadable: Callable[[ApiError], None] | None = None) -> JournalSection:
-        """`number`: higher than that of all earlier sections of this node. The log ends where the section begins.
-        `unreadable`: see `JournalSection`."""
+        """Starts a section at the log end offset.
+
+        `number` must exceed those of this broker's earlier sections. For `unreadable`, see `JournalSection`.
+        """
         section = JournalSection(self.journal, number, log, unreadable)
         log.flusher.unstored = partial(self._written, section)
         return section
 
     def _written(self, section: JournalSection) -> None:
-        """The log has new batches in its file."""
+        """Handles new batches in the log's file."""
         if section.ended:
             return
         grown = section.grown()
@@ -186,7 +191,7 @@ class JournalWriter:
             self._full.set()
 
     def end(self, section: JournalSection) -> None:
-        """This node takes no more records for the partition. Those that are in no object yet are dropped."""
+        """Stops accepting the partition's records, and drops those that are not in an object yet."""
         section.ended = True
         self._waiting.pop(section, None)
         self._count_unstored(-section.unstored_bytes)
@@ -210,7 +215,7 @@ class JournalWriter:
     # -- closing objects ----------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Returns when the journal is sealed."""
+        """Writes objects until the journal is sealed."""
         closing = asyncio.create_task(self._close_objects(), name="journal objects")
         acknowledging = asyncio.create_task(self._acknowledge(), name="journal answers")
         try:
@@ -234,7 +239,7 @@ class JournalWriter:
             self._put.set()
 
     async def _until_due(self, due: float) -> None:
-        """Waits until then, or until there is enough for an object."""
+        """Waits until the next object is due, or until there is enough data to fill it."""
         left = due - self._runtime.clock.monotonic()
         if left > 0 and not self._full.is_set():
             await set_within(self._full, left)
@@ -271,7 +276,7 @@ class JournalWriter:
                 room -= size
             self._waiting.pop(section, None)
             if section.has_more:
-                self._waiting[section] = None  # behind the others
+                self._waiting[section] = None  # to the back of the queue
         self._unclosed_bytes = max(0, self._unclosed_bytes - sum(part.size for part in parts))
         if not self._waiting:
             self._changed.clear()
@@ -318,9 +323,10 @@ class JournalWriter:
             self._slots.release()
 
     async def _put_soon(self, key: str, wanted: _Object) -> None:
-        """Puts the object, and a second time if the first answer takes long while later objects wait for it.
+        """Puts the object, and hedges with a second put if the first is slow and delays later objects.
 
-        This is safe, because both have the same bytes, and only one can take the number. Raises `StoreError`."""
+        This is safe, because both have the same bytes, and only one can take the number. Raises `StoreError`.
+        """
         puts: set[asyncio.Task[Any]] = set()
         begun = 0
         try:
@@ -359,7 +365,7 @@ class JournalWriter:
             )
 
     async def _acknowledge(self) -> None:
-        """Tells the logs what is stored, in the order of the objects. Returns when the journal is sealed."""
+        """Reports stored batches to their logs, in object order. Returns when the journal is sealed."""
         while True:
             while not self._under_way:
                 self._put.clear()
@@ -406,8 +412,8 @@ class JournalWriter:
     ) -> None:
         """Drops the first objects that are not needed, and deletes them after some time. Raises `StoreError`.
 
-        The object `start` is raised before that. A node that would seal a deleted number finds it. The grace is for a
-        restore of the cluster, whose backup may not know the newest segments.
+        The `start` object is advanced first, so that a broker that seals a deleted number detects this. The grace
+        period is for a cluster restore, whose backup may lack the newest segments.
         """
         gone = list[StoredObjects]()
         for each in list(self._kept):
@@ -440,8 +446,10 @@ class JournalWriter:
 
 
 async def raise_start(store: ObjectStore, journal: str, number: int) -> None:
-    """Call it before objects below that number are deleted. Never lowers it: a node that ended the journal while its
-    owner slept may have raised it further. Raises `StoreError`."""
+    """Advances the journal's `start`. Call it before deleting the objects below that number. Raises `StoreError`.
+
+    It never lowers `start`, which another broker may have advanced by ending the journal while its owner was paused.
+    """
     key = start_key(journal)
     try:
         etag = (await store.head(key)).etag
@@ -461,7 +469,7 @@ async def first_number(store: ObjectStore, journal: str) -> int:
 
 
 async def _number_at(store: ObjectStore, key: str, etag: str | None = None) -> int:
-    """Raises `StoreError`."""
+    """Reads the object number that is stored at `key`. Raises `StoreError`."""
     raw = bytes(await store.get(key, etag=etag))
     if not raw.isdigit():
         raise Corrupt(
