@@ -46,7 +46,7 @@ _BATCH_BYTES: Final = 512 * 1024
 """Limits a write, because a topic takes batches of up to 1 MB. An event may name a thousand partitions."""
 _PAUSE: Final = 1.0
 _POLL_SECONDS: Final = 2.0
-"""Time after which a node with waiting events looks if it has become the controller."""
+"""Interval at which a broker with queued events checks whether it has become the controller."""
 _KEPT_MS: Final = 60_000
 """Time for which other nodes keep events that the controller should have written by then."""
 _OLD_MS: Final = 600_000
@@ -75,7 +75,7 @@ SCHEMA_RULES_CHANGED: Final = "schema-rules-changed"
 LOSSES: Final = frozenset(
     {RECORDS_DELETED, OFFSETS_MOVED, OFFSETS_DELETED, GROUPS_DELETED, SCHEMAS_DELETED, SCHEMA_RULES_CHANGED}
 )
-"""Acts of clients after which records are gone, are read again or never, or may become unreadable."""
+"""Client actions after which records are deleted, reprocessed or skipped, or may become unreadable."""
 RECORDS_SKIPPED: Final = "records-skipped"
 UNREAD_DELETED: Final = "unread-records-deleted"
 UNREAD_EXPIRED: Final = "offsets-expired"
@@ -88,7 +88,11 @@ class EventLog:
     def __init__(
         self, runtime: Runtime, quorum: MetadataQuorum, topic: EventTopic, weight: float = 1.0, *, audits: bool = False
     ) -> None:
-        """`weight`: default weight of nodes without a setting. `audits`: a node that is alone needs the topic too."""
+        """Starts with an empty event queue.
+
+        `weight` is the default for brokers without a configured weight. With `audits`, even a single broker needs the
+        topic.
+        """
         self._runtime = runtime
         self._quorum = quorum
         self._topic = topic
@@ -108,7 +112,7 @@ class EventLog:
         self._keep(_event(id_, now, self._quorum.node_id, kind, subject, reason, more, own=True))
 
     def audit(self, kind: str, subject: str, reason: str, **more: Any) -> None:
-        """Records an act of a client. Without access control, only losses are worth a topic."""
+        """Records a client's action. Without access control, only `LOSSES` justify creating the topic."""
         if self._audits or self._topic.exists or kind in LOSSES:
             self.record(kind, subject, reason, **more)
         else:
@@ -168,8 +172,10 @@ class EventLog:
         return [each for each in self._waiting if each.own or self._quorum.leading]
 
     async def run(self) -> None:
-        """Writes events until the node stops. Logs only the first failure in a row, because a full disk causes one a
-        second."""
+        """Writes events until the node stops.
+
+        Logs only the first failure in a row, because a full disk causes one per second.
+        """
         failing = False
         while True:
             if not self._quorum.leading:
@@ -194,7 +200,10 @@ class EventLog:
         await set_within(self._wake, _POLL_SECONDS if self._waiting else None)
 
     async def _write(self, due: list[_Event]) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Writes events to the topic, skipping those that an earlier attempt already wrote.
+
+        Raises `ApiError`, `ClientError`.
+        """
         if not self._topic.exists:
             await self._topic.make()
         if self._in_doubt:
@@ -263,10 +272,10 @@ def event_in(value: bytes) -> dict[str, Any]:
 
 
 class Audit:
-    """The audit: records denials and administrative acts of clients, each as a log line and an event.
+    """The audit log, which records clients' denials and administrative actions as log lines and events.
 
-    A client that is denied the same again and again gets one event a minute per operation, with the number of denials.
-    Names are recorded, values of settings and credentials never are.
+    Repeated denials of a client produce one event per minute and operation, with a count. Names are recorded, but the
+    values of settings and credentials never are.
     """
 
     def __init__(self, events: EventLog, clock: Clock) -> None:

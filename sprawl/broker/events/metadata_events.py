@@ -142,7 +142,7 @@ def _of_partition(step: Step, before: PartitionImage, after: PartitionImage) -> 
     if after.leader != before.leader:
         yield "leader", _why_elected(step, before, after), before.leader, after.leader
     if after.directories is before.directories and after.replicas is before.replicas:
-        return  # as after nearly all changes, of which there may be thousands at once
+        return  # the common case, and one batch may have thousands of changes
     for replica in sorted(set(after.lost) - set(before.lost)):
         yield "damaged", f"broker {replica} reports that its replica is missing data", replica, NO_LEADER
     for replica in sorted(set(after.offline) - set(before.offline)):
