@@ -18,7 +18,7 @@ class DeadlineKind(Enum):
     SYNC_PHASE = "sync phase"
     SESSION = "session"
     REVOCATION = "revocation"
-    """A member must give up partitions (KIP-848)."""
+    """A member must revoke partitions (KIP-848)."""
 
 
 class Alarm(NamedTuple):
@@ -53,7 +53,7 @@ class Deadlines:
             self.wake_at = at
 
     def expect_revocation(self, member_id: str, at: float | None) -> None:
-        """Limits the time in which a member gives up partitions or tasks. None: it has none to give up."""
+        """Sets a member's deadline for revoking partitions or tasks. None means that it has nothing to revoke."""
         alarm = Alarm(DeadlineKind.REVOCATION, member_id)
         if at is None:
             self.cancel(alarm)

@@ -23,7 +23,7 @@ class DelayPeak(Struct, frozen=True, array_like=True, order=True):
 
 class TopicHistory(Struct, frozen=True, omit_defaults=True):
     began_ms: int
-    """Start of the first run; before that, the time of the first look."""
+    """Start of the first run; before that, the time of the first poll."""
     runs: int = 0
     """Times that consumers have begun to read. They are counted only until the group `is_established`."""
     is_established: bool = False
@@ -31,7 +31,7 @@ class TopicHistory(Struct, frozen=True, omit_defaults=True):
     departure: GroupMemberChange | None = None
     """The end of the latest run; None during a run."""
     has_moved: bool = False
-    """True if the group has gone on with other topics."""
+    """True if the group has switched to other topics."""
     commits: bool = False
     """True if the group is known to commit its progress promptly."""
     fetches_ahead: bool = False

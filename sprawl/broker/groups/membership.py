@@ -56,7 +56,7 @@ class GroupConfig(Generic[C]):
 
 
 def is_recent(assigned_ms: int, interval_ms: int, now: Instant) -> bool:
-    """Returns whether a target assignment is younger than the least time between two of them."""
+    """Returns whether a target assignment is younger than the minimum assignment interval."""
     return assigned_ms <= now.wall_ms < assigned_ms + interval_ms
 
 
@@ -93,11 +93,11 @@ class GroupMembership(Generic[S, C]):
     # Decisions of each kind of group
 
     def follow_topics(self, image: MetadataImage, *, changed: bool) -> None:
-        """Raises the group's epoch if `changed`, or if the group needs another assignment since topics have changed."""
+        """Bumps the group epoch if `changed`, or if a topic change requires a new assignment."""
         raise NotImplementedError
 
     def has_seen(self, image: MetadataImage) -> bool:
-        """Returns whether `follow_topics` has had the topics of this image."""
+        """Returns whether `follow_topics` has processed the topics of this image."""
         return image.topics is self._seen
 
     def next_epoch(self, image: MetadataImage, *, changed: bool) -> GroupEpoch | None:
@@ -113,7 +113,7 @@ class GroupMembership(Generic[S, C]):
         )
 
     def is_large(self, image: MetadataImage) -> bool:
-        """Returns whether a target assignment would hold the event loop for too long."""
+        """Returns whether a target assignment would block the event loop for too long."""
         raise NotImplementedError
 
     def new_plan(self, image: MetadataImage) -> Any:
@@ -122,7 +122,7 @@ class GroupMembership(Generic[S, C]):
     # Members
 
     def must_have_room(self, member_id: str, instance_id: str | None = None) -> None:
-        """Raises `ApiError` if the group is full and the member is new."""
+        """Enforces the maximum group size. Raises `ApiError` if the group is full and the member is new."""
         state = self.state
         known = member_id in state.members or state.member_of_instance(instance_id) is not None
         if len(state.members) >= self.settings.max_size and not known:
@@ -197,7 +197,7 @@ class GroupMembership(Generic[S, C]):
             self.carry_out(plan, plan.make(), now)
 
     def carry_out(self, plan: Any, made: Iterable[Any], now: Instant) -> None:
-        """Takes the target assignment that was made of a plan, if it is still usable."""
+        """Applies the target assignment computed from a plan, if it is still usable."""
         state = self.state
         # The group may have changed meanwhile. If its epoch is newer, this is the target assignment of a former epoch
         # and the next one follows. Otherwise groups whose members come and go would never get one.
@@ -224,16 +224,16 @@ class GroupMembership(Generic[S, C]):
         self.deadlines.set(session_of(member_id), now.monotonic_ms + self.session_timeout_ms(member_id))
 
     def is_revoking(self, member_id: str) -> bool:
-        """Returns whether the member has to give something up, and says so with its heartbeats."""
+        """Returns whether the member has a pending revocation, which it confirms by heartbeat."""
         return bool(self.state.current_of(member_id).state is MemberState.UNREVOKED_PARTITIONS)
 
     def expect_revocation(self, member_id: str, now: Instant) -> None:
-        """Limits the time in which a member gives up what others wait for."""
+        """Sets the deadline for a member's revocation, which blocks other members."""
         until_ms = now.monotonic_ms + self.state.members[member_id].rebalance_timeout_ms
         self.deadlines.expect_revocation(member_id, until_ms if self.is_revoking(member_id) else None)
 
     def expect_all(self, at_ms: float) -> None:
-        """Sets the deadlines that are missing, because a draft took them and the log refused its records."""
+        """Sets the deadlines that are missing, because a draft took them and the log rejected its records."""
         self.deadlines.set_missing(self.state.members, filter(self.is_revoking, self.state.members), at_ms)
 
     def expire(self, now: Instant, image: MetadataImage) -> None:
@@ -259,10 +259,10 @@ def is_for_members(
 def check_commit_epoch(
     member_id: str, epoch: int, current: int, held_since: Iterable[int | None], stale: ErrorCode
 ) -> None:
-    """Raises `ApiError` if a commit has another epoch than the member.
+    """Validates the member epoch of an offset commit. Raises `ApiError`.
 
-    An older epoch is accepted if the member has had all partitions of the commit since then (KIP-1251). `held_since`
-    has the epoch at which it got each of them, or None for one that it does not have.
+    An older epoch is accepted if the member has owned all committed partitions since then (KIP-1251). `held_since` has
+    each partition's assignment epoch, or None if the member does not own it.
     """
     if epoch == current:
         return

@@ -45,7 +45,7 @@ from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 
 _STICKY: Final = frozenset({"sticky", "cooperative-sticky"})
-"""Assignors whose data in assignments are only the former partitions. librdkafka writes them there."""
+"""Assignors whose assignment user data holds only the previous partitions, which librdkafka writes there."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +64,7 @@ class GroupMigration:
         self._max_classic = max_classic
 
     def must_take_classic_members(self, group_id: str) -> None:
-        """Raises `ApiError` if members of the classic protocol may not join a consumer group."""
+        """Checks that the migration policy lets classic members join a consumer group. Raises `ApiError`."""
         if self._policy is MigrationPolicy.DISABLED:
             raise ApiError(
                 ErrorCode.INCONSISTENT_GROUP_PROTOCOL,

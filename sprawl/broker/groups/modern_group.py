@@ -35,7 +35,7 @@ class ModernGroupStatus(StrEnum):
 class ModernGroupState(Generic[D, A, T]):
     """The replicated state of a group. It changes by records only: `apply` is the one place for that.
 
-    `D` are the details of a member, `A` what it has, and `T` what it should have.
+    `D` is the type of a member's details, `A` of its current assignment, and `T` of its target assignment.
     """
 
     member_record: ClassVar[type[Any]]
@@ -51,7 +51,7 @@ class ModernGroupState(Generic[D, A, T]):
     def __init__(self, group_id: str) -> None:
         self.group_id: Final = group_id
         self.epoch = 0
-        """Raised whenever the group needs another target assignment."""
+        """Bumped whenever the group needs a new target assignment."""
         self.target_epoch: int = self.no_target_epoch.epoch
         """The group's epoch that the target assignment was made for."""
         self.assigned_ms = 0
@@ -119,7 +119,7 @@ class ModernGroupState(Generic[D, A, T]):
         raise NotImplementedError
 
     def own_records(self) -> tuple[Any, ...]:
-        """Returns the group's epoch, with which each group begins and ends, and what only this kind of group has."""
+        """Returns the group epoch record, with which each group begins and ends, and the type-specific records."""
         raise NotImplementedError
 
     def records(self) -> Iterator[Any]:
@@ -141,7 +141,7 @@ class ModernGroupState(Generic[D, A, T]):
                 yield record(self.group_id, member_id, value)
 
     def tombstones(self) -> Iterator[Any]:
-        """Yields records that delete the group, from the last part to its epoch. Kafka refuses another order."""
+        """Yields records that delete the group, from the last part to its epoch. Kafka rejects any other order."""
         for record in reversed(tuple(self.records())):
             yield replace(record, value=None)
 
@@ -203,7 +203,7 @@ class ModernGroup(Generic[S, M]):
         return not self.state.members
 
     def must_be_empty(self) -> None:
-        """Raises `ApiError` NON_EMPTY_GROUP."""
+        """Checks that the group has no members. Raises `ApiError` with NON_EMPTY_GROUP."""
         if self.state.members:
             raise ApiError(
                 ErrorCode.NON_EMPTY_GROUP,
@@ -214,7 +214,7 @@ class ModernGroup(Generic[S, M]):
         return topic in self.state.subscribed_topics()
 
     def check_fetch(self, member_id: str | None, epoch: int) -> None:
-        """Raises `ApiError` if a member asks for offsets with another epoch than its own."""
+        """Validates the member epoch of an OffsetFetch. Raises `ApiError`."""
         if member_id is None and epoch < 0:
             return
         details, current = self.membership.must_have(member_id or ""), self.state.current_of(member_id or "").epoch

@@ -28,7 +28,7 @@ class OffsetOrigin(IntEnum):
     LINK = 1
     TRANSACTION = 2
     SENT = 3
-    """A client, and a link has seen the same offset at its source since."""
+    """A client committed it, and a link has since seen the same offset at its source."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,9 +72,9 @@ class GroupOffsets:
         self._topics: dict[str, dict[int, CommittedOffset]] = {}
         self._count = 0
         self.last_commit: object = None
-        """Is another object after each change."""
+        """A token that is replaced on every change."""
         self.last_move: object = None
-        """Is another object after each change but a repetition of the same commit."""
+        """A token that is replaced on every change except a repeated commit."""
 
     def __len__(self) -> int:
         return self._count
@@ -97,7 +97,7 @@ class GroupOffsets:
         return tuple(self._topics.get(topic, ()))
 
     def get(self, topic: str, partition: int, topic_id: UUID = UNKNOWN_TOPIC_ID) -> CommittedOffset | None:
-        """With a topic id, returns None if the offset was committed for another topic of that name."""
+        """Returns a committed offset. With a topic ID, it ignores offsets for an earlier topic of the same name."""
         committed = self._topics.get(topic, {}).get(partition)
         return committed if committed is not None and committed.is_of(topic_id) else None
 

@@ -93,7 +93,7 @@ class MemberStartsKey(StoredRecord, versions="1003", flexible="none"):
 
 
 class StoredPause(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`coordinator/pauses.py` describes its states."""
+    """A group's stored pause. `coordinator/pauses.py` describes its states."""
 
     pause: GroupPause
     move_id: str = ""
@@ -209,13 +209,13 @@ def _offset_key(group_id: str, topic: str, partition: int) -> bytes:
 
 
 _remembered_offset_key: Final = lru_cache(maxsize=4096)(_offset_key)
-"""Consumers commit the same partitions again and again."""
+"""Cached, because consumers commit the same partitions repeatedly."""
 _LONGEST_REMEMBERED: Final = 256
-"""Characters of the longest group id that is remembered, because clients choose them."""
+"""Maximum length of a cached group ID, because clients choose the IDs."""
 
 
 def decode(key: bytes, value: bytes | None) -> GroupsRecord | None:
-    """Returns None for unknown kinds of records. Raises `ProtocolError` for damaged records of known kinds."""
+    """Parses a record, or returns None if its type is unknown. Raises `ProtocolError` if it is corrupt."""
     kind = StoredRecord.version_of(key)
     if kind in _OFFSET_KEYS:
         offset_key = OffsetCommitKey.restore(key, kind)

@@ -162,7 +162,7 @@ class GroupWrite:
 
 @dataclass(frozen=True, slots=True)
 class Decisions:
-    """The result of an event. The shell writes the records in order, and sends the answers."""
+    """The result of an event. The shell writes the records in order, and sends the responses."""
 
     answers: tuple[tuple[Ticket, Answer], ...] = ()
     writes: tuple[GroupWrite, ...] = ()

@@ -19,7 +19,7 @@ NO_OFFSET: Final = -1
 
 
 class SaveReason(IntEnum):
-    """The numbers are stored."""
+    """Why an offset was saved. The numeric values are stored."""
 
     SEEK = 0
     TOPIC_DELETED = 1

@@ -32,7 +32,7 @@ from sprawl_protocol.message import StoredRecord
 log: Final = logging.getLogger("sprawl.groups.service")
 
 _AGAIN_SECONDS: Final = 5.0
-"""Time after which positions in added partitions are looked for again, because this node may have got more groups."""
+"""Interval between checks for missing offsets in added partitions, because this broker may have gained groups."""
 _NOT_BACKED_UP: Final = (SAVED_OFFSET_KEY, MEMBER_STARTS_KEY, HISTORY_KEY, PAUSE_KEY)
 
 
@@ -45,7 +45,7 @@ class GroupService:
         group_log: KeyedLog,
         share_states: ShareCoordinators,
     ) -> None:
-        """`share_states` asks share coordinators about the partitions of share groups."""
+        """Builds the group coordinator. `share_states` is its client for the share coordinators."""
         self._clock = runtime.clock
         self._additions = RecentAdditions()
         self._added = asyncio.Event()
@@ -89,7 +89,10 @@ class GroupService:
 
 
 def _live_records(shard: GroupCoordinatorShard) -> list[tuple[bytes, bytes]]:
-    """Leaves out saved offsets, histories and pauses: a restored cluster has nothing to undo, and new consumers."""
+    """Selects the records to back up.
+
+    Saved offsets, histories and pauses are omitted, because a restored cluster has nothing to undo, and new consumers.
+    """
     return [
         (key, value)
         for chunk in shard.snapshot()

@@ -24,7 +24,7 @@ def ids_of_many(image: MetadataImage) -> Callable[[frozenset[str]], frozenset[UU
 
 
 def hash_of(topics: Iterable[str], image: MetadataImage) -> int:
-    """Changes if a topic is created, deleted or gets partitions. The value goes to the log, so it must be stable."""
+    """Returns a hash that changes if a topic is created, deleted or expanded. It is stored, so it must be stable."""
     known = ((name, image.topics[name]) for name in sorted(topics) if name in image.topics)
     text = "\n".join(f"{name} {topic.id} {len(topic.partitions)}" for name, topic in known)
     return int.from_bytes(blake2b(text.encode(), digest_size=8).digest(), signed=True) if text else 0

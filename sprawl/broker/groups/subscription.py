@@ -43,19 +43,19 @@ class ClassicSubscription:
     """Version of the metadata. The assignments for the member are written in it too."""
     topics: frozenset[str]
     owned: Mapping[str, Sequence[int]]
-    """The partitions that the member had when it sent its JoinGroup. Empty if it gives up all of them before."""
+    """The partitions that the member had when it sent its JoinGroup. Empty if it revoked them all before joining."""
     rack_id: str | None
 
 
 def read_subscription(metadata: bytes) -> ClassicSubscription:
-    """Raises `ProtocolError`."""
+    """Parses the subscription in a classic member's protocol metadata. Raises `ProtocolError`."""
     version, subscription = read_embedded(metadata, ConsumerProtocolSubscription)
     owned = {partition.topic: list(partition.partitions) for partition in subscription.owned_partitions}
     return ClassicSubscription(version, frozenset(subscription.topics), owned, subscription.rack_id)
 
 
 def topics_of(metadata: bytes) -> frozenset[str] | None:
-    """Returns None if the metadata does not begin like a subscription."""
+    """Returns the subscribed topics, or None if the metadata does not begin like a subscription."""
     try:
         start = _SubscriptionStart.parse(metadata, 0, tail=len(metadata))
     except ProtocolError:
@@ -72,7 +72,10 @@ def assigned_partitions(assignment: bytes) -> dict[str, list[int]]:
 
 
 def read_assignment(assignment: bytes) -> ConsumerProtocolAssignment:
-    """Classic groups treat assignments as opaque bytes, because their members make them. Raises `ProtocolError`."""
+    """Parses a classic member's assignment.
+
+    Classic groups treat assignments as opaque bytes, because their members make them. Raises `ProtocolError`.
+    """
     return read_embedded(assignment, ConsumerProtocolAssignment)[1]
 
 

@@ -74,8 +74,11 @@ class ClassicGroup:
         past: RebalanceHistory | None = None,
         roster: GroupRoster | None = None,
     ) -> ClassicGroup:
-        """Restores a group from its last record in the log. Each member gets a full session timeout to send a
-        heartbeat. A `roster` knows more of the members than the log does."""
+        """Restores a group from its last record in the log.
+
+        Each member gets a full session timeout to send a heartbeat. A given `roster` supplies member details that the
+        log lacks.
+        """
         group = cls(group_id, limits, now, roster or restored_roster(stored))
         rebalance = group._rebalance
         rebalance.rebalance_history = past or rebalance.rebalance_history
@@ -180,7 +183,7 @@ class ClassicGroup:
         return member_id in self._rebalance.pending_sync
 
     def tombstone_written(self) -> None:
-        """Notes that the log holds no record of this group any more."""
+        """Marks the group as having no record in the log."""
         self._rebalance.stored = None
 
     def is_subscribed_to(self, topic: str) -> bool:
@@ -226,7 +229,7 @@ class ClassicGroup:
             return True
         member = self._roster.get(member_id)
         if self.state is GroupState.PREPARING_REBALANCE:
-            # A lowered limit may leave the group too large: the members that joined last are refused.
+            # A lowered limit may leave the group too large: the members that joined last are rejected.
             waits = member is not None and member.join_ticket is not None
             return waits or self._roster.awaiting_join < self._limits.max_size
         return member is not None or len(self._roster) < self._limits.max_size
@@ -335,7 +338,10 @@ class ClassicGroup:
             raise self._is_rebalancing()
 
     def check_offset_deletion(self) -> None:
-        """Raises `ApiError` while the group has members of a protocol type whose subscriptions cannot be read."""
+        """Checks that the group's offsets can be deleted.
+
+        Raises `ApiError` while the group has members of a protocol type whose subscriptions cannot be read.
+        """
         self._must_live()
         if self.state is not GroupState.EMPTY and not self.is_consumer_group:
             raise ApiError(
@@ -387,7 +393,7 @@ class ClassicGroup:
     def _session_is_due(self, member_id: str, now: Instant) -> None:
         member = self._roster.get(member_id)
         if member is not None and member.waits_for_answer:
-            return  # its session starts again with the answer
+            return  # its session starts again with the response
         log.info("group %s: session of member %s expired, member removed", self.group_id, member_id)
         self._rebalance.drop(member_id)
         if self.state is GroupState.PREPARING_REBALANCE:
@@ -445,7 +451,10 @@ class ClassicGroup:
 
     def rebalance_if_unfit(self, now: Instant) -> Decisions:
         """Rebalances a restored group that exceeds `group.max.size`, so that members can commit before some are
-        refused. Also rebalances a group whose assignment was made for a consumer group."""
+        rejected.
+
+        Also rebalances a group whose assignment was made for a consumer group.
+        """
         if self.state in CAN_REBALANCE and len(self._roster):
             if len(self._roster) > self._limits.max_size:
                 reason = f"{len(self._roster)} members, but group.max.size is {self._limits.max_size}"

@@ -306,7 +306,7 @@ TRANSITIONS: Final[Mapping[GroupState, frozenset[GroupState]]] = {
 CAN_REBALANCE: Final = frozenset(
     state for state, following in TRANSITIONS.items() if GroupState.PREPARING_REBALANCE in following
 )
-"""States in which a change of membership starts a rebalance, instead of joining one that is under way."""
+"""States in which a change of membership starts a rebalance, instead of joining one that is in progress."""
 
 
 @dataclass(slots=True)
@@ -340,7 +340,8 @@ Purpose = BecameEmpty | Assigned | Replaced
 
 
 class GroupOutbox:
-    """Collects a group's answers and log writes until the shell takes them, and tracks writes until they are reported.
+    """Collects a group's responses and log writes until the shell takes them, and tracks writes until they are
+    reported.
 
     `take` returns them as `Decisions`. `reported` returns the purpose of a write, so that the group can act on its
     result.

@@ -48,7 +48,7 @@ class GroupMember:
 
     @property
     def waits_for_answer(self) -> bool:
-        """True if a JoinGroup or SyncGroup waits for its answer. The member need not send heartbeats meanwhile."""
+        """True if a JoinGroup or SyncGroup waits for its response. The member need not send heartbeats meanwhile."""
         return not self.is_new and (self.join_ticket is not None or self.sync_ticket is not None)
 
 
@@ -84,7 +84,10 @@ class GroupRoster:
         return self._static.get(instance_id)
 
     def require(self, member_id: str, instance_id: str | None, group_id: str) -> GroupMember:
-        """Raises `ApiError`: UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another process now holds the instance id."""
+        """Returns a member of the group.
+
+        Raises `ApiError`: UNKNOWN_MEMBER_ID, or FENCED_INSTANCE_ID if another process now holds the instance id.
+        """
         if instance_id is not None:
             current = self._static.get(instance_id)
             if current is None:
@@ -184,7 +187,7 @@ class GroupRoster:
         return False
 
     def supported_by_all(self, names: Iterable[str]) -> bool:
-        """Returns True if every member supports at least one and the same of `names`."""
+        """Returns True if at least one of `names` is supported by every member."""
         return any(self._support[name] == len(self._members) for name in names)
 
     def elect_protocol(self) -> str:

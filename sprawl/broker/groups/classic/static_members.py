@@ -81,7 +81,7 @@ class StaticMembers:
                 if purpose.may_skip_assignment:
                     answer = replace(answer, skip_assignment=True)
                 else:
-                    # A client that is told it leads would compute a new assignment: name its old id as leader.
+                    # Report the old ID as the leader, because the client would otherwise compute a new assignment.
                     answer = replace(answer, leader=purpose.old_id, members=())
             self._rebalance.answer_join(member, answer)
         else:

@@ -32,7 +32,7 @@ Assignor = Callable[[AssignorMembers, Mapping[UUID, int]], dict[str, set[TopicId
 
 
 def assign_ranges(members: AssignorMembers, partitions: Mapping[UUID, int]) -> dict[str, set[TopicIdPartition]]:
-    """Static members come first, so that a restart changes nothing."""
+    """Assigns contiguous ranges. Static members come first, so that a restart changes nothing."""
     order = sorted(
         members,
         key=lambda member_id: (members[member_id].instance_id is None, members[member_id].instance_id or member_id),
@@ -79,7 +79,7 @@ def _keep(
 
 
 def _fill_quotas(assigned: dict[str, set[TopicIdPartition]], unassigned: list[TopicIdPartition]) -> None:
-    """All members subscribe to the same topics. Those with the most partitions may keep one more than others."""
+    """Balances members with identical subscriptions. Those with the most partitions may keep one extra."""
     total = sum(map(len, assigned.values())) + len(unassigned)
     minimum, extra = divmod(total, len(assigned))
     order = sorted(assigned, key=lambda member_id: -len(assigned[member_id]))

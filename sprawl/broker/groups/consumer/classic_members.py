@@ -44,7 +44,7 @@ class ClassicMembers:
         self._state = membership.state
 
     def join(self, request: JoinRequest, now: Instant, image: MetadataImage) -> JoinAnswer:
-        """Raises `ApiError`, without any change."""
+        """Handles a classic member's JoinGroup. Raises `ApiError` before changing any state."""
         membership, instance_id = self._membership, request.instance_id
         member_id = request.member_id or request.fresh_id
         subscription = self._must_support(request)
@@ -95,7 +95,7 @@ class ClassicMembers:
             ) from None
 
     def sync(self, request: SyncRequest, now: Instant, image: MetadataImage) -> SyncAnswer:
-        """Raises `ApiError`."""
+        """Handles a classic member's SyncGroup, and returns its assignment. Raises `ApiError`."""
         member_id = request.member_id
         strategy = self._must_be_at(member_id, request.instance_id, request.generation).strategies[0]
         for requested, expected in (
@@ -120,7 +120,7 @@ class ClassicMembers:
         )
 
     def heartbeat(self, member_id: str, instance_id: str | None, generation: int, now: Instant) -> None:
-        """Raises `ApiError`: REBALANCE_IN_PROGRESS asks the member to join again."""
+        """Handles a classic member's Heartbeat. Raises `ApiError`, with REBALANCE_IN_PROGRESS if it must rejoin."""
         self._must_be_at(member_id, instance_id, generation)
         self._membership.expect_heartbeat(member_id, now)
         state, current = self._state, self._state.current_of(member_id)
@@ -151,7 +151,7 @@ class ClassicMembers:
         return LeaveAnswer(members=tuple(left))
 
     def _leaving_member(self, leaving: Leaving) -> str:
-        """Raises `ApiError`."""
+        """Resolves a LeaveGroup entry to a member ID. Raises `ApiError`."""
         if leaving.instance_id is None:
             self._membership.must_have(leaving.member_id)
             return leaving.member_id
@@ -160,7 +160,7 @@ class ClassicMembers:
         return member_id
 
     def _must_be_at(self, member_id: str, instance_id: str | None, generation: int) -> ClassicMember:
-        """Raises `ApiError` if there is no such classic member, or if it is at another epoch."""
+        """Returns a classic member. Raises `ApiError` if it is unknown, or if `generation` is not its epoch."""
         classic: ClassicMember | None = self._membership.must_have(member_id, instance_id).classic
         if classic is None:
             raise ApiError(ErrorCode.UNKNOWN_MEMBER_ID, f"member {member_id} uses the consumer protocol")
@@ -185,7 +185,7 @@ _VERSION: Final = Struct(">h")
 
 
 def encode_assignment(partitions: Iterable[TopicIdPartition], version: int, image: MetadataImage) -> bytes:
-    """`version` is that of the member's subscription. Leaves out topics that were deleted."""
+    """Encodes a classic assignment in the `version` of the member's subscription, omitting deleted topics."""
     topics = [
         TopicPartition(topic=image.topics_by_id[topic_id].name, partitions=indexes)
         for topic_id, indexes in by_topic(partitions).items()
@@ -195,7 +195,7 @@ def encode_assignment(partitions: Iterable[TopicIdPartition], version: int, imag
 
 
 def partition_ids(partitions: Mapping[str, Sequence[int]], image: MetadataImage) -> Partitions:
-    """Leaves out topics that do not exist."""
+    """Converts topic names to IDs, omitting topics that do not exist."""
     topics = image.topics
     return frozenset(
         (topics[name].id, index) for name, indexes in partitions.items() if name in topics for index in indexes

@@ -38,7 +38,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 _WAITING_INTERVAL_MS: Final = 1_000
 """Time between two heartbeats of a member that waits for partitions. The usual 5 s would be added to each rebalance."""
 _REGEX_PAUSE_MS: Final = 10_000
-"""Least time between two matches of a group's regular expressions."""
+"""Minimum interval between evaluations of a group's regular expressions."""
 
 
 class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
@@ -69,7 +69,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
     # Heartbeats
 
     def quiet_answer(self, beat: ConsumerHeartbeat, now: Instant, image: MetadataImage) -> HeartbeatAnswer | None:
-        """Returns the answer to a heartbeat that changes nothing, or None if `heartbeat` has to decide on it."""
+        """Returns the response to a heartbeat that changes nothing, or None if `heartbeat` has to decide on it."""
         self.membership.config.follow(image)
         state, known = self.state, self.state.members.get(beat.member_id)
         current = state.current_of(beat.member_id)
@@ -86,7 +86,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
         return self._answer(beat, current, current)
 
     def heartbeat(self, beat: ConsumerHeartbeat, now: Instant, image: MetadataImage) -> HeartbeatAnswer:
-        """Raises `ApiError`, without any change."""
+        """Handles a ConsumerGroupHeartbeat. Raises `ApiError` before changing any state."""
         state, membership, member_id = self.state, self.membership, beat.member_id
         membership.config.follow(image)
         if beat.epoch in (LEAVING, LEAVING_FOR_A_WHILE):
@@ -107,7 +107,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
     def _answer(
         self, beat: ConsumerHeartbeat, before: CurrentAssignment, current: CurrentAssignment
     ) -> HeartbeatAnswer:
-        missed = beat.epoch != before.epoch  # the last answer was lost, or the member joins
+        missed = beat.epoch != before.epoch  # the last response was lost, or the member joins
         tells = missed or beat.epoch == JOINING or beat.is_full or current.assigned != before.assigned
         interval_ms = self.membership.settings.heartbeat_interval_ms
         behind = current.state is MemberState.STABLE and current.epoch < self.state.epoch
@@ -116,14 +116,17 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
         return HeartbeatAnswer(beat.member_id, current.epoch, interval_ms, current.assigned if tells else None)
 
     def _check_member(self, beat: ConsumerHeartbeat) -> None:
-        """Raises `ApiError` if the member is fenced, or unknown and not joining."""
+        """Validates the member's ID and epoch.
+
+        Raises `ApiError` if the member is fenced, or unknown and not joining.
+        """
         state, member_id = self.state, beat.member_id
         if beat.epoch == JOINING:
             self._check_release(beat)
             return
         self.membership.must_have(member_id, beat.instance_id)
         current = state.current_of(member_id)
-        # The answer with the newer epoch was lost if the member has no partition that it was not given.
+        # If the member owns only assigned partitions, the response with the newer epoch was lost.
         knows_former_epoch = beat.epoch == current.previous_epoch < current.epoch
         retries = knows_former_epoch and beat.owned is not None and beat.owned <= current.assigned.keys()
         if beat.epoch != current.epoch and not retries:
@@ -133,7 +136,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
             )
 
     def _check_release(self, beat: ConsumerHeartbeat) -> None:
-        """Raises `ApiError` if another process has the instance id. One with the classic protocol is replaced."""
+        """Checks that no other member holds the instance ID, or raises `ApiError`. A classic member is replaced."""
         holder = self.state.member_of_instance(beat.instance_id)
         if holder is None or holder == beat.member_id or self.state.members[holder].classic is not None:
             return
@@ -171,7 +174,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
         return frozenset() if known and fresh else subscribed
 
     def regexes_resolved(self, found: Mapping[str, frozenset[str]], now: Instant, image: MetadataImage) -> None:
-        """Takes the topics that each regular expression matches in `image`."""
+        """Stores the topics that each regular expression matches in `image`."""
         state = self.state
         self.membership.matched_topics = image.topics
         changed = False
@@ -196,7 +199,7 @@ class ConsumerGroup(ModernGroup[ConsumerGroupState, ConsumerMembership]):
         transactional: bool,
         knows_epochs: bool = True,
     ) -> None:
-        """Raises `ApiError` if the member may not commit offsets of these partitions.
+        """Checks that the member may commit offsets for these partitions. Raises `ApiError`.
 
         `knows_epochs` is False for requests that are older than the consumer protocol.
         """

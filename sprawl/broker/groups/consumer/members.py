@@ -27,11 +27,11 @@ LEAVING_FOR_A_WHILE = -2
 
 
 class MemberState(IntEnum):
-    """Kafka's numbers."""
+    """A member's reconciliation state, with Kafka's numeric values."""
 
     STABLE = 0
     UNREVOKED_PARTITIONS = 1
-    """The member must give up partitions before it gets others."""
+    """The member must revoke partitions before it gets others."""
     UNRELEASED_PARTITIONS = 2
     """The member waits for partitions that other members still have."""
     UNKNOWN = 127
@@ -66,11 +66,11 @@ class MemberDetails:
 class CurrentAssignment:
     epoch: int = JOINING
     previous_epoch: int = JOINING
-    """The epoch of a member that has not received the last answer yet."""
+    """The epoch of a member that has not received the last response yet."""
     state: MemberState = MemberState.STABLE
     assigned: PartitionEpochs = field(default_factory=dict)
     revoking: PartitionEpochs = field(default_factory=dict)
-    """Partitions that the member must give up."""
+    """Partitions that the member must revoke."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,13 +89,13 @@ class ConsumerGroupSettings:
     """The first one is used unless members ask for another."""
     max_size: int
     assignment_interval_ms: int
-    """A target assignment is made at most once in this time, so that members that start together cost few of them."""
+    """Minimum interval between target assignments, so that members that start together cause only a few."""
     assigns_in_threads: bool
-    """Large target assignments are made in a thread, so that they do not hold the event loop."""
+    """Large target assignments are made in a thread, so that they do not block the event loop."""
     regex_refresh_interval_ms: int
 
     def of_group(self, own: OwnGroupSettings) -> ConsumerGroupSettings:
-        """Returns the settings of a group that has some of its own."""
+        """Returns the settings with a group's overrides applied."""
         return replace(
             self,
             session_timeout_ms=own.get(SESSION_TIMEOUT, self.session_timeout_ms),
@@ -107,7 +107,7 @@ class ConsumerGroupSettings:
 
 @dataclass(frozen=True, slots=True)
 class ConsumerHeartbeat:
-    """None means that the member's former value stays."""
+    """A member's heartbeat. A field that is None is unchanged since the previous one."""
 
     member_id: str
     epoch: int
@@ -123,7 +123,7 @@ class ConsumerHeartbeat:
 
     @property
     def is_full(self) -> bool:
-        """A member that sends everything again also wants its assignment again."""
+        """True for a full heartbeat, whose response must include the assignment."""
         subscribes = self.topics is not None or self.regex is not None
         return self.rebalance_timeout_ms is not None and subscribes and self.owned is not None
 

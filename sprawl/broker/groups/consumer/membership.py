@@ -29,13 +29,15 @@ from sprawl.broker.groups.subscribed_topics import ids_of, ids_of_many
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 
 _SMALL: Final = 300
-"""Members and partitions that are assigned in less than 2 ms, whatever the members subscribe to."""
+"""Up to this number of members and partitions, an assignment takes less than 2 ms for any subscriptions."""
 
 
 @dataclass(frozen=True, slots=True)
 class AssignmentPlan:
-    """Makes the target assignment of the group: the partitions that each member should have. A thread can carry out a
-    large plan while the group goes on."""
+    """Makes the target assignment of the group: the partitions that each member should have.
+
+    A large plan can run in a thread while the group keeps serving requests.
+    """
 
     group_id: str
     epoch: int
@@ -130,10 +132,10 @@ class ConsumerMembership(GroupMembership[ConsumerGroupState, ConsumerGroupSettin
         return self.settings.session_timeout_ms if classic is None else classic.session_timeout_ms
 
     def is_revoking(self, member_id: str) -> bool:
-        """Classic members join again instead."""
+        """Returns whether the member must confirm a revocation by heartbeat. Classic members rejoin instead."""
         return self.state.members[member_id].classic is None and super().is_revoking(member_id)
 
     def expect(self, kind: DeadlineKind, member_id: str, now: Instant) -> None:
-        """Gives the member its rebalance timeout for something that all others wait for."""
+        """Starts the member's rebalance timeout for a step that blocks the other members."""
         timeout_ms = self.state.members[member_id].rebalance_timeout_ms
         self.deadlines.set(Alarm(kind, member_id), now.monotonic_ms + timeout_ms)

@@ -60,7 +60,7 @@ def reconcile(
 
 
 def _without_unsubscribed(current: CurrentAssignment, topics: Set[UUID], owned: Partitions | None) -> CurrentAssignment:
-    """Takes partitions of topics that the member no longer subscribes to, whatever the target assignment is."""
+    """Revokes the partitions of unsubscribed topics, regardless of the target assignment."""
     kept = {partition: epoch for partition, epoch in current.assigned.items() if partition[0] in topics}
     if len(kept) == len(current.assigned):
         return current
@@ -72,5 +72,5 @@ def _without_unsubscribed(current: CurrentAssignment, topics: Set[UUID], owned: 
 
 
 def _still_owns(owned: Partitions | None, revoked: PartitionEpochs) -> bool:
-    """A member that reports no partitions may still own all of them."""
+    """Returns whether the member may still own any of the partitions, which is assumed if it sent no report."""
     return owned is None or not owned.isdisjoint(revoked)

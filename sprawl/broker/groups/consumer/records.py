@@ -174,8 +174,10 @@ def _read_classic(metadata: ClassicMemberMetadata) -> ClassicMember:
 
 
 def by_topic(partitions: Iterable[tuple[K, int]]) -> Mapping[K, list[int]]:
-    """Returns sorted partitions by sorted topic, or tasks by subtopology. Compares no partitions of different topics,
-    because ids are slow."""
+    """Returns sorted partitions by sorted topic, or tasks by subtopology.
+
+    It never compares partitions of different topics, because comparing topic IDs is slow.
+    """
     indexes: defaultdict[K, list[int]] = defaultdict(list)
     for topic, index in partitions:
         indexes[topic].append(index)
@@ -238,7 +240,7 @@ def _read_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAs
 
 
 def _read_epochs(topics: list[CurrentTopicPartitions], member_epoch: int) -> PartitionEpochs:
-    """Records of Kafka 4.2 and older have no epochs per partition."""
+    """Reads the assignment epochs of partitions, which the records of Kafka 4.2 and older lack."""
     epochs_by_partition: dict[TopicIdPartition, int] = {}
     for topic in topics:
         epochs = topic.assignment_epochs

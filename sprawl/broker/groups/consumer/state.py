@@ -28,7 +28,7 @@ K = TypeVar("K")
 
 
 def _add(counts: Counter[K], key: K, by: int) -> None:
-    """Forgets the key if nothing is left."""
+    """Adjusts a count, and removes the key when it reaches zero."""
     counts[key] += by
     if not counts[key]:
         del counts[key]
@@ -108,13 +108,13 @@ class ConsumerGroupState(ModernGroupState[MemberDetails, CurrentAssignment, Part
             for partition in (*current.assigned, *current.revoking):
                 self._owners[partition] = member_id
 
-    # Questions
+    # Queries
 
     def member_of_instance(self, instance_id: str | None) -> str | None:
         return None if instance_id is None else self._instances.get(instance_id)
 
     def supports_any(self, strategies: Iterable[str]) -> bool:
-        """Returns whether all classic members support at least one and the same of `strategies`."""
+        """Returns whether at least one of `strategies` is supported by every classic member."""
         return any(self._classic_strategies[name] == self.classic_members for name in strategies)
 
     def is_free(self, partition: TopicIdPartition, member_id: str) -> bool:
@@ -142,7 +142,7 @@ class ConsumerGroupState(ModernGroupState[MemberDetails, CurrentAssignment, Part
         return epoch, *(RegexRecord(self.group_id, regex, resolved) for regex, resolved in self.regexes.items())
 
     def has(self, record: MemberRecord | TargetRecord | CurrentRecord) -> bool:
-        """Returns whether a record of an earlier state is still the same."""
+        """Returns whether a record from an earlier state still matches the current state."""
         match record:
             case MemberRecord():
                 return self.members.get(record.member_id) is record.value

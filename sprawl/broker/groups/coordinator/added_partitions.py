@@ -42,7 +42,7 @@ class RecentAdditions:
         self._additions: list[PartitionAddition] = []
 
     def image_changed(self, old: MetadataImage, new: MetadataImage, now_ms: float) -> bool:
-        """Returns True if a topic has got partitions."""
+        """Returns True if partitions were added to a topic."""
         count = len(self._additions)
         for name in new.changed_topics(old):
             before, after = old.topics.get(name), new.topics.get(name)
@@ -58,7 +58,7 @@ class RecentAdditions:
 
 
 class StartPositions:
-    """The positions that one `__consumer_offsets` partition owes to its groups."""
+    """The start offsets in added partitions that one `__consumer_offsets` partition must still commit."""
 
     def __init__(self, shard: Shard, recent: RecentAdditions) -> None:
         self._shard = shard

@@ -59,7 +59,7 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
         succeed: Callable[[str, ClassicSuccessor], None],
         migration: GroupMigration,
     ) -> None:
-        """`succeed` begins a classic group that takes the place of a consumer group."""
+        """Sets up a shard's consumer groups. `succeed` starts the classic group that replaces a consumer group."""
         super().__init__(runtime, shard, writer, image, give_way)
         self._succeed = succeed
         self._migration = migration
@@ -72,7 +72,10 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
     # Members of the consumer protocol
 
     async def heartbeat(self, group_id: str, beat: ConsumerHeartbeat, may_describe: MayDescribe) -> HeartbeatAnswer:
-        """Raises `ApiError`."""
+        """Handles a ConsumerGroupHeartbeat. A joining member waits for any assignment in progress.
+
+        Raises `ApiError`.
+        """
         group, image = self._find(group_id), self._image()
         answer = None if group is None else group.quiet_answer(beat, self._now(), image)
         if answer is None:
@@ -115,25 +118,25 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
     # Members of the classic protocol
 
     async def join(self, group_id: str, request: JoinRequest) -> JoinAnswer | None:
-        """Raises `ApiError`."""
+        """Handles a classic member's JoinGroup. Raises `ApiError`."""
         self._migration.must_take_classic_members(group_id)
         return await self._submit_classic(
             group_id, lambda draft: draft.classic.join(request, self._now(), self._image())
         )
 
     async def leave(self, group_id: str, leaving: tuple[Leaving, ...]) -> LeaveAnswer | None:
-        """Raises `ApiError`."""
+        """Handles the LeaveGroup of classic members. Raises `ApiError`."""
         return await self._submit_classic(group_id, lambda draft: draft.classic.leave(leaving, self._image()))
 
     def sync(self, group: ConsumerGroup, request: SyncRequest) -> SyncAnswer:
-        """Raises `ApiError`."""
+        """Handles a classic member's SyncGroup. Raises `ApiError`."""
         try:
             return group.classic.sync(request, self._now(), self._image())
         finally:
             self._watch(group.state.group_id)
 
     def classic_heartbeat(self, group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int) -> None:
-        """Raises `ApiError`."""
+        """Handles a classic member's Heartbeat. Raises `ApiError`."""
         try:
             group.classic.heartbeat(member_id, instance_id, generation, self._now())
         finally:
@@ -146,7 +149,10 @@ class ConsumerGroupShell(HeartbeatGroups[ConsumerGroup]):
     # Drafts
 
     def _new_group(self, group_id: str) -> tuple[ConsumerGroup, Iterable[GroupsRecord]]:
-        """Raises `ApiError` if the group is a share group or a streams group."""
+        """Returns a new consumer group, and the tombstone of any classic group that it replaces.
+
+        Raises `ApiError` if the group is a share group or a streams group.
+        """
         self._shard.reject(ShareGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
         self._shard.reject(StreamsGroup, group_id, ErrorCode.GROUP_ID_NOT_FOUND)
         classic = self._shard.find(ClassicGroup, group_id)

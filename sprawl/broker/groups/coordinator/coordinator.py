@@ -63,14 +63,14 @@ class GroupCoordinator:
         self._led = led
         self._settings = settings
         self.activity: Final = GroupActivity()
-        """Handlers note joins and leaves here, because only they know the connections."""
+        """Handlers record joins and leaves here, because only they know the connections."""
         self.before_first_member: Callable[[str], Awaitable[None]] | None = None
         """Is awaited before a group without members gets one. None in clusters without links."""
         self.before_reset: Callable[[str, ResettingClient, Sequence[tuple[str, int]]], Awaitable[None]] | None = None
         """Is awaited before an OffsetFetch response reports these partitions of a group as uncommitted."""
 
     async def _prepare(self, group_id: str) -> None:
-        """Raises `ApiError`."""
+        """Runs the `before_first_member` hook if the group has no members. Raises `ApiError`."""
         listing = self.listing_of(group_id)
         if self.before_first_member is not None and (listing is None or not listing.members):
             await self.before_first_member(group_id)
@@ -78,7 +78,10 @@ class GroupCoordinator:
     # Members
 
     async def join(self, group_id: str, request: JoinRequest) -> JoinAnswer:
-        """`request.fresh_id` holds the prefix for a new member id: the client id or the `group.instance.id`."""
+        """Handles a JoinGroup request.
+
+        `request.fresh_id` is the prefix for a new member ID: the client ID or the `group.instance.id`.
+        """
         try:
             limits = self._settings.limits
             _check_group_id(group_id)
@@ -108,7 +111,7 @@ class GroupCoordinator:
             return SyncAnswer(refusal.code, refusal.message)
 
     def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation: int) -> None:
-        """Accepts every heartbeat while the shard is loading. Raises `ApiError`."""
+        """Handles a classic Heartbeat. Every heartbeat succeeds while the shard is loading. Raises `ApiError`."""
         _check_group_id(group_id)
         try:
             shard = self._led.shard_of(group_id)
@@ -133,7 +136,10 @@ class GroupCoordinator:
     async def consumer_heartbeat(
         self, group_id: str, beat: ConsumerHeartbeat, may_describe: MayDescribe
     ) -> HeartbeatAnswer:
-        """`may_describe` limits the topics that a regular expression of this member matches. Raises `ApiError`."""
+        """Handles a ConsumerGroupHeartbeat.
+
+        `may_describe` limits the topics that a regular expression of this member matches. Raises `ApiError`.
+        """
         check_group_for_applications(group_id)
         texts = beat.member_id, beat.instance_id, beat.rack_id, beat.client_id, beat.regex
         _check_storable(group_id, *texts, *(beat.topics or ()))
@@ -151,7 +157,7 @@ class GroupCoordinator:
     # Share groups
 
     async def share_heartbeat(self, group_id: str, beat: ShareHeartbeat) -> ShareHeartbeatAnswer:
-        """Raises `ApiError`."""
+        """Handles a ShareGroupHeartbeat. Raises `ApiError`."""
         check_group_for_applications(group_id)
         _check_storable(group_id, beat.member_id, beat.rack_id, beat.client_id, *(beat.topics or ()))
         if self.before_first_member is not None and beat.epoch == JOINING:
@@ -179,7 +185,7 @@ class GroupCoordinator:
     # Streams groups
 
     async def streams_heartbeat(self, group_id: str, beat: StreamsHeartbeat) -> StreamsHeartbeatAnswer:
-        """Raises `ApiError`."""
+        """Handles a StreamsGroupHeartbeat. Raises `ApiError`."""
         check_group_for_applications(group_id)
         _check_storable(group_id, beat.member_id, beat.instance_id, beat.rack_id, beat.client_id, beat.process_id)
         _check_storable(*(beat.endpoint or ())[:1], *chain.from_iterable(beat.client_tags or ()))
@@ -195,7 +201,7 @@ class GroupCoordinator:
     # Offsets
 
     def check_metadata(self, metadata: str) -> None:
-        """Raises `ApiError` if the metadata of an offset is too long."""
+        """Validates the metadata of an offset commit. Raises `ApiError` if it is too long."""
         limit = self._settings.offset_metadata_max_bytes
         _check_storable(metadata)
         if len(metadata) > limit:
@@ -217,10 +223,10 @@ class GroupCoordinator:
         return self._led.shard_of(group_id).commit(group_id, committer, offsets, missing)
 
     def moved_from_outside(self, group_id: str, offsets: Offsets, *, by_tool: bool) -> list[str]:
-        """Describes the offsets that a commit without a member moves. `by_tool`: the client is no consumer. Raises
-        `ApiError`.
+        """Describes the offsets that a commit from a non-member resets. Raises `ApiError`.
 
-        Consumers that choose their partitions themselves commit like this, too. Only their moves back count.
+        `by_tool` means that the client is not a consumer. Consumers with `assign()` also commit as non-members, so for
+        them only rewinds count.
         """
         shard = self._led.shard_of(group_id)
         group = shard.groups.get(group_id)
@@ -233,7 +239,7 @@ class GroupCoordinator:
         return moved
 
     def before_seek(self, group_id: str) -> Mapping[SavedPlace, CommittedOffset]:
-        """Returns the offsets that the last move from outside replaced. Raises `ApiError`."""
+        """Returns the offsets that the last external reset replaced. Raises `ApiError`."""
         return self._led.shard_of(group_id).before_seek(group_id)
 
     @property
@@ -264,7 +270,7 @@ class GroupCoordinator:
         return self._led.shard_of(group_id).pending_offsets(group_id)
 
     async def offsets(self, group_id: str, *, stable: bool, reader: OffsetReader | None = None) -> GroupOffsets:
-        """Returns no offsets if the group does not exist. Raises `ApiError`."""
+        """Returns a group's offsets, which are empty if it does not exist. Raises `ApiError`."""
         return await self._led.shard_of(group_id).offsets(group_id, stable=stable, reader=reader)
 
     async def delete_offsets(
@@ -292,7 +298,7 @@ class GroupCoordinator:
         return self._led.shard_of(group_id).find(ClassicGroup, group_id)
 
     def shard_of(self, group_id: str) -> GroupCoordinatorShard:
-        """Raises `ApiError`."""
+        """Returns the shard that owns a group. Raises `ApiError`."""
         return self._led.shard_of(group_id)
 
     def any_group(self, group_id: str) -> AnyGroup:
@@ -303,7 +309,7 @@ class GroupCoordinator:
         return group
 
     def subscribed_topics(self, group_id: str) -> frozenset[str]:
-        """Returns the topics that the members of a group subscribe to; none if they do not tell. Raises `ApiError`."""
+        """Returns the topics that the members of a group subscribe to; none if these are unknown. Raises `ApiError`."""
         group = self._led.shard_of(group_id).groups.get(group_id)
         return frozenset() if group is None else topics_of(group)
 
@@ -313,7 +319,7 @@ class GroupCoordinator:
         return None if group is None else _listing(group_id, group)
 
     def list_groups(self) -> tuple[list[GroupListing], ErrorCode]:
-        """Returns what `each_group` does, at once."""
+        """Returns the complete result of `each_group` in one step."""
         groups, error = self.each_group()
         return list(groups), error
 
@@ -325,17 +331,17 @@ class GroupCoordinator:
         return chain.from_iterable(_listed(shard) for shard in shards if shard is not None), error
 
     async def rebalance(self, group_id: str, member_id: str | None) -> None:
-        """Raises `ApiError`."""
+        """Forces a rebalance, after removing the member if one is specified. Raises `ApiError`."""
         await self._led.shard_of(group_id).rebalance(group_id, member_id)
 
     async def delete_group(self, group_id: str) -> None:
-        """Raises `ApiError`."""
+        """Deletes a group with its offsets. Raises `ApiError`."""
         check_offsets_may_change(group_id)
         await self._led.shard_of(group_id).delete_group(group_id)
 
 
 def _listed(shard: GroupCoordinatorShard) -> Iterator[GroupListing]:
-    """Leaves out the progress of delay topics: records that are not due yet are no lag."""
+    """Lists groups, except those that track delay topics, because records that are not due yet are not lag."""
     for group_id, group in tuple(shard.groups.items()):
         if not group_id.startswith(PROGRESS_GROUP):
             yield _listing(group_id, group)
@@ -351,7 +357,7 @@ def _check_group_id(group_id: str) -> None:
 
 
 def _check_storable(*texts: str | None) -> None:
-    """Raises `ApiError` if a text is too long for Kafka's record formats."""
+    """Checks that the strings fit into Kafka's record formats. Raises `ApiError` if one is too long."""
     for text in texts:
         if text is not None and len(text) > MAX_TEXT_BYTES // 4 and len(text.encode()) > MAX_TEXT_BYTES:
             raise ApiError(

@@ -70,9 +70,9 @@ A = TypeVar("A", bound=Answer)
 _EXPECTED_REFUSALS: Final = frozenset({ErrorCode.NONE, ErrorCode.MEMBER_ID_REQUIRED, ErrorCode.REBALANCE_IN_PROGRESS})
 
 _STEP_GROUPS: Final = 50
-"""Groups that are created at once when a partition is loaded. This takes a few milliseconds."""
+"""Groups to create per step while a partition loads. A step takes a few milliseconds."""
 _STEP_OFFSETS: Final = 500
-"""Offsets that are looked through or deleted at once. This takes a few milliseconds."""
+"""Offsets to scan or delete per step. A step takes a few milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +86,7 @@ class Committer:
     knows_epochs: bool = True
     """False for requests that are older than the consumer protocol."""
     seeks: bool = False
-    """True if the commit moves the group from outside. The former offsets are saved then."""
+    """True if the commit is an external offset reset, in which case the previous offsets are saved."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +128,7 @@ class GroupCoordinatorShard:
         self._shard = Shard(settings)
         self._starts = StartPositions(self._shard, additions or RecentAdditions())
         self._in_line: set[str] = set()
-        """Groups whose offsets were found in line with the deleted topics at the notes' version `_in_line_at`."""
+        """Groups whose offsets were consistent with the deleted topics at the metadata version `_in_line_at`."""
         self._in_line_at = -1
         self._saving_starts: set[str] = set()
         """Groups with a queued write of member starts."""
@@ -201,7 +201,7 @@ class GroupCoordinatorShard:
         return self._shard.restorable_state()
 
     def end(self, error: ApiError) -> None:
-        """Leaves groups as they are where no request waits, because there may be thousands."""
+        """Fails all pending requests. Groups without one are left untouched, because there may be thousands."""
         self._ended = True
         self._timers.stop()
         for group in dict.fromkeys(group for group, _ in self._tickets.values()):
@@ -216,7 +216,7 @@ class GroupCoordinatorShard:
     # Members
 
     async def join(self, group_id: str, request: JoinRequest) -> JoinAnswer:
-        """Raises `ApiError`."""
+        """Handles JoinGroup for a classic group or a consumer group. Raises `ApiError`."""
         while isinstance(present := self._shard.that_commits(group_id), ModernGroup):
             if present.is_empty:
                 await self._write_found(lambda: self._shard.dissolution_of(group_id))  # a member may come meanwhile
@@ -232,7 +232,7 @@ class GroupCoordinatorShard:
         return await self._submit(JoinAnswer, group, lambda ticket: group.join(ticket, request, self._now()))
 
     async def sync(self, group_id: str, request: SyncRequest) -> SyncAnswer:
-        """Raises `ApiError`."""
+        """Handles SyncGroup. Members of a paused group get empty assignments. Raises `ApiError`."""
         consumers = self._shard.find(ConsumerGroup, group_id)
         if consumers is not None:
             return self.consumers.sync(consumers, request)
@@ -242,7 +242,7 @@ class GroupCoordinatorShard:
         return await self._submit(SyncAnswer, group, lambda ticket: group.sync(ticket, request, self._now()))
 
     async def leave(self, group_id: str, leaving: tuple[Leaving, ...]) -> LeaveAnswer:
-        """Raises `ApiError`."""
+        """Handles LeaveGroup for a classic group or a consumer group. Raises `ApiError`."""
         while self._shard.find(ConsumerGroup, group_id) is not None:
             if (answer := await self.consumers.leave(group_id, leaving)) is not None:
                 return answer
@@ -250,7 +250,7 @@ class GroupCoordinatorShard:
         return await self._submit(LeaveAnswer, group, lambda ticket: group.leave(ticket, leaving, self._now()))
 
     def heartbeat(self, group_id: str, member_id: str, instance_id: str | None, generation: int) -> None:
-        """Raises `ApiError`."""
+        """Handles Heartbeat for a classic group or a consumer group. Raises `ApiError`."""
         consumers = self._shard.find(ConsumerGroup, group_id)
         if consumers is not None:
             return self.consumers.classic_heartbeat(consumers, member_id, instance_id, generation)
@@ -303,7 +303,10 @@ class GroupCoordinatorShard:
         records: Sequence[GroupsRecord],
         producer: TransactionalProducer | None = None,
     ) -> Commit:
-        """Raises `ApiError`."""
+        """Queues an offset commit. If the group is changing or has a pause record, `build` runs only at write time.
+
+        Raises `ApiError`.
+        """
         apply = partial(self._apply, records, producer)
         if self.consumers.is_changing(group_id) or self.streams.is_changing(group_id) or group_id in self._shard.pauses:
             # A change may fence this member, and give its partitions to one that then reads the offsets. In a pause,
@@ -378,7 +381,7 @@ class GroupCoordinatorShard:
         return self._shard.saved(group_id, SaveReason.SEEK)
 
     async def offsets(self, group_id: str, *, stable: bool, reader: OffsetReader | None = None) -> GroupOffsets:
-        """With `stable`, waits for all commits that arrived earlier. Raises `ApiError`."""
+        """Returns a group's offsets. With `stable`, it first waits for all earlier commits. Raises `ApiError`."""
         group = self._shard.groups.get(group_id)
         if isinstance(group, ConsumerGroup | StreamsGroup) and reader is not None:
             group.check_fetch(reader.member_id, reader.epoch)
@@ -420,7 +423,7 @@ class GroupCoordinatorShard:
             await self._store_starts(group_id)
 
     async def _store_starts(self, group_id: str) -> None:
-        """Raises `ApiError`."""
+        """Commits the group's missing start offsets, in batches. Raises `ApiError`."""
 
         def find() -> list[OffsetRecord]:
             missing = self._starts.missing(group_id, self._image(), self._now())
@@ -430,7 +433,10 @@ class GroupCoordinatorShard:
             await self._write_found(find)
 
     async def _bring_in_line(self, group_id: str) -> None:
-        """Lets no consumer of an undeleted topic find itself without offsets. Raises `ApiError`."""
+        """Reconciles a group's offsets, so that consumers of an undeleted topic always find theirs.
+
+        Raises `ApiError`.
+        """
         if self._in_line_at != self._image().maps_version:
             self._in_line_at = self._image().maps_version
             self._in_line.clear()
@@ -458,7 +464,10 @@ class GroupCoordinatorShard:
     async def delete_offsets(
         self, group_id: str, asked: Collection[TopicNamePartition]
     ) -> dict[TopicNamePartition, ErrorCode]:
-        """Raises `ApiError` if no offset may be deleted."""
+        """Deletes committed offsets, and returns an error code for each partition.
+
+        Raises `ApiError` if no offset may be deleted.
+        """
         results: dict[TopicNamePartition, ErrorCode] = {}
 
         def find() -> Iterator[GroupsRecord]:
@@ -484,7 +493,10 @@ class GroupCoordinatorShard:
         return self._shard.verdict_histories.get(group_id)
 
     def store_histories(self, histories: Sequence[HistoryRecord]) -> None:
-        """Begins to write the histories of groups that still exist. `history` shows the success. Raises `ApiError`."""
+        """Begins to write the histories of groups that still exist.
+
+        `history` returns them once they are written. Raises `ApiError`.
+        """
         records: list[GroupsRecord] = []
 
         def build() -> list[KeyValue]:
@@ -496,7 +508,7 @@ class GroupCoordinatorShard:
     # Administration
 
     async def delete_group(self, group_id: str) -> None:
-        """Raises `ApiError`."""
+        """Deletes a group with its offsets and any share partition state. Raises `ApiError`."""
         shares = self._shard.find(ShareGroup, group_id)
         if shares is not None:
             await self.shares.delete_states(shares)
@@ -504,8 +516,7 @@ class GroupCoordinatorShard:
         log.info("group %s: deleted", group_id)
 
     async def rebalance(self, group_id: str, member_id: str | None, reason: str = "requested by an operator") -> None:
-        """Lets the members get their partitions anew. A named member is removed, and must join again. Raises
-        `ApiError`."""
+        """Forces a rebalance. If a member is specified, it is removed and must rejoin. Raises `ApiError`."""
         group = self._shard.groups.get(group_id)
         if group is None:
             raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.")
@@ -607,7 +618,7 @@ class GroupCoordinatorShard:
     async def _write_in_steps(self, find: Callable[[str], Sequence[GroupsRecord]]) -> None:
         """Writes the records that `find` returns for each group, `_STEP_OFFSETS` at most. Raises `ApiError`.
 
-        Other requests have their turns between two steps.
+        Other requests are served between steps.
         """
         await self.in_time(self._writer.commit((), partial(self._apply, ())))  # earlier commits may create groups
         waiting = deque(self._shard.group_ids())

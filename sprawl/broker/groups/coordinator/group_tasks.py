@@ -23,7 +23,7 @@ class GroupTasks:
         return self._tasks.get(group_id)
 
     def begin(self, group_id: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Call it if no task is running."""
+        """Starts a group's task. The group must not have a running one."""
         task = self._tasks[group_id] = asyncio.create_task(work, name=f"group {group_id}: {self._purpose}")
         task.add_done_callback(partial(self._ended, group_id))
         return task

@@ -36,7 +36,7 @@ R = TypeVar("R")
 H = TypeVar("H", ConsumerGroup, ShareGroup, StreamsGroup)
 
 _RETRY_MS: Final = 1_000
-"""Time until late members are fenced again, after the log has refused the records."""
+"""Time until late members are fenced again, after the log has rejected the records."""
 
 
 @dataclass(slots=True)
@@ -44,7 +44,7 @@ class _Request(Generic[H]):
     decide: Callable[[H], Any]
     answer: asyncio.Future[Any]
     outcome: Any = None
-    """An `ApiError` if the request was refused."""
+    """An `ApiError` if the request was rejected."""
 
 
 @dataclass(slots=True)
@@ -66,7 +66,7 @@ class HeartbeatGroups(Generic[H]):
         image: Callable[[], MetadataImage],
         give_way: Callable[[str], None],
     ) -> None:
-        """`give_way` ends a classic group if there is one, because a group of this kind takes its place."""
+        """Sets up a shard's groups of one type. `give_way` ends any classic group that such a group replaces."""
         self._runtime = runtime
         self._image = image
         self._shard = shard
@@ -83,7 +83,7 @@ class HeartbeatGroups(Generic[H]):
         self._watch(group.state.group_id)
 
     def end(self) -> None:
-        """Call it once the journal is closed."""
+        """Stops all background work. Call it once the writer is closed."""
         self._assigning.end()
         self._timers.stop()
         assert not self._waiting, "a request was left without an answer"
@@ -106,7 +106,7 @@ class HeartbeatGroups(Generic[H]):
         raise NotImplementedError
 
     def _decide(self, beat: Any, draft: H) -> Any:
-        """Returns the group's answer to a heartbeat. Raises `ApiError`."""
+        """Returns the group's response to a heartbeat. Raises `ApiError`."""
         if not draft.state.exists and beat.epoch != JOINING:
             raise ApiError(
                 ErrorCode.GROUP_ID_NOT_FOUND,
@@ -117,7 +117,7 @@ class HeartbeatGroups(Generic[H]):
     # Drafts
 
     async def _submit(self, group_id: str, decide: Callable[[H], R]) -> R:
-        """Decides with the group's next round. Raises `ApiError`."""
+        """Queues a decision for the group's next round, and returns its result. Raises `ApiError`."""
         self._writer.check_room()
         answer: asyncio.Future[R] = asyncio.get_running_loop().create_future()
         request = _Request(decide, answer)
@@ -146,7 +146,7 @@ class HeartbeatGroups(Generic[H]):
         return [encode(record) for record in (*before, *own)] if own else []
 
     def _written(self, group_id: str, waiting: _Round[H], error: ApiError | None) -> None:
-        if self._waiting.get(group_id) is waiting:  # refused before its turn
+        if self._waiting.get(group_id) is waiting:  # rejected before it reached the head of the queue
             del self._waiting[group_id]
         self._unwritten[group_id] -= 1
         if not self._unwritten[group_id]:
@@ -156,11 +156,12 @@ class HeartbeatGroups(Generic[H]):
                 f"a batched update of group {group_id!r} failed, because another request in the batch cannot be "
                 "stored: retry"
             )
-            error = ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, message)  # only a request alone is to blame
+            # The error can be attributed to a request only if that request was written alone.
+            error = ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, message)
         if waiting.draft is not None:
             if error is None:
                 self._keep(group_id, waiting.draft)
-            elif (group := self._find(group_id)) is not None:  # watches members again that the draft had removed
+            elif (group := self._find(group_id)) is not None:  # re-arm the timers of members that the draft removed
                 group.membership.expect_all(self._now().monotonic_ms + _RETRY_MS)
                 self._watch(group_id)
         for request in waiting.requests:
@@ -187,7 +188,7 @@ class HeartbeatGroups(Generic[H]):
     # Target assignments
 
     async def rebalance(self, group_id: str, member_id: str | None) -> None:
-        """Raises the group's epoch, after it has fenced a member if one is named. Raises `ApiError`."""
+        """Fences the member, if one is specified, and bumps the group epoch. Raises `ApiError`."""
 
         def decide(draft: H) -> None:
             if member_id is not None:
@@ -198,14 +199,14 @@ class HeartbeatGroups(Generic[H]):
         await self._submit(group_id, decide)
 
     def _assign(self, group_id: str) -> asyncio.Task[None] | None:
-        """Begins to make a new target assignment if the group needs one. Returns the task that is under way."""
+        """Starts computing a target assignment if the group needs one. Returns the running task."""
         group, running = self._find(group_id), self._assigning.running(group_id)
         if group is None or running is not None or not group.membership.is_outdated(self._now(), self._image()):
             return running
         return self._assigning.begin(group_id, self._make_assignment(group_id))
 
     async def _make_assignment(self, group_id: str) -> None:
-        """A thread works on a plan. Its result is decided on like a request, because the group may have changed."""
+        """Computes a plan in a thread, and submits the result like a request, because the group may have changed."""
         await self._submit(group_id, lambda draft: draft.membership.refresh(self._now(), self._image()))
         group = self._find(group_id)
         plan = None if group is None else group.membership.plan(self._now(), self._image())
@@ -216,7 +217,7 @@ class HeartbeatGroups(Generic[H]):
     # Late members
 
     def _watch(self, group_id: str) -> None:
-        """Call it when the deadlines of a group have changed, and when the group is gone."""
+        """Updates the group's timer. Call it when its deadlines change, and when it is deleted."""
         group = self._find(group_id)
         self._timers.arm(group_id, inf if group is None else group.deadlines.wake_at)
 

@@ -35,7 +35,7 @@ log: Final = logging.getLogger("sprawl.groups.pause_shell")
 
 _POLL_SECONDS: Final = 1.0
 _MAX_GROUP_ID_LENGTH: Final = 2000
-"""The ID must fit into a note of `cluster/metadata/latest_limits.py`, as JSON."""
+"""The ID must fit into an entry of `cluster/metadata/latest_limits.py`, as JSON."""
 
 
 class GroupPauseShell:
@@ -48,7 +48,11 @@ class GroupPauseShell:
         write: Callable[[Callable[[], Iterable[GroupsRecord]]], Awaitable[None]],
         rebalance: Callable[[str, str], Awaitable[None]],
     ) -> None:
-        """`write` decides on records in their turn, and commits them. `rebalance` takes a group and a reason."""
+        """Sets up pausing for a shard's groups.
+
+        `write` builds records when they reach the head of the write queue, and commits them. `rebalance` takes a group
+        and a reason.
+        """
         self._clock = clock
         self._shard = shard
         self._image = image
@@ -70,7 +74,7 @@ class GroupPauseShell:
         return self._shard.pauses[group_id].pause
 
     def status(self, group_id: str) -> PauseStatus:
-        """Raises `ApiError`."""
+        """Returns a group's pause status. Raises `ApiError`."""
         group = self._group(group_id)
         open_offsets = len(self._shard.pending_offsets(group_id))
         return PauseStatus(group_id, self.of(group_id), len(group.members), holders(group), open_offsets)
@@ -85,7 +89,7 @@ class GroupPauseShell:
             raise ApiError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id} not found.")
         return group
 
-    # Orders of operators
+    # Operator commands
 
     async def pause(self, group_id: str, user: str, options: PauseOptions) -> bool:
         """Returns True if the pause has changed. Raises `ApiError`."""
@@ -127,7 +131,7 @@ class GroupPauseShell:
         return await self._change(group_id, decide)
 
     def check_still(self, group_id: str) -> None:
-        """Raises `ApiError` unless the group's offsets can be moved."""
+        """Checks that the group has stopped consuming, so that its offsets can be reset. Raises `ApiError`."""
         if not self.status(group_id).stands_still:
             message = f"group {group_id} is still consuming: pause it, and wait until no member has partitions"
             raise ApiError(ErrorCode.NON_EMPTY_GROUP, message)
@@ -160,7 +164,7 @@ class GroupPauseShell:
         return {member.client_id[:LONGEST_NAME] for member in members}
 
     async def hold_starts(self, group_id: str, partitions: Iterable[TopicIdPartition]) -> None:
-        """Has no effect unless the group is paused or resuming. Raises `ApiError`."""
+        """Holds the start offsets of a group, if it is paused or resuming. Raises `ApiError`."""
 
         def find(batch: list[TopicIdPartition]) -> Iterator[GroupsRecord]:
             return self.starts(group_id).holds(batch, self._image_at_pause.get(group_id, self._image()))
@@ -236,7 +240,10 @@ class GroupPauseShell:
         del self._tasks[group_id]
 
     async def _end_state_if_due(self, group_id: str) -> None:
-        """A group without members stays resuming for the offsets' retention, so that a pause does not use that up."""
+        """Advances the pause state when it is due.
+
+        An empty group stays resuming for the offset retention time, so that the pause does not count against retention.
+        """
         stored = self._shard.pauses[group_id]
         group = self._shard.groups.get(group_id)
         now_ms = self._clock.agreed_ms()

@@ -72,19 +72,22 @@ def _not_joined(members: Iterable[GroupMember]) -> list[GroupMember]:
 
 
 def _stored_owners(group: ClassicGroup) -> list[StoredMember]:
-    """Until the next generation is written, these members may commit: here, or at the next coordinator."""
+    """Returns the stored generation's owners, which may commit at any coordinator until the next one is written."""
     members = () if group.stored is None else group.stored.members
     return [member for member in members if assigned_partitions(member.assignment)]
 
 
 def _may_read(group: ClassicGroup, member: GroupMember) -> bool:
-    """An eager member gives up its partitions before it joins."""
+    """Returns whether a member may still be consuming. An eager member revokes its partitions before it joins."""
     is_assigned = bool(assigned_partitions(member.assignment)) or group.awaits_sync(member.member_id)
     return (is_assigned and member.join_ticket is None) or _kept_partitions(member)
 
 
 def _kept_partitions(member: GroupMember) -> bool:
-    """A cooperative member reads on during a rebalance, and commits after it has got its empty assignment."""
+    """Returns whether the member kept partitions when it joined.
+
+    A cooperative member keeps consuming during a rebalance, and commits after it receives its empty assignment.
+    """
     try:
         return any(read_subscription(member.strategies[0].metadata).owned.values())
     except ProtocolError:  # such a member cannot report partitions, so it is eager
@@ -105,9 +108,10 @@ def has_resumed(group: AnyGroup) -> bool:
 
 
 def check_late_commit(group: AnyGroup, stored: StoredPause, member_id: str, *, transactional: bool) -> None:
-    """Raises `ApiError` for a commit of records that a consumer has read before its group was moved.
+    """Rejects a commit for records that were consumed before the group's offsets were reset. Raises `ApiError`.
 
-    Transactions of older clients name no member. They are refused until any member has partitions again.
+    Transactional commits of older clients have no member ID, so they are rejected until some member has partitions
+    again.
     """
     if not stored.has_moved or (group.is_empty and not (transactional and stored.is_paused)):
         return

@@ -30,7 +30,7 @@ _POLL_SECONDS: Final = 10.0
 _MAX_NAMED: Final = 10
 _FILLING: Final = WAIT_FREE_PART
 _RELIEVED: Final = 0.15
-"""Free parts of the disk at which retention stops waiting, and at which it waits again."""
+"""Free disk fractions at which retention stops waiting, and at which it resumes waiting."""
 
 GroupPositions = Mapping[tuple[UUID, int], int]
 
@@ -48,7 +48,10 @@ class RetentionWaits:
         free_part: Callable[[], float],
         note: Callable[[str, str, str], None],
     ) -> None:
-        """`free_part` returns the free part of the disk, or raises `OSError`. `note` writes an event."""
+        """Starts with no group positions.
+
+        `free_part` returns the fraction of the disk that is free, or raises `OSError`. `note` writes an event.
+        """
         self._cluster = cluster
         self._coordinator_of = coordinator_of
         self._find = find
@@ -86,7 +89,7 @@ class RetentionWaits:
                 yield from filter(None, (self._find(topic.name, part.index) for part in topic.partitions))
 
     def _check_disk(self) -> None:
-        """Topics in the cloud tier go on waiting, because their records leave the disk anyway."""
+        """Suspends waiting while the disk is nearly full, except for tiered topics, whose records leave it anyway."""
         topics = sorted({partition.topic for partition in self._waiting if not partition.config.remote_storage_enable})
         try:
             free = self._free_part() if topics else 1.0
@@ -103,7 +106,7 @@ class RetentionWaits:
             self._observe(STOPS_WAITING, f"node {self._cluster.node_id}", f"{reason}: free or add disk space")
 
     async def _positions_of(self, group: str) -> GroupPositions:
-        """Returns the former offsets if the coordinator does not answer."""
+        """Fetches a group's offsets, or returns the previous ones if the coordinator does not respond."""
         node, former = self._coordinator_of(group), self._positions.get(group, {})
         if node is None or node < 0:
             return former

@@ -60,13 +60,13 @@ G = TypeVar("G", bound=AnyGroup)
 M = TypeVar("M", bound=ModernGroup[Any, Any])
 
 EPOCH_RECORDS: Final = (GroupEpochRecord, ShareEpochRecord, StreamsEpochRecord)
-"""Each group of a newer protocol begins and ends with one."""
+"""The records with which each modern group begins and ends."""
 _START_CHUNK_BYTES: Final = 20_000
 """Packed start offsets are dense: this many bytes take about 2 ms to encode."""
 
 
 def topics_of(group: AnyGroup) -> frozenset[str]:
-    """Returns the topics that the members subscribe to; none if they do not tell."""
+    """Returns the topics that the members subscribe to; none if these are unknown."""
     topics = group.subscribed_topics if isinstance(group, ClassicGroup) else group.state.subscribed_topics()
     return topics or frozenset()
 
@@ -143,7 +143,7 @@ class Shard:
             self._replayed.pop(record.group_id, None)
         if not isinstance(group, kind):
             if record.value is None:
-                return  # the rest of a group that another one has replaced
+                return  # a leftover of a group that was replaced
             group = self._replayed_modern[record.group_id] = self.new(kind, record.group_id)
         group.state.apply(record)
         if isinstance(record, EPOCH_RECORDS) and record.value is None:
@@ -182,7 +182,10 @@ class Shard:
         return kind.of(kind.state_type(group_id), self._settings[kind])
 
     def reject(self, kind: type[AnyGroup], group_id: str, code: ErrorCode) -> None:
-        """Raises `ApiError` if the group is of this kind, because all kinds of groups share their names."""
+        """Rejects a group ID that belongs to a group of type `kind`, because all group types share one namespace.
+
+        Raises `ApiError`.
+        """
         group = self.groups.get(group_id)
         if isinstance(group, kind):
             raise ApiError(
@@ -192,7 +195,7 @@ class Shard:
             )
 
     def group_or_new(self, group_id: str, now: Instant) -> ClassicGroup:
-        """Call it if no group of another kind has the id."""
+        """Returns a classic group, creating it if necessary. No group of another type may have this ID."""
         group = self.find(ClassicGroup, group_id)
         if group is None:
             group = self.groups[group_id] = ClassicGroup(group_id, self._limits, now)
@@ -369,7 +372,7 @@ class Shard:
     # Records for a seek
 
     def before_seek(self, group_id: str, offsets: Mapping[TopicNamePartition, CommittedOffset]) -> list[GroupsRecord]:
-        """Returns records that save the offsets which a seek replaces, in place of those of the seek before."""
+        """Returns records that save the offsets which a seek replaces, overwriting those saved by the previous seek."""
         saved: dict[SavedPlace, CommittedOffset | None] = dict.fromkeys(self.saved(group_id, SaveReason.SEEK))
         for at, new in offsets.items():
             present = self.offsets(group_id).get(at.topic, at.partition, new.topic_id)
@@ -514,10 +517,10 @@ class Shard:
                 yield SavedOffsetRecord(group_id, place, former)
 
     def moves_of(self, group_id: str, image: MetadataImage, now: Instant, maximum: int) -> list[GroupsRecord]:
-        """Returns records that bring about `maximum` offsets in line with deleted, undeleted and purged topics.
+        """Returns records that reconcile roughly `maximum` offsets with deleted, undeleted and purged topics.
 
-        They follow from the state alone, so a coordinator that has missed a change makes up for it. Repeat the call
-        until it returns nothing.
+        They depend only on the current state, so a coordinator that missed a change catches up. Repeat the call until
+        it returns nothing.
         """
         moves = list(islice(self._to_save(group_id, image), maximum))
         moves = moves or list(islice(self._to_restore(group_id, image, now), maximum))
@@ -560,7 +563,10 @@ class Shard:
         yield from in_chunks(self._member_start_parts(packed=pack_starts), _START_CHUNK_BYTES)
 
     def restorable_state(self) -> tuple[object, ...]:
-        """Returns the same objects while a restore would give the same groups. It sets the times of commits anew."""
+        """Returns objects that change only if a restore would yield different groups.
+
+        Commit times do not count, because a restore resets them.
+        """
         classic = (group.stored if isinstance(group, ClassicGroup) else None for group in self.groups.values())
         return *classic, *(offsets.last_move for offsets in self._offsets.values())
 
@@ -584,7 +590,7 @@ class Shard:
     def _consumer_parts(self, state: ConsumerGroupState) -> Iterator[Sequence[KeyValue]]:
         """Yields the state of a consumer group, which may have thousands of members.
 
-        Leaves out what has changed since the first part, because the log has it behind that.
+        Leaves out what has changed since the first part, because the log has those changes after it.
         """
         yield [encode(record) for record in state.records_of_group()]
         for record in state.records_of_members():

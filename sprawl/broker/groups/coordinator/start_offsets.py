@@ -108,7 +108,10 @@ class GroupStartOffsets:
     def holds(
         self, partitions: Iterable[TopicIdPartition], image_at_pause: MetadataImage
     ) -> Iterator[SavedOffsetRecord]:
-        """Without a saved log end, the start is 0 in a new partition, and otherwise the time of the pause."""
+        """Returns the records that hold the starts for a pause.
+
+        Without a saved log end, the start is 0 in a new partition, and otherwise the time of the pause.
+        """
         for partition in filter(self.needs_hold, partitions):
             if (member_start := self._shard.member_starts(self._group_id).get(partition)) is not None:
                 start = member_start.as_saved()
@@ -127,7 +130,10 @@ class GroupStartOffsets:
     # After a pause
 
     def is_obsolete(self, partition: TopicIdPartition) -> bool:
-        """A commit counts only after the pause, because the operator may still undo a seek."""
+        """Returns whether a held start is obsolete.
+
+        A commit counts only after the pause, because the operator may still undo a seek.
+        """
         if self._group_id in self._shard.pauses:
             return False
         is_kept = find_kept(self._image, partition[0]) is not None
@@ -145,7 +151,10 @@ class GroupStartOffsets:
         )
 
     def releases(self, partitions: Iterable[TopicIdPartition]) -> Iterator[SavedOffsetRecord]:
-        """Without a commit, the start remains the member's position, which the next pause needs."""
+        """Returns the records that release held starts.
+
+        Without a commit, the start remains the member's position, which the next pause needs.
+        """
         for partition in partitions:
             start = self._paused_start(partition)
             if start is not None and self._group_id not in self._shard.pauses:

@@ -22,7 +22,7 @@ class StreamsGroupShell(HeartbeatGroups[StreamsGroup]):
     kind = StreamsGroup
 
     async def heartbeat(self, group_id: str, beat: StreamsHeartbeat) -> StreamsHeartbeatAnswer:
-        """Raises `ApiError`."""
+        """Handles a StreamsGroupHeartbeat. Raises `ApiError`."""
         group = self._find(group_id)
         answer = None if group is None else group.quiet_answer(beat, self._now(), self._image())
         if answer is None:
@@ -31,7 +31,10 @@ class StreamsGroupShell(HeartbeatGroups[StreamsGroup]):
         return answer
 
     def _new_group(self, group_id: str) -> tuple[StreamsGroup, Iterable[GroupsRecord]]:
-        """Raises `ApiError` if there is another group, and it is not an empty classic one."""
+        """Returns a new streams group, and the tombstone of any empty classic group that it replaces.
+
+        Raises `ApiError` if any other group has this ID.
+        """
         present = self._shard.groups.get(group_id)
         if present is None:
             return self._shard.new(StreamsGroup, group_id), ()

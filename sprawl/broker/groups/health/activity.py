@@ -41,7 +41,7 @@ class GroupActivity:
         self._now: Callable[[], float] = float
         self._committers: dict[tuple[str, str, str], None] = {}
         self.counters = ClientCounters(self._now)
-        """Takes the refusals of members and commits."""
+        """Counts rejected members and commits."""
 
     def watch(self, now: Callable[[], float], counters: ClientCounters) -> None:
         self.counters = counters
@@ -62,7 +62,7 @@ class GroupActivity:
         member_id: str,
         beat: ConsumerHeartbeat | StreamsHeartbeat | ShareHeartbeat,
     ) -> None:
-        """Notes an accepted heartbeat by which a member joins or leaves."""
+        """Records an accepted heartbeat by which a member joins or leaves."""
         if beat.epoch == JOINING:
             timeout_ms = 0 if isinstance(beat, ShareHeartbeat) else beat.rebalance_timeout_ms or 0
             self.joined(group_id, connection, member_id, beat.client_id, beat.client_host, timeout_ms)
@@ -97,7 +97,7 @@ class GroupActivity:
 
 
 def member_facts(group: AnyGroup, image: MetadataImage, now_ms: float, *, with_partitions: bool) -> list[MemberFacts]:
-    """`now_ms` is monotonic."""
+    """Describes the group's members for the lag diagnosis. `now_ms` is monotonic time."""
 
     def is_silent(member_id: str, session_timeout_ms: int) -> bool:
         expires_ms = group.deadlines.time_of(session_of(member_id))

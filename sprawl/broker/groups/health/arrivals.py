@@ -29,14 +29,14 @@ class ExpectedArrivals:
     """Records per second of the last moments, which may be a burst."""
 
     def records_in(self, seconds: float) -> float:
-        """Returns the number of records that arrive from now on in so much time."""
+        """Returns the number of records expected within the given time from now."""
         hours, rest = divmod(seconds + self.elapsed, HOUR)
         cycles, hour = divmod(int(hours), len(self.rates))
         whole_hours = (cycles * sum(self.rates) + sum(self.rates[:hour])) * HOUR
         return whole_hours + self.rates[hour] * rest - self.rates[0] * self.elapsed
 
     def seconds_for(self, records: float) -> float:
-        """Returns the time in which so many records arrive; infinity if they never do."""
+        """Returns the time until the given number of records has arrived, or infinity if it never will."""
         per_cycle = sum(self.rates) * HOUR
         if records <= 0 or per_cycle <= 0:
             return 0.0 if records <= 0 else inf
@@ -61,7 +61,7 @@ class HourlyEnds:
         self._yesterday: tuple[float, ...] | None = None
 
     def observe(self, now: float, end: int) -> None:
-        """Begins anew after a gap, or if the end has gone back."""
+        """Records the log end offset. The history restarts after a gap, or if the offset decreased."""
         if now - self._hour_began >= 2 * HOUR or end < self._ends[-1]:
             self._ends, self._hour_began, self._yesterday = array("q", [end]), now, None
         elif now - self._hour_began >= HOUR:

@@ -53,7 +53,7 @@ _RESTORE_SECONDS: Final = 1800.0
 """Time that a task of Kafka Streams may take to restore its state."""
 _FAR_SECONDS: Final = 60.0
 _CATCHES_UP: Final = 1.05
-"""Times the arriving records that a group must read, so that its lag counts as shrinking."""
+"""Minimum ratio of consumed to produced records at which lag counts as shrinking."""
 _HOT_KEY_SHARE: Final = 0.5
 _SUSPECT_RECORDS: Final = 500
 """Records that a consumer handles between two commits, if it commits after each poll of Java's default size."""
@@ -106,16 +106,19 @@ class TopicCase:
         self.age = (self.behind[0].lag.seconds or 0.0) if self.behind else 0.0
         self._known = KnownCauses(group, topic, facts, self._still_seconds()) if facts.counters else None
         self._refusals: list[VerdictCause] = []
-        # After a move, a refusal of the whole group concerns only its present topics.
+        # After a switch of topics, a group-level rejection applies only to the current ones.
         if self._known and self.behind and (not symptom.history.has_moved or self._known.is_topic_denied):
             self._refusals = list(self._known.refusals())
         self.has_moved = symptom.history.has_moved and not self._refusals
         self.is_retired = symptom.is_retired(facts) and not self._refusals
-        """True if no consumer is expected. A consumer that is refused often closes cleanly, too."""
+        """True if no consumer is expected. A consumer that is rejected often closes cleanly, too."""
         self._limit = None if self.is_retired else symptom.limit(facts)
 
     def _is_behind(self, part: PartitionProgress) -> bool:
-        """One offset alone may be a marker, or a record whose own offset the consumer has committed, as many do."""
+        """Returns whether a partition is lagging.
+
+        A lag of one may be a marker, or come from the common habit of committing the last record's own offset.
+        """
         lag = part.lag
         if not lag.records or (lag.seconds or 0.0) < BEHIND_SECONDS or _has_only_aborted(lag):
             return False
@@ -131,7 +134,7 @@ class TopicCase:
     def says(
         self, kind: VerdictKind, level: Level, cause: str, step: str | None = None, command: str | None = None
     ) -> Verdict:
-        """Builds a verdict. `cause` begins with its verb, and the judge puts the group before it."""
+        """Builds a verdict. `cause` begins with a verb, because the group's name is prepended to it."""
         return Verdict(
             kind=kind,
             level=level,
@@ -194,7 +197,7 @@ class TopicCase:
         return verdict
 
     def _explained(self, level: Level) -> Verdict:
-        """Joins the causes. The step with the command comes last, because the command is printed behind it."""
+        """Joins the causes. The step with the command comes last, because the command is printed after it."""
         causes = self._causes
         text = ". It also ".join(cause.cause for cause in causes) + (f". {self._backlog()}" if self.behind else "")
         leading = next((cause for cause in causes if cause.command), causes[-1])
@@ -261,7 +264,7 @@ class TopicCase:
         return [self._restarts(len(starts), waiting)] if len(starts) >= REPEATED else []
 
     def _all_causes(self, is_late: bool) -> list[VerdictCause]:
-        """Leaves out a guess where a fact explains the same partitions."""
+        """Collects the causes, omitting a guess where a known cause explains the same partitions."""
         if self.has_moved:
             return []
         slowdowns = list(self._known.slowdowns()) if self._known else []
@@ -328,7 +331,7 @@ class TopicCase:
         return VerdictCause(VerdictKind.PAUSED, cause, step, self.command("describe", "--members"), True, suspects)
 
     def _stopped(self, is_late: bool) -> VerdictCause | None:
-        """Returns None for a group that has closed cleanly, and may return in time."""
+        """Diagnoses a stopped group. Returns None if it closed cleanly, and may still return in time."""
         departure = self._symptom.history.departure
         if not is_late and (departure is None or departure.kind not in FAULTS):
             return None
@@ -346,7 +349,7 @@ class TopicCase:
         return VerdictCause(VerdictKind.STOPPED, cause, f"check that consumer's log, and {step}", is_guess=True)
 
     def _suspects(self, kind: VerdictKind, parts: Sequence[PartitionProgress]) -> tuple[SuspectOffsets, ...]:
-        """Returns the records behind the commits. A broker cannot see which of them the consumer has handled."""
+        """Returns the records past the commits. A broker cannot see which of them the consumer has handled."""
         suspects = []
         for part in parts[:_MAX_SUSPECTS]:
             first = self._repeated_offset(part) or part.lag.next_offset
@@ -610,7 +613,10 @@ class TopicCase:
         return list(filter(None, (skew, capacity) if is_skew_larger else (capacity, skew)))
 
     def _skew(self, part: PartitionProgress, share: float, parts: int, is_only_cause: bool) -> VerdictCause | None:
-        """`parts` is the number of consumers that the partition's records would need."""
+        """Diagnoses a hot key or a hot partition.
+
+        `parts` is the number of consumers that the partition's records would need.
+        """
         keys, parts = None if part.lag.unread is None else part.lag.unread.keys, max(parts, 2)
         if keys is not None and keys.key is not None and keys.share >= _HOT_KEY_SHARE:
             cause = f"has a hot key in {self._name(part)}, with {keys.share * share:.0%} of the topic's records"
@@ -645,7 +651,7 @@ class TopicCase:
         return VerdictCause(VerdictKind.TOO_SLOW, "processes records too slowly", step)
 
     def _too_few(self, rates: ReadingRates, pace: float, *, is_skewed: bool) -> VerdictCause:
-        """`pace` is the rate of one busy member."""
+        """Diagnoses a shortage of consumers. `pace` is the rate of one busy member."""
         members, count = len(self.members), len(self.partitions)
         needed = self._consumers_needed(rates, pace)
         cause = f"has only {counted(members, 'consumer')}" + ("" if self.facts.is_share else f" for {count} partitions")

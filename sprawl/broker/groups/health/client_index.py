@@ -23,7 +23,10 @@ class ClientIndex:
         _keep_telling(self._positions[position.client, position.topic], position)
 
     def counters(self, group: str, clients: Collection[ClientName]) -> list[CountedFact]:
-        """Leaves out strangers that were denied the group. A consumer that is denied cannot tell its new host."""
+        """Returns a group's counters, omitting unrelated clients that were denied access to it.
+
+        A denied consumer cannot report its new host.
+        """
         if not self._facts:
             return []
         entries = [entry for client in clients for entry in self._facts.get(client, ())]

@@ -37,7 +37,7 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl_protocol.errors import ApiError
 
 _REQUEST_TIMEOUT_S: Final = 4.0
-"""Seconds that another node has for its answer."""
+"""Timeout for requests to other brokers."""
 _GROUPS_PER_ITERATION: Final = 50
 """Groups read before the event loop runs other tasks."""
 _TOPICS_PER_ITERATION: Final = 16
@@ -46,7 +46,7 @@ PartitionKey = tuple[str, int]
 
 
 class NextRead(Struct, frozen=True, gc=False):
-    """The place where a group reads on in a partition."""
+    """A group's next offset to read in a partition."""
 
     group: str
     topic: str
@@ -63,7 +63,7 @@ class NextRead(Struct, frozen=True, gc=False):
         return self.topic, self.partition
 
     def lag(self, end: int, start: int = 0) -> int:
-        """Leaves out the records before `start`, which are deleted."""
+        """Returns the lag, excluding the deleted records before `start`."""
         return max(end - max(self.offset + self.finished, start), 0)
 
 
@@ -78,11 +78,11 @@ class LagMeasurement:
     ends: Mapping[PartitionKey, int]
     """High watermarks of these partitions."""
     unknown: Mapping[str, Set[PartitionKey]]
-    """Partitions whose leader did not answer, by group."""
+    """Partitions whose leader did not respond, by group."""
     starts: Mapping[PartitionKey, int] = field(default_factory=dict)
     """Log starts of the partitions in which a group has lag."""
     resting: Set[str] = frozenset()
-    """Groups that only `members` has: their last measurement still counts (`resting.py`)."""
+    """Idle groups, which appear only in `members`. Their last measurement still applies (`resting.py`)."""
 
 
 class FinishedRecords:
@@ -96,7 +96,7 @@ class FinishedRecords:
         self._until: dict[tuple[str, PartitionKey], int] = {}
 
     async def skipped(self, reads: Sequence[NextRead], ends: Mapping[PartitionKey, int]) -> list[NextRead]:
-        """Returns the reads with their offsets behind the records that are known to be finished."""
+        """Returns the reads with their offsets past the records that are known to be finished."""
         until = {}
         moved = list(reads)
         async for place, read in cooperatively(enumerate(reads)):
@@ -121,7 +121,10 @@ class ConsumerLag:
         dependencies: TopicDependencies,
         now: Callable[[], float],
     ) -> None:
-        """`begins_at` returns `EARLIEST` or `LATEST` as a share group has it set, or None if it begins elsewhere."""
+        """Starts with no lag measurement.
+
+        `begins_at` returns a share group's configured start, `EARLIEST` or `LATEST`, or None for any other start.
+        """
         self._coordinator = coordinator
         self._begins_at = begins_at
         self._shares = shares
@@ -133,7 +136,7 @@ class ConsumerLag:
         self._resting = RestingGroups()
 
     async def measure_changes(self) -> LagMeasurement:
-        """Lets unused groups rest. For one caller, who keeps the earlier measurements."""
+        """Measures lag, skipping idle groups. Only one caller may use it, and must keep the earlier measurements."""
         unused: dict[str, GroupOffsets] = {}
         async for group in cooperatively(self._coordinator.each_group()[0], _GROUPS_PER_ITERATION):
             with contextlib.suppress(ApiError):  # moved away, or deleted, meanwhile
@@ -180,7 +183,7 @@ class ConsumerLag:
         progress = await asyncio.gather(*map(self._share_progress, share_groups))
         for group_id, states in zip(share_groups, progress, strict=True):
             for key, state in states:
-                if isinstance(state, ApiError):  # the share coordinator did not answer
+                if isinstance(state, ApiError):  # the share coordinator did not respond
                     new.append((group_id, key, None))
                 elif state.start_offset >= 0:
                     reads.append(NextRead(group_id, *key, state.start_offset, max(state.finished_records, 0)))
@@ -248,8 +251,10 @@ class ConsumerLag:
                 )
 
     async def lags(self, age: float) -> dict[tuple[UUID, int], int]:
-        """Returns the largest lag of any group that has begun, by topic id and partition. Reuses a measurement younger
-        than `age` seconds. Leaves out resting groups."""
+        """Returns the largest lag of any group that has begun, by topic id and partition.
+
+        Reuses a measurement younger than `age` seconds. Leaves out idle groups.
+        """
         latest = self._latest
         if latest is None or self._now() - latest.at >= age:
             latest = await self.measure(self._resting.quiet)
@@ -263,15 +268,15 @@ class ConsumerLag:
         return lags
 
     async def ends(self, keys: Iterable[PartitionKey]) -> dict[PartitionKey, int]:
-        """Returns high watermarks. Omits partitions whose leader did not answer."""
+        """Returns high watermarks. Omits partitions whose leader did not respond."""
         return await self._offsets(keys, LATEST)
 
     async def stable_ends(self, keys: Iterable[PartitionKey]) -> dict[PartitionKey, int]:
-        """Returns last stable offsets. Omits partitions whose leader did not answer."""
+        """Returns last stable offsets. Omits partitions whose leader did not respond."""
         return await self._offsets(keys, LATEST, stable=True)
 
     async def _offsets(self, keys: Iterable[PartitionKey], at: int, *, stable: bool = False) -> dict[PartitionKey, int]:
-        """Returns log start or end offsets. Omits partitions whose leader did not answer."""
+        """Returns log start or end offsets. Omits partitions whose leader did not respond."""
         offsets: dict[PartitionKey, int] = {}
         elsewhere: dict[PartitionKey, Leader] = {}
         topics = self._cluster.image.topics

@@ -19,16 +19,16 @@ from sprawl.storage.cleanup.log_retention import Extent, GroupWait
 OFFSETS_EXPIRY: Final = "offsets.retention.minutes"
 TOMBSTONES_EXPIRY: Final = "delete.retention.ms"
 _BURST: Final = 1.25
-"""Times the expected rate from which the latest rate gets a countdown of its own."""
+"""Multiple of the expected rate above which the latest rate gets its own countdown."""
 _BURST_NOTICE: Final = 900.0
-"""Longest notice during a burst, because most bursts end soon."""
+"""Maximum advance warning during a burst, because most bursts end soon."""
 
 
 @dataclass(frozen=True, slots=True)
 class Countdown:
     seconds: float
     notice: float
-    """Seconds before the end from which the countdown is a warning."""
+    """Remaining seconds at which the countdown becomes a warning."""
     setting: str
 
     @property
@@ -37,7 +37,7 @@ class Countdown:
 
 
 def notice_for(span: float) -> float:
-    """Returns the notice for a thing that is kept for `span` seconds."""
+    """Returns the advance warning time for data that is retained for `span` seconds."""
     return min(span / 4, 86_400.0) if span > 3600 else span / 2
 
 
@@ -74,7 +74,7 @@ def retention_facts(
 
 
 def of_later_record(facts: RetentionFacts, offset: int, arrived_ms: int, end: int) -> RetentionFacts:
-    """Estimates the facts of a record behind the one that the leader was asked about, as if it ended its segment."""
+    """Estimates the facts of a record past the one that the leader was asked about, as if it ended its segment."""
     if offset < facts.segment_end or facts.closes_ms is not None:
         return facts
     later_bytes = int((end - offset) * facts.record_bytes)
@@ -91,7 +91,7 @@ def countdowns(facts: RetentionFacts, now_ms: int, arrivals: ExpectedArrivals, g
 
 
 def _countdown(facts: RetentionFacts, now_ms: int, arrivals: ExpectedArrivals, group: str) -> Countdown | None:
-    """Returns the earlier of both ends; None if there is none. By time, it assumes that producers stop now."""
+    """Returns the earlier of the time and size countdowns, if any. The former assumes that producers stop now."""
 
     def until_arrived(size: float) -> float:
         return arrivals.seconds_for(size / facts.record_bytes) if facts.record_bytes else inf

@@ -24,9 +24,10 @@ from sprawl.broker.groups.history import MemberPace
 _STEP_SECONDS: Final = 55.0
 _CATCH_UP_SECONDS: Final = 300.0
 _UNSURE_SECONDS: Final = 180.0
-"""Time for which the figure does not fall after a failover. Until then, ages, members and arrivals may be missing."""
+"""How long after a failover the estimate cannot decrease, because ages, members and arrivals may be missing."""
 _DOUBLES_MS: Final = 4 * 86_400_000
-"""An old pace counts for more. Otherwise one slow hour would keep a group large, and never busy again."""
+"""Age at which a measured rate counts double. Otherwise one slow hour would keep a group oversized, so that it is never
+busy again."""
 _RENEWED_MS: Final = 3_600_000
 _SAME_PACE: Final = 0.1
 _SAME_AGE_SECONDS: Final = 15.0
@@ -36,7 +37,7 @@ _MIN_GAIN: Final = 0.25
 _MAX_SHARE_MEMBERS: Final = 200
 """The default of `group.share.max.size`."""
 _CAUSES_OF_PACE: Final = frozenset({VerdictKind.TOO_FEW_CONSUMERS, VerdictKind.TOO_SLOW, VerdictKind.SLOW_MEMBER})
-"""More consumers fix no other cause. A member is also called slow if it has one partition more than the others."""
+"""The only causes that more consumers can fix. A member also counts as slow if it has one extra partition."""
 _SKEW: Final = frozenset({VerdictKind.HOT_KEY, VerdictKind.HOT_PARTITION})
 
 
@@ -57,7 +58,7 @@ class _Throughput(NamedTuple):
 
 class ConsumerDemand:
     def __init__(self, pace: MemberPace | None, wanted: int | None) -> None:
-        """`pace` and `wanted` are those of the former coordinator."""
+        """Resumes from the previous coordinator's `pace` and `wanted`, if any."""
         self.pace = pace
         self.wanted = wanted
         """None until a member has been busy."""
@@ -141,7 +142,7 @@ class ConsumerDemand:
             return False
         members = len(facts.members) if facts.is_share else len(self._marks)
         pace = median(busy) / members if facts.is_share else median(busy)
-        # One record that a member holds makes a share group old, but not busy.
+        # A single acquired record gives a share group a high lag age, but does not make it busy.
         if facts.is_share and sum(part.lag.records for part in self._ends) < members * max(
             pace * BEHIND_SECONDS / 2, 2
         ):
@@ -165,7 +166,10 @@ class ConsumerDemand:
 
 
 def _is_hindered(verdict: Verdict) -> bool:
-    """Skew does not count beside a cause of pace, because more consumers still relieve the other partitions."""
+    """Returns whether the lag has a cause that more consumers cannot fix.
+
+    Skew is ignored if capacity is also a cause, because more consumers still relieve the other partitions.
+    """
     kinds = {cause.kind for cause in verdict.causes}
     return bool(kinds - _CAUSES_OF_PACE - (_SKEW if kinds & _CAUSES_OF_PACE else frozenset()))
 

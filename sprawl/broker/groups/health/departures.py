@@ -16,7 +16,7 @@ from sprawl.broker.groups.health.facts import PartitionLag
 from sprawl.broker.groups.history import TopicHistory
 
 _FINAL_COMMIT_MS: Final = 500
-"""A commit this shortly before the leave is part of the close. Records behind it were only fetched ahead."""
+"""A commit this shortly before the leave is part of the close. Records past it were only fetched ahead."""
 _KEPT_UP_MS: Final = 150_000
 _CONNECT_TASK: Final = "connector-consumer-"
 """Start of the client id of a sink task. A task is always a service, and commits even when it fails."""

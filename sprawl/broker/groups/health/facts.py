@@ -23,7 +23,7 @@ NEAR_OFFSETS: Final = 100
 
 
 class PartitionLag(Struct, frozen=True, gc=False):
-    """Is a struct because each look makes one for each partition of each group."""
+    """A group's lag in one partition. It is a struct because every poll creates one per group and partition."""
 
     group: str
     topic: str
@@ -31,7 +31,7 @@ class PartitionLag(Struct, frozen=True, gc=False):
     committed: int | None
     """None: the group has committed nothing for this partition, and would begin with its oldest record."""
     records: int
-    """Without deleted records, and without transaction markers before the next record."""
+    """The lag, excluding deleted records and any transaction markers before the next record."""
     seconds: float | None
     """Age of the next record; None: unknown, because the group may also begin with records that arrive from now on."""
     start: int = 0
@@ -137,24 +137,24 @@ class GroupFacts:
     members: Sequence[MemberFacts] = ()
     subscribed: frozenset[str] = frozenset()
     unanswered: Mapping[str, int] = field(default_factory=dict)
-    """Number of partitions whose leader did not answer, by topic."""
+    """Number of partitions whose leader did not respond, by topic."""
     events: Sequence[GroupEvent] = ()
-    """Events since the last look."""
+    """Events since the last poll."""
     is_share: bool = False
     is_streams: bool = False
     chooses_partitions: bool = False
-    """True for consumers that call `assign()`. They commit, but are no members."""
+    """True for consumers that call `assign()`. They commit, but are not members."""
     limit_seconds: float | None = 900.0
     """The longest delay that the settings allow; None: any."""
     has_own_limit: bool = False
     committers: Sequence[ClientName] = ()
-    """Consumers that have committed since the last look without being members."""
+    """Consumers that have committed since the last poll without being members."""
     counters: Sequence[CountedFact] = ()
     """Facts about the group and its clients, from all nodes."""
     positions: Mapping[tuple[str, int], FetchPosition] = field(default_factory=dict)
     """Fetch positions by topic and partition, if the judge has asked for them."""
     age_of: Callable[[str, int, int], float] = lambda topic, partition, offset: 0.0
-    """Returns the least time for which a record has been in the log."""
+    """Returns a lower bound on the time for which a record has been in the log."""
     overloaded: Mapping[str, Sequence[int]] = field(default_factory=dict)
     """Overloaded leaders of partitions in which the group is behind, by topic."""
     expiries: Mapping[TopicNamePartition, int] = field(default_factory=dict)
@@ -162,5 +162,5 @@ class GroupFacts:
     awaited_in: Container[str] = ()
     """Topics whose retention waits for the group."""
     jumps: Sequence[UnreadLoss] = ()
-    """Records that the group has passed since the last look, after its offsets had expired."""
+    """Records that the group has passed since the last poll, after its offsets had expired."""
     pause: GroupPause | None = None

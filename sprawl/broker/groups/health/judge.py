@@ -61,7 +61,7 @@ class _TopicMemory:
 
 class GroupJudge:
     def __init__(self, group: str, history: GroupHistory | None = None) -> None:
-        """`history` is that of the former coordinator."""
+        """Resumes from the previous coordinator's `history`, if any."""
         self._group = group
         self.history = history or GroupHistory()
         self.demand = ConsumerDemand(self.history.pace, self.history.consumers_wanted)
@@ -98,7 +98,7 @@ class GroupJudge:
             judgement.verdicts.append(with_fields(verdict, cause=cause, markers=markers))
             judgement.losses += loss_case.losses
             judgement.wanted_keys += case.wanted_keys
-        # The field gets the number that the steps were worded with. A new one appears at the next poll.
+        # The field must match the number in the steps' text. A new estimate appears at the next poll.
         judgement.verdicts = [self.demand.added_to(verdict, facts) for verdict in judgement.verdicts]
         self.demand.observe(facts, cases, judgement.verdicts)
         # A group without commits has no topics between two of its members.
@@ -199,7 +199,7 @@ class GroupJudge:
         if facts.members and topic in facts.subscribed:
             symptom.observe_reading(facts)
             return
-        if facts.members and not facts.subscribed:  # the members have not told their topics yet
+        if facts.members and not facts.subscribed:  # the members have not reported their topics yet
             return
         has_joins = any(isinstance(event, MemberJoined) for event in facts.events)
         if has_joins and not facts.members and not symptom.history.has_moved:  # a whole run between two polls
@@ -218,7 +218,10 @@ class GroupJudge:
         return stay.departure(facts.now, facts.wall_ms)
 
     def _record_run_without_members(self, memory: _TopicMemory, facts: GroupFacts) -> None:
-        """Consumers with `assign()` do not tell their end. One move alone may be the seek of an operator."""
+        """Records a run of consumers with `assign()`, which do not report when they stop.
+
+        A single offset change may be an operator's seek.
+        """
         symptom, parts = memory.symptom, memory.progress.partitions.values()
         if any(part.moves[-1] == facts.now and part.moves[-2] > -inf for part in parts):
             symptom.observe_reading(facts, is_established=True)
@@ -230,8 +233,8 @@ class GroupJudge:
 
 
 def _has_hung(memory: _TopicMemory, poll_seconds: float, now: float) -> bool:
-    """Returns True if a member seems to have left by `max.poll.interval.ms`. librdkafka does not tell this reason, and
-    fetches on until it leaves."""
+    """Returns True if a member seems to have left by `max.poll.interval.ms`. librdkafka does not report this reason,
+    and keeps fetching until it leaves."""
     minimum = max(poll_seconds - _TWO_POLLS_SECONDS, _STILL_SECONDS)
     parts = memory.progress.partitions.values()
     if any(part.lag.is_fetched for part in parts):

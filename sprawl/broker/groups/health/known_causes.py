@@ -14,7 +14,7 @@ from sprawl.broker.groups.health.facts import GroupFacts
 _RECENT_SECONDS: Final = 120.0
 _DROPPED_SECONDS: Final = 600.0
 _REPEATED: Final = 3
-"""Fewer refusals or releases are part of any deployment."""
+"""Minimum number of rejections or releases to report, because any deployment causes a few."""
 MANY_DROPPED: Final = 10
 
 
@@ -22,7 +22,10 @@ class KnownCauses:
     """Reads the client counters for one group and topic."""
 
     def __init__(self, group: str, topic: str, facts: GroupFacts, still_seconds: float) -> None:
-        """A refusal counts if the group has not moved since, because many clients give up at the first one."""
+        """Selects the relevant counters.
+
+        A rejection counts until the group makes progress, because many clients stop at the first one.
+        """
         self._group = group
         self._topic = topic
         self._counters = [entry for entry in facts.counters if entry.fact.topic in ("", topic)]

@@ -27,11 +27,11 @@ from sprawl.broker.groups.offsets import TopicNamePartition
 _DAY: Final = 86_400.0
 _ABANDONED_SECONDS: Final = 14 * _DAY
 _OUTLOOK_SECONDS: Final = 3 * _DAY
-"""Longest countdown that the text of a verdict tells. It covers a weekend."""
+"""Longest countdown that a verdict reports. It covers a weekend."""
 _SKIPPED_SECONDS: Final = 1800.0
-"""Time for which a loss stays the verdict after the group has gone on."""
+"""How long a loss remains the verdict after the group has moved past it."""
 _REPORT_SECONDS: Final = 600.0
-"""Least time between two reports of deleted records, because retention deletes more with each segment."""
+"""Minimum time between two reports of deleted records, because retention deletes more with each segment."""
 _THREATS: Final = {OFFSETS_EXPIRY: "deletes its offset in", TOMBSTONES_EXPIRY: "removes unread tombstones of"}
 
 
@@ -48,7 +48,7 @@ class LossMemory:
 
 
 class LossCase:
-    """Finds records of one topic that are lost, or about to be, at one look."""
+    """Finds records of one topic that are lost, or about to be, at one poll."""
 
     def __init__(self, case: TopicCase, memory: LossMemory) -> None:
         self._case = case
@@ -99,7 +99,7 @@ class LossCase:
         return with_fields(verdict, command=command, cures=(*cures, *verdict.cures))
 
     def _keeping(self, part: PartitionProgress) -> tuple[Cure, ...]:
-        """Returns the cure `keep`, unless the topic waits for the group already, or cannot."""
+        """Returns the fix `keep`, unless the topic waits for the group already, or cannot."""
         case = self._case
         has_no_effect = self._is_awaited or "," in case.group or case.facts.is_share or part.lag.is_fetched
         return () if has_no_effect else (Cure(CureKind.KEEP, case.topic),)
@@ -112,7 +112,10 @@ class LossCase:
         return UnreadLoss(self._case.topic, part.lag.partition, first, last, reason)
 
     def _is_abandoned(self, deleted: list[PartitionProgress]) -> bool:
-        """A loss is a warning for a day. One that began before the first look is as old as the oldest record."""
+        """Returns whether the group seems abandoned, so that its loss is no longer a warning.
+
+        A loss is a warning for a day. One that predates the first poll is as old as the oldest record.
+        """
         case = self._case
         if case.members or case.is_moving or self._is_awaited or case.facts.has_own_limit or case.facts.pause:
             return False
@@ -126,7 +129,7 @@ class LossCase:
     # Losses that have happened
 
     def _observe_skips(self) -> None:
-        """A leader does not know the group of a consumer. A reset counts if it fits the offsets and a client id."""
+        """Attributes offset resets to the group by offsets and client ID, because leaders do not see group IDs."""
         case, memory = self._case, self._memory
         skips = [loss for loss in case.facts.jumps if loss.topic == case.topic]
         for part in case.partitions:
@@ -200,7 +203,7 @@ class LossCase:
         return self._says(VerdictKind.SKIPPED, cause, step, Cure(CureKind.REWIND, case.topic, skipped=skipped))
 
     def _lost(self, deleted: list[PartitionProgress]) -> Verdict | None:
-        """A consumer that moves may have fetched the deleted records before."""
+        """Diagnoses unread records that were deleted. A consumer that makes progress may have fetched them earlier."""
         case = self._case
         lost = [
             self._loss(part, part.deleted.start, part.deleted[-1], LossReason.DELETED)
@@ -230,7 +233,7 @@ class LossCase:
     # The countdown
 
     def _foreseen(self, behind: Verdict) -> Verdict | None:
-        """Returns a warning if a loss is near. If all are far, returns the cause with the time."""
+        """Returns a warning if a loss is imminent, and otherwise the cause with the remaining time."""
         case = self._case
         ends = [(end, part) for part in case.behind for end in self._countdowns(part)]
         if not ends or case.has_moved:
@@ -293,7 +296,7 @@ class LossCase:
 
 
 def _joined_steps(loss: Verdict, behind: Verdict) -> str | None:
-    """Puts the step with the command last. A stopped group gets only its cure, which must precede a restart."""
+    """Puts the step with the command last. A stopped group gets only its fix, which must precede a restart."""
     if loss.command is None:
         return f"{loss.step}. Also {behind.step}"
     if any(cause.kind is VerdictKind.STOPPED for cause in behind.causes):

@@ -54,7 +54,7 @@ class MemberStay:
         return self.has_returned and not self.has_left
 
     def follows(self, earlier: MemberStay) -> bool:
-        """A process that crashes is often started again before its session ends."""
+        """Returns whether this stay follows another. A crashed process often restarts before its session expires."""
         return self.began >= (earlier.ended if earlier.has_left else earlier.began + _APART_SECONDS)
 
     def departure(self, now: float, wall_ms: int) -> GroupMemberChange:
@@ -98,7 +98,7 @@ class MemberStays:
 
     @property
     def latest(self) -> MemberStay | None:
-        """Returns the stay that has ended last. Only a look notices a removal, so a successor may have left before."""
+        """Returns the stay that has ended last. Only a poll notices a removal, so a successor may have left before."""
         if not self._past:
             return None
         last = self._past[-1]
@@ -121,7 +121,7 @@ class MemberStays:
         return [stay for stay in self._past if stay.is_slow and now - stay.ended <= slow_window(stay)]
 
     def restarts(self, since: float) -> list[MemberStay]:
-        """Returns short stays that followed one another since a time. Members that run side by side count once."""
+        """Returns short stays that followed one another since a time. Members that run concurrently count once."""
         chain: list[MemberStay] = []
         for stay in self._past:
             follows = stay.follows(chain[-1]) if chain else stay.began >= since

@@ -22,7 +22,7 @@ _PROMPT_SECONDS: Final = 150.0
 class _PartitionPosition:
     lag: PartitionLag
     first_end: int
-    """The log's end at the first look. A group without commits may have passed over earlier records."""
+    """The log's end at the first poll. A group without commits may have passed over earlier records."""
     committed_at: float
     prompt_commits: int = 0
     fetched: int | None = None
@@ -35,7 +35,7 @@ class ReadPositions:
     def __init__(self, now: float) -> None:
         self._partitions: dict[int, _PartitionPosition] = {}
         self.committed_at = now
-        """Time of the latest look that found a new commit, or of the first look."""
+        """Time of the latest poll that found a new commit, or of the first poll."""
         self.commits_promptly = False
         self.fetches_ahead = False
 

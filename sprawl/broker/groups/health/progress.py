@@ -18,11 +18,11 @@ from sprawl.broker.groups.health.facts import BEHIND_SECONDS, PartitionLag
 BUSY_PART: Final = 0.85
 """Fraction of its pace that a member should need for the incoming records."""
 STILL_SECONDS: Final = 120.0
-"""Time without progress after which a partition stands still, unless its consumer commits more rarely."""
+"""Time without progress after which a partition counts as stalled, unless its consumer commits more rarely."""
 _MARK_SECONDS: Final = 55.0
 _MARKS: Final = 3
 _KEEPS_UP: Final = 0.95
-"""Part of the arriving records that a group must read, so that its lag does not count as growing."""
+"""Fraction of the arriving records that a group must read, so that its lag does not count as growing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,30 +39,30 @@ class CommitRewinds:
 class PartitionProgress:
     def __init__(self, lag: PartitionLag, now: float) -> None:
         self.lag = lag
-        """The latest look."""
+        """The latest sample."""
         self.seen_at = now
-        """Time of the first look."""
+        """Time of the first poll."""
         self.moves = (-inf, -inf, -inf)
-        """Times of the last three looks that found a new offset, the latest last."""
+        """Times of the last three polls that found a new offset, the latest last."""
         self.gap = 0.0
         """Seconds for which records had waited for the latest move."""
         self.age_at_move = 0.0
         """Age of the next record after the latest move."""
         self.first_record: int | None = None
-        """Offset of the first unread record, if the leader has told it."""
+        """Offset of the first unread record, if the leader has reported it."""
         self.lost_at: float | None = None
-        """Time of the first look that found unread records deleted."""
+        """Time of the first poll that found unread records deleted."""
         self.done_before = self.done or 0
-        """`done` at the look before the latest one."""
+        """`done` at the poll before the latest one."""
         self.reported_until = 0
-        """Offset behind the skipped records that were reported."""
+        """Offset past the skipped records that were reported."""
         self.rewinds: CommitRewinds | None = None
         self._failure: tuple[VerdictKind, int] | None = None
         self._end_at_failure = 0
         self._observe_records(now)
 
     def observe(self, lag: PartitionLag, now: float) -> bool:
-        """Returns True if the group has moved."""
+        """Records a sample. Returns True if the group's offset has changed."""
         before = self.done
         waited = min(now - self.moved_at, self.lag.seconds or 0.0)
         self._record_rewind(lag, now)
@@ -100,7 +100,7 @@ class PartitionProgress:
 
     @property
     def done(self) -> int | None:
-        """Returns the committed offset. For a share group, adds the finished records behind it."""
+        """Returns the committed offset. For a share group, adds the finished records past it."""
         return None if self.lag.committed is None else self.lag.committed + self.lag.finished
 
     @property
@@ -109,7 +109,10 @@ class PartitionProgress:
 
     @property
     def deleted(self) -> range:
-        """Returns the offsets that are unread and deleted. One unknown offset is taken for a transaction marker."""
+        """Returns the offsets that are unread and deleted.
+
+        A single unknown offset is assumed to be a transaction marker.
+        """
         done, start = self.done, self.lag.start
         if done is None or (self.first_record is None and start - done <= 1):
             return range(0)
@@ -216,8 +219,11 @@ def _rates(earlier: ProgressMark, later: ProgressMark) -> ReadingRates:
 
 
 def _has_grown(earlier: ProgressMark, later: ProgressMark) -> bool:
-    """One partition is enough, because the others may hide it in the sum. Its age must grow too: a consumer that delays
-    records on purpose has more lag whenever traffic rises."""
+    """Returns whether the lag has grown between two samples.
+
+    One partition is enough, because the others may hide it in the sum. Its age must grow too: a consumer that delays
+    records on purpose has more lag whenever traffic rises.
+    """
     rates = _rates(earlier, later)
     backlog = rates.total_arrived - rates.total_read
     grows = backlog > (1 - _KEEPS_UP) * max(rates.arrived.values(), default=0.0)

@@ -15,7 +15,7 @@ from uuid import UUID
 from sprawl.broker.groups.offsets import GroupOffsets
 
 OFFSETS_PER_POLL: Final = 2000
-"""Offsets of resting groups in one measurement. They take less than a tenth of a second."""
+"""Number of idle groups' offsets per measurement. They take less than a tenth of a second."""
 _ABANDONED_SECONDS: Final = 3600.0
 
 
@@ -30,7 +30,7 @@ class _UnusedGroup:
     last_commit: object
     since: float
     topics: list[TopicEnds] | None = None
-    """As they were before its last measurement; None without one."""
+    """The topics' end offsets before the group's last measurement, or None if it has had none."""
     is_behind: bool = True
 
     def may_rest(self, topics: list[TopicEnds], now: float) -> bool:
@@ -45,12 +45,12 @@ class RestingGroups:
         """The group with the oldest measurement comes first."""
         self._measuring: dict[str, list[TopicEnds]] = {}
         self.quiet: Set[str] = frozenset()
-        """The groups that rest, or have their turn."""
+        """The idle groups, including those that are being measured in rotation."""
 
     def choose(
         self, without_members: Mapping[str, GroupOffsets], ends: Mapping[str, TopicEnds], now: float
     ) -> set[str]:
-        """Returns the groups that rest now. `ends` has the topics of all the offsets."""
+        """Returns the groups to skip in this measurement. `ends` covers all topics with offsets."""
         self._unused = {
             name: group
             for name, group in self._unused.items()
@@ -72,7 +72,7 @@ class RestingGroups:
         return quiet - self._measuring.keys()
 
     def mark_measured(self, behind: Container[str]) -> None:
-        """`behind`: the groups whose lag is not known to be 0."""
+        """Completes a measurement. `behind` lists the groups whose lag is positive or unknown."""
         for name, topics in self._measuring.items():
             group = self._unused[name] = self._unused.pop(name)
             group.topics = topics

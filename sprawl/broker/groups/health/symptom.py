@@ -23,13 +23,13 @@ _SHORT_SECONDS: Final = 60.0
 _SERVICE_MS: Final = 3_600_000
 _RECURRING_RUNS: Final = 3
 _MOVE_MS: Final = 300_000
-"""Time for which the consumers of a former and of a new topic may run side by side."""
+"""Time for which the consumers of a former and of a new topic may run concurrently."""
 _TOGETHER_MS: Final = 30_000
 _MARGIN: Final = 1.25
 _PEAKS: Final = 4
 _PEAK_KEPT_SECONDS: Final = 3 * 86_400
 _PEAK_KEPT_TIMES: Final = 8
-"""A peak counts for so many times its length. So the pause of a weekend is still known two weeks later."""
+"""A peak is retained for this multiple of its duration, so a weekend pause still counts two weeks later."""
 FAULTS: Final = (MemberChangeKind.TIMED_OUT, MemberChangeKind.STOPPED_POLLING)
 
 
@@ -66,20 +66,21 @@ class TopicSymptom:
         self.history = with_fields(self.history, departure=departure)
 
     def record_failure(self) -> None:
-        """Notes that the last consumer has failed at a record. So it is a service, however briefly it ran."""
+        """Records that the last consumer has failed at a record. So it is a service, however briefly it ran."""
         self.had_fault = True
         self.history = with_fields(self.history, is_established=True)
 
     def observe_other_topics(self, began_ms: int) -> None:
-        """Notes that the group reads only other topics, the newest one since `began_ms`.
+        """Records that the group reads only other topics, the newest one since `began_ms`.
 
-        After a crash they must be new, because two services may share a group."""
+        After a crash they must be new, because two services may share a group.
+        """
         history, departure = self.history, self.history.departure
         if departure is not None and (departure.kind not in FAULTS or self._is_successor(began_ms, departure.at)):
             self.history = with_fields(history, has_moved=True)
 
     def observe_successor(self, began_ms: int, facts: GroupFacts) -> None:
-        """Notes the newest topic of a group without members, which has moved if that began when this one stopped."""
+        """Records an empty group's newest topic. The group has switched if that topic began when this one stopped."""
         stopped_ms = self.history.waits_since_ms or facts.wall_ms
         if self._is_successor(began_ms, stopped_ms):
             self.record_departure(GroupMemberChange(MemberChangeKind.UNKNOWN, stopped_ms))
@@ -99,7 +100,7 @@ class TopicSymptom:
     # Delay and limit
 
     def observe_age(self, age: float, facts: GroupFacts, *, is_certain: bool) -> None:
-        """Takes the age of the oldest unread record. Unless that `is_certain`, older records may wait."""
+        """Records the age of the oldest unread record, which is only a lower bound unless `is_certain`."""
         if facts.pause is not None:  # the backlog of a pause gets the whole limit, and does not raise it
             self.history = with_fields(self.history, waits_since_ms=None)
             self.delay = 0.0
@@ -107,7 +108,7 @@ class TopicSymptom:
             return
         since_ms = self.history.waits_since_ms
         if since_ms is None and age >= _SHORT_SECONDS:
-            # An age that jumps is no delay yet: the group is new, was moved back, or its records have old timestamps.
+            # A jump in age is not yet a delay: the group is new or was rewound, or its records have old timestamps.
             since_ms = facts.wall_ms - int(min(age, SETTLING_SECONDS) * 1000)
             self.history = with_fields(self.history, waits_since_ms=since_ms)
         self.delay = age if since_ms is None else min(age, max(facts.wall_ms - since_ms, 0) / 1000)
@@ -136,7 +137,10 @@ class TopicSymptom:
         ]
 
     def limit(self, facts: GroupFacts) -> float | None:
-        """Returns None if no delay is a warning. One peak alone was an outage, so the second largest counts."""
+        """Returns the delay limit, or None if there is none.
+
+        The second largest peak applies, because a single peak was an outage.
+        """
         if facts.limit_seconds is None or facts.has_own_limit or not self.history.peaks:
             return facts.limit_seconds
         peaks = sorted(self._recent_peaks(facts))

@@ -22,7 +22,7 @@ HTTP_MEMBER_PREFIX: Final = "http-"
 def assign_shared(
     members: Mapping[str, AssignorMember], partitions: Partitions
 ) -> dict[str, frozenset[TopicIdPartition]]:
-    """`partitions` are those that may be read."""
+    """Assigns the readable `partitions` to the members. An HTTP member gets all partitions of its topics."""
     over_http = {
         member_id: frozenset(partition for partition in partitions if partition[0] in member.topics)
         for member_id, member in members.items()
@@ -63,7 +63,7 @@ def _share(
     readers: Mapping[str, Partitions],
     assigned: dict[str, set[TopicIdPartition]],
 ) -> None:
-    """Gives each partition to the same number of readers, and each reader as many partitions, up to one."""
+    """Gives each partition the same number of readers. The readers' partition counts differ by at most one."""
     pool = frozenset(partitions)
     sharing = -(-len(readers) // len(partitions))
     order = sorted(readers, key=lambda member_id: -len(readers[member_id] & pool))

@@ -70,7 +70,7 @@ class ShareGroupState(ModernGroupState[ShareMemberDetails, ShareAssignment, Part
         epoch = GroupEpoch(self.epoch, self.metadata_hash)
         return ShareEpochRecord(self.group_id, epoch), ShareStatesRecord(self.group_id, self.states)
 
-    # Questions
+    # Queries
 
     @property
     def status(self) -> ModernGroupStatus:
@@ -97,7 +97,7 @@ class ShareMembership(GroupMembership[ShareGroupState, ShareGroupSettings]):
         self.asked: Final[dict[TopicIdPartition, tuple[float, int]]] = {}
         """Time of the last request for a state, and its start offset."""
         self.pausing: Final[set[str]] = set()
-        """Members that were told of a pause. They may read on until their next heartbeat."""
+        """Members that were notified of a pause. They may keep consuming until their next heartbeat."""
 
     def remove(self, member_id: str) -> None:
         super().remove(member_id)
@@ -126,7 +126,7 @@ class ShareMembership(GroupMembership[ShareGroupState, ShareGroupSettings]):
         self.write(ShareTargetEpochRecord(state.group_id, TargetEpoch(state.epoch, assigned_ms)))
 
     def is_revoking(self, member_id: str) -> bool:
-        """A partition may go to several members, so none has to give one up."""
+        """Always False, because a partition can be assigned to several members."""
         return False
 
 
@@ -137,7 +137,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
     # Heartbeats
 
     def quiet_answer(self, beat: ShareHeartbeat, now: Instant, image: MetadataImage) -> ShareHeartbeatAnswer | None:
-        """Returns the answer to a heartbeat that changes nothing, or None if `heartbeat` has to decide on it."""
+        """Returns the response to a heartbeat that changes nothing, or None if `heartbeat` has to decide on it."""
         self.membership.config.follow(image)
         state, current = self.state, self.state.current.get(beat.member_id)
         if current is None or not current.epoch == beat.epoch == state.target_epoch == state.epoch:
@@ -148,7 +148,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         return self._answer(beat, current, current)
 
     def heartbeat(self, beat: ShareHeartbeat, now: Instant, image: MetadataImage) -> ShareHeartbeatAnswer:
-        """Raises `ApiError`, without any change."""
+        """Handles a ShareGroupHeartbeat. Raises `ApiError` before changing any state."""
         self.membership.config.follow(image)
         state, member_id = self.state, beat.member_id
         if beat.epoch == LEAVING:
@@ -177,7 +177,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         return self._answer(beat, before, current)
 
     def _answer(self, beat: ShareHeartbeat, before: ShareAssignment, current: ShareAssignment) -> ShareHeartbeatAnswer:
-        missed = beat.epoch != before.epoch  # the last answer was lost, or the member joins
+        missed = beat.epoch != before.epoch  # the last response was lost, or the member joins
         tells = missed or beat.epoch == JOINING or beat.topics is not None or current.partitions != before.partitions
         interval_ms = self.membership.settings.heartbeat_interval_ms
         if self.membership.is_paused and before.partitions and not current.partitions:
@@ -188,7 +188,10 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         return ShareHeartbeatAnswer(beat.member_id, current.epoch, interval_ms, current.partitions if tells else None)
 
     def _check_member(self, beat: ShareHeartbeat) -> None:
-        """Raises `ApiError` if the group is full, or the member is fenced or unknown."""
+        """Validates the member's ID and epoch.
+
+        Raises `ApiError` if the group is full, or the member is fenced or unknown.
+        """
         state, member_id = self.state, beat.member_id
         self.membership.must_have_room(member_id)
         if beat.epoch == JOINING:
@@ -236,7 +239,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         return wanted
 
     def initializing(self, wanted: Mapping[TopicIdPartition, int], now: Instant, image: MetadataImage) -> None:
-        """The share coordinator is about to be asked for these states."""
+        """Records that the share coordinator is about to initialize these partitions."""
         stored = self.state.states
         self.membership.asked.update({partition: (now.monotonic_ms, offset) for partition, offset in wanted.items()})
         begun = stored.initializing | wanted.keys() - stored.initialized
@@ -245,7 +248,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         )
 
     def initialized(self, partitions: Partitions, image: MetadataImage) -> None:
-        """The share coordinator has these states, so the partitions can be assigned."""
+        """Records that the share coordinator has initialized these partitions, so that they can be assigned."""
         stored = self.state.states
         for partition in partitions:
             self.membership.asked.pop(partition, None)
@@ -266,7 +269,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
                 )
 
     def reset_offsets(self, offsets: Mapping[TopicIdPartition, int], now: Instant, image: MetadataImage) -> int:
-        """An administrator sets start offsets. Returns the epoch for the new states."""
+        """Handles an administrator's reset of start offsets. Returns the new state epoch."""
         self.membership.write(
             ShareEpochRecord(self.state.group_id, GroupEpoch(self.state.epoch + 1, self.state.metadata_hash))
         )
@@ -294,7 +297,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         return gone.union((topic_id, index) for topic_id in again for index in range(len(topics[topic_id].partitions)))
 
     def deleted(self, topic_ids: frozenset[UUID], image: MetadataImage) -> None:
-        """The share coordinator has deleted the states of these topics."""
+        """Records that the share coordinator has deleted the state of these topics."""
         self._write_states(replace(self.state.states, deleting=self.state.states.deleting - topic_ids), image)
 
     def forget_deleted_topics(self, image: MetadataImage) -> None:

@@ -23,7 +23,7 @@ class ShareMemberDetails:
 class ShareAssignment:
     epoch: int = JOINING
     previous_epoch: int = JOINING
-    """The epoch of a member that has not received the last answer yet."""
+    """The epoch of a member that has not received the last response yet."""
     partitions: Partitions = frozenset()
 
 
@@ -45,11 +45,11 @@ class ShareGroupSettings:
     heartbeat_interval_ms: int
     max_size: int
     assignment_interval_ms: int
-    """An assignment is made at most once in this time, so that members that start together cost few of them."""
+    """Minimum interval between assignments, so that members that start together cause only a few."""
     initialize_retry_ms: int
 
     def of_group(self, own: OwnGroupSettings) -> ShareGroupSettings:
-        """Returns the settings of a group that has some of its own."""
+        """Returns the settings with a group's overrides applied."""
         return replace(
             self,
             session_timeout_ms=own.get(SESSION_TIMEOUT, self.session_timeout_ms),
@@ -60,7 +60,7 @@ class ShareGroupSettings:
 
 @dataclass(frozen=True, slots=True)
 class ShareHeartbeat:
-    """None means that the member's former value stays."""
+    """A member's heartbeat. A field that is None is unchanged since the previous one."""
 
     member_id: str
     epoch: int

@@ -30,8 +30,11 @@ class StreamsAssignorMember:
 def assign_tasks(
     members: Mapping[str, StreamsAssignorMember], counts: Mapping[str, int], stateful: frozenset[str], standbys: int
 ) -> dict[str, AssignedTasks]:
-    """`counts` has the number of tasks by subtopology. Tasks of `stateful` subtopologies get `standbys` copies, or as
-    many as there are other processes."""
+    """Computes a sticky assignment of active and standby tasks.
+
+    `counts` has the number of tasks by subtopology. Tasks of `stateful` subtopologies get `standbys` copies, or as many
+    as there are other processes.
+    """
     if not members:
         return {}
     active, replicated = all_tasks(counts), all_tasks(counts, stateful)
@@ -46,7 +49,7 @@ def assign_tasks(
 
 
 class _Quota:
-    """The number of tasks that a member may keep. It grows if members before had fewer."""
+    """The number of tasks that a member may keep. It grows if earlier members received fewer."""
 
     def __init__(self, tasks: int, members: int) -> None:
         self._tasks = tasks
@@ -57,7 +60,7 @@ class _Quota:
         return -(-self._tasks // self._members) if self._members else 0
 
     def given(self, count: int) -> None:
-        """A member has `count` tasks now. Call it for each task."""
+        """Records that a member now has `count` tasks. Call it for each assigned task."""
         if count == self.each:
             self._tasks -= count
             self._members -= 1

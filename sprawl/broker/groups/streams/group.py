@@ -37,7 +37,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
 
     def restored(self, now: Instant, image: MetadataImage) -> None:
         super().restored(now, image)
-        # Members know endpoints by the number that the former coordinator gave them. This one must differ.
+        # Members cache endpoints by the previous coordinator's epoch, so this epoch must differ.
         self.membership.sessions.endpoints_epoch = now.wall_ms // 1000 % 2**30
         for member_id in self.state.members:
             self.membership.expect_revocation(member_id, now)
@@ -45,7 +45,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
     # Heartbeats
 
     def quiet_answer(self, beat: StreamsHeartbeat, now: Instant, image: MetadataImage) -> StreamsHeartbeatAnswer | None:
-        """Returns the answer to a heartbeat that changes nothing, or None if `heartbeat` has to decide on it."""
+        """Returns the response to a heartbeat that changes nothing, or None if `heartbeat` has to decide on it."""
         membership = self.membership
         membership.config.follow(image)
         state, known = self.state, self.state.members.get(beat.member_id)
@@ -68,7 +68,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
         return self._answer(beat, current, current, now, image)
 
     def heartbeat(self, beat: StreamsHeartbeat, now: Instant, image: MetadataImage) -> StreamsHeartbeatAnswer:
-        """Raises `ApiError`, without any change."""
+        """Handles a StreamsGroupHeartbeat. Raises `ApiError` before changing any state."""
         membership, member_id = self.membership, beat.member_id
         membership.config.follow(image)
         if beat.epoch in (LEAVING, LEAVING_FOR_A_WHILE):
@@ -88,7 +88,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
         self, beat: StreamsHeartbeat, before: CurrentTasks, current: CurrentTasks, now: Instant, image: MetadataImage
     ) -> StreamsHeartbeatAnswer:
         statuses = self._statuses(self.state.members[beat.member_id], now)
-        # A member that reports other tasks than it has may have missed the last answer.
+        # A member that reports other tasks than it has may have missed the last response.
         missed = beat.owned is not None and beat.owned != current.assigned
         tells = beat.epoch == JOINING or missed or current.assigned != before.assigned
         waits = current.state is MemberState.UNRELEASED_PARTITIONS or any(
@@ -143,7 +143,10 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
     # Checks
 
     def _check_member(self, beat: StreamsHeartbeat) -> None:
-        """Raises `ApiError` if the group is full, or the member is fenced, or unknown and not joining."""
+        """Validates the member's ID and epoch.
+
+        Raises `ApiError` if the group is full, or the member is fenced, or unknown and not joining.
+        """
         state, member_id = self.state, beat.member_id
         holder = state.member_of_instance(beat.instance_id)
         if beat.epoch == JOINING:
@@ -156,7 +159,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
             return
         self.membership.must_have(member_id, beat.instance_id)
         current, owned = state.current_of(member_id), beat.owned
-        # The answer with the newer epoch was lost if the member has no task that it was not given.
+        # If the member owns only assigned tasks, the response with the newer epoch was lost.
         retries = (
             beat.epoch == current.previous_epoch < current.epoch
             and owned is not None
@@ -216,7 +219,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
         transactional: bool,
         knows_epochs: bool = True,
     ) -> None:
-        """Raises `ApiError` if the member may not commit offsets of these partitions.
+        """Checks that the member may commit offsets for these partitions. Raises `ApiError`.
 
         `knows_epochs` is False for requests that are older than this protocol.
         """
@@ -233,7 +236,7 @@ class StreamsGroup(ModernGroup[StreamsGroupState, StreamsMembership]):
 
 
 def _merged(known: StreamsMemberDetails, beat: StreamsHeartbeat) -> StreamsMemberDetails:
-    """Returns the member's details after a heartbeat. Only a joining member can take back its endpoint."""
+    """Returns the member's details after a heartbeat. Only a joining member can clear its endpoint."""
     return StreamsMemberDetails(
         client_id=beat.client_id,
         client_host=beat.client_host,

@@ -51,11 +51,11 @@ class StreamsGroupSettings:
     heartbeat_interval_ms: int
     max_size: int
     assignment_interval_ms: int
-    """An assignment is made at most once in this time, so that members that start together cost few of them."""
+    """Minimum interval between assignments, so that members that start together cause only a few."""
     assigns_in_threads: bool
-    """Large target assignments are made in a thread, so that they do not hold the event loop."""
+    """Large target assignments are made in a thread, so that they do not block the event loop."""
     initial_delay_ms: int
-    """A group waits so long for further members before its first assignment."""
+    """How long a group waits for further members before its first assignment."""
     standby_replicas: int
     rack_tags: tuple[str, ...]
     """Keys of client tags that each member must have."""
@@ -63,7 +63,7 @@ class StreamsGroupSettings:
     acceptable_recovery_lag: int
 
     def of_group(self, own: OwnGroupSettings) -> StreamsGroupSettings:
-        """Returns the settings of a group that has some of its own."""
+        """Returns the settings with a group's overrides applied."""
         return replace(
             self,
             session_timeout_ms=own.get(SESSION_TIMEOUT, self.session_timeout_ms),
@@ -86,7 +86,7 @@ class StreamsGroupSettings:
 
 @dataclass(frozen=True, slots=True)
 class StreamsHeartbeat:
-    """None means that the member's former value stays."""
+    """A member's heartbeat. A field that is None is unchanged since the previous one."""
 
     member_id: str
     epoch: int
@@ -105,9 +105,9 @@ class StreamsHeartbeat:
     """Positions in the changelogs of the member's tasks."""
     end_offsets: TaskOffsets | None = None
     endpoints_epoch: int = -1
-    """Number of the endpoints that the member knows."""
+    """Epoch of the endpoint information that the member has."""
     shuts_down: bool = False
-    """The application must stop everywhere, because this member cannot go on."""
+    """True if this member cannot continue, and requests a shutdown of the whole application."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,13 +36,15 @@ from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 SMALL: Final = 300
-"""Members and tasks that are assigned in less than 2 ms."""
+"""Up to this number of members and tasks, an assignment takes less than 2 ms."""
 
 
 @dataclass(frozen=True, slots=True)
 class TaskAssignmentPlan:
-    """Makes the target assignment of the group: the tasks that each member should have. A thread can carry out a large
-    plan while the group goes on."""
+    """Makes the target assignment of the group: the tasks that each member should have.
+
+    A large plan can run in a thread while the group keeps serving requests.
+    """
 
     group_id: str
     epoch: int
@@ -119,7 +121,7 @@ class StreamsSessions:
     first_assignment_ms: float = 0.0
     """Earliest time of the first assignment, by the monotonic clock."""
     endpoints_epoch: int = 0
-    """Raised whenever a member with an endpoint gets other tasks."""
+    """Bumped whenever the tasks of a member with an endpoint change."""
     endpoints: KnownEndpoints = field(default_factory=KnownEndpoints)
     shut_down_by: str | None = None
     """The member that has asked all others to stop."""
@@ -144,7 +146,7 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]
         return self.topic_plan
 
     def must_have_tasks(self, owned: AssignedTasks | None, image: MetadataImage) -> None:
-        """Raises `ApiError` if a member reports tasks that the application does not have."""
+        """Checks that the tasks that a member reports exist in the topology. Raises `ApiError`."""
         plan = self._plan_topics(image)
         if owned is None or plan.problem is not None:
             return
@@ -202,7 +204,7 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]
     # Target assignments
 
     def follow_topics(self, image: MetadataImage, *, changed: bool) -> None:
-        """Raises the group's epoch if `changed`, or if topics or settings of the application have changed."""
+        """Bumps the group epoch if `changed`, or if the application's topics or settings have changed."""
         state, known = self.state, self.state.stored_epoch
         ready = self._plan_topics(image).problem is None
         updated = replace(

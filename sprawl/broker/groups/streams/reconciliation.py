@@ -71,5 +71,5 @@ def reconcile_tasks(state: StreamsGroupState, member_id: str, owned: AssignedTas
 
 
 def _still_owns(owned: AssignedTasks | None, tasks: AssignedTasks) -> bool:
-    """Without a report, the member may still own all of them."""
+    """Returns whether the member may still own any revoked task, which is assumed if it sent no report."""
     return owned is None or not (owned.active.isdisjoint(tasks.active) and owned.standby.isdisjoint(tasks.standby))

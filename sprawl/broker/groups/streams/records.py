@@ -237,7 +237,7 @@ def _read_current(value: StreamsGroupCurrentMemberAssignmentValue) -> CurrentTas
 
 
 def _read_epochs(tasks: Iterable[CurrentTaskIds], member_epoch: int) -> TaskEpochs:
-    """Older records of Kafka have no epochs of their own for tasks."""
+    """Reads the assignment epochs of tasks, which Kafka's older records lack."""
     epochs_by_task: dict[TaskId, int] = {}
     for task in tasks:
         epochs = task.assignment_epochs or [member_epoch] * len(task.partitions)

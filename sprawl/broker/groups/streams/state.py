@@ -45,7 +45,7 @@ class StreamsGroupState(ModernGroupState[StreamsMemberDetails, CurrentTasks, Ass
     def own_records(self) -> tuple[StreamsGroupRecord, ...]:
         return StreamsEpochRecord(self.group_id, self.stored_epoch), StreamsTopologyRecord(self.group_id, self.topology)
 
-    # Questions
+    # Queries
 
     @property
     def status(self) -> ModernGroupStatus:
@@ -78,5 +78,5 @@ class StreamsGroupState(ModernGroupState[StreamsMemberDetails, CurrentTasks, Ass
         return not running and self.may_copy(task, member_id)
 
     def subscribed_topics(self) -> frozenset[str]:
-        """An empty group has none, so that its offsets expire."""
+        """Returns the subscribed topics. An empty group has none, so that its offsets expire."""
         return frozenset(self.topology.subtopology_by_input) if self.members else frozenset()

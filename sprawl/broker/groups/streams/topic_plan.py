@@ -17,14 +17,14 @@ from sprawl.broker.groups.streams.topology import InternalTopic, StreamsTopology
 from sprawl.cluster.metadata.image import MetadataImage
 
 _NAMED: Final = 3
-"""Topics that a message names."""
+"""Maximum number of topics that a message lists."""
 
 CountOf = Callable[[str], int]
 """Returns the number of partitions of a topic."""
 
 
 class StreamsStatus(IntEnum):
-    """Conditions that members are told of, by Kafka's numbers. A group with one of them goes on."""
+    """Non-fatal conditions that are reported to members, with Kafka's numeric values."""
 
     STALE_TOPOLOGY = 0
     MISSING_SOURCE_TOPICS = 1
@@ -54,11 +54,11 @@ class TopicPlan:
 
 
 class _PartitioningError(Exception):
-    """Topics have numbers of partitions that do not fit together."""
+    """The partition counts of the topics are inconsistent."""
 
 
 def check_topology(topology: StreamsTopology) -> None:
-    """Raises `ApiError` if the application could not run whatever topics there are."""
+    """Validates a topology's structure, regardless of which topics exist. Raises `ApiError`."""
     for subtopology in topology.subtopologies:
         if not subtopology.inputs:
             raise invalid_topology(f"subtopology {subtopology.name!r} has no source topics")
@@ -72,7 +72,7 @@ def check_topology(topology: StreamsTopology) -> None:
 
 
 def plan_topics(topology: StreamsTopology, image: MetadataImage) -> TopicPlan:
-    """`topology` has passed `check_topology`."""
+    """Computes the task counts and internal topics of a topology that has passed `check_topology`."""
     existing = {name: len(image.topics[name].partitions) for name in topology.required_topics if name in image.topics}
     sources = {name for subtopology in topology.subtopologies for name in subtopology.source_topics}
     absent = sources - existing.keys()

@@ -84,7 +84,7 @@ def invalid_topology(problem: str) -> ApiError:
 
 
 def read_topology(sent: Topology) -> StreamsTopology:
-    """Raises `ApiError`."""
+    """Converts the topology that a member sent. Raises `ApiError`."""
     return StreamsTopology(sent.epoch, tuple(_read_subtopology(subtopology) for subtopology in sent.subtopologies))
 
 
@@ -176,12 +176,12 @@ NO_TASKS = AssignedTasks()
 class CurrentTasks:
     epoch: int = JOINING
     previous_epoch: int = JOINING
-    """The epoch of a member that has not received the last answer yet."""
+    """The epoch of a member that has not received the last response yet."""
     state: MemberState = MemberState.STABLE
     active: TaskEpochs = field(default_factory=dict)
     standby: TaskIds = frozenset()
     revoking: TaskEpochs = field(default_factory=dict)
-    """Active tasks that the member must give up."""
+    """Active tasks that the member must revoke."""
     revoking_standby: TaskIds = frozenset()
 
     @property
