@@ -37,7 +37,7 @@ from sprawl_protocol.messages import (
 )
 
 _ENTRIES_AT_ONCE: Final = 1000
-"""Number of entries that are compared in one turn of the event loop."""
+"""Number of entries that are compared per event loop iteration."""
 T = TypeVar("T", bound=IntEnum)
 
 
@@ -133,7 +133,7 @@ class AclHandlers(ApiHandlers):
 
 
 def _filter_of(requested: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
-    """Raises `ApiError`."""
+    """Converts a request's ACL filter. Raises `ApiError`."""
     return AclFilter(
         _member(ResourceType, requested.resource_type_filter),
         requested.resource_name_filter,
@@ -146,7 +146,7 @@ def _filter_of(requested: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
 
 
 def entry_of(asked: AclCreation | DeleteAclsMatchingAcl) -> AclEntry:
-    """Raises `ApiError`."""
+    """Converts an ACL from its wire representation. Raises `ApiError`."""
     return AclEntry(
         _member(ResourceType, asked.resource_type),
         asked.resource_name,

@@ -35,7 +35,7 @@ M = TypeVar("M", bound=Callable[..., Any])
 class Callers(Enum):
     CLIENTS = auto()
     NODES = auto()
-    """Other nodes of the cluster, once they have proved that they are."""
+    """Other brokers of the cluster, after they have authenticated."""
     UNAUTHENTICATED = auto()
     """Anyone, also while the node is starting: these requests authenticate a connection."""
 
@@ -69,7 +69,8 @@ class AdministrativeAct:
 
     kind: str
     names: Callable[[Any, Any], Iterable[str]]
-    """Returns the names that a request, given its response, has changed. Passwords and values must not be in them."""
+    """Returns the names of the resources that a request changed, given its response. It must not return passwords or
+    values."""
 
 
 def succeeded(items: str, name: str = "name") -> Callable[[Any, Any], Iterator[str]]:
@@ -85,7 +86,7 @@ class Api:
     announced_from: int | None
     announced_to: int | None
     access: Operation | Access | None
-    """An operation is one on the cluster. APIs between nodes have none."""
+    """The required access. An `Operation` applies to the cluster resource. None for inter-broker APIs."""
     act: AdministrativeAct | None = None
 
 
@@ -93,7 +94,7 @@ THIS_NODE: Final = ThisNode()
 APIS: Final[dict[ApiKey, Api]] = {}
 """All APIs that a node serves: `api` adds each one when its module is imported."""
 _BY_METHOD: Final[dict[object, Api]] = {}
-"""A table, because a compiled method takes no attributes."""
+"""Declarations by method, because attributes cannot be set on a compiled method."""
 
 
 def api(
@@ -178,7 +179,7 @@ def _for_permitted(authorizer: Authorizer, operation: Operation, handler: Handle
                 check_access(authorizer, context, operation, CLUSTER)
         except ApiError as refusal:
             answer = request.error_response(context.api_version, int(refusal.code), refusal.message)
-            return answer or type(request).RESPONSE()  # versions without a field for errors get an empty answer
+            return answer or type(request).RESPONSE()  # versions without a field for errors get an empty response
         return handler(context, request)
 
     return checked

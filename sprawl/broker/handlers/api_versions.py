@@ -51,8 +51,11 @@ class ApiVersionsHandlers(ApiHandlers):
         any_node_listeners: Container[str] = (),
         unfinished: bool = False,
     ) -> None:
-        """`served` returns the APIs for a client's software. On `any_node_listeners`, every broker serves all requests.
-        `unfinished` also advertises the versions that Kafka marks as unstable."""
+        """Configures the API versions to advertise.
+
+        `served` returns the APIs for a client's software. On `any_node_listeners`, every broker serves all requests.
+        `unfinished` also advertises the versions that Kafka marks as unstable.
+        """
         self._served = served
         self._image = image
         self._node_id = node_id

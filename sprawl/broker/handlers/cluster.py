@@ -84,7 +84,10 @@ class ClusterHandlers(ApiHandlers):
         *,
         listens_as_controller: bool = False,
     ) -> None:
-        """`listens_as_controller` is True if this broker has a listener for clients with `bootstrap.controllers`."""
+        """Creates the handlers.
+
+        `listens_as_controller` is True if this broker has a listener for clients with `bootstrap.controllers`.
+        """
         self._quorum = quorum
         self._controller = controller
         self._endpoints = endpoints
@@ -304,7 +307,7 @@ class ClusterHandlers(ApiHandlers):
 
 
 def _change(version: int, update: FeatureUpdateKey) -> FeatureChange:
-    """Raises `ApiError`."""
+    """Converts one entry of an UpdateFeatures request. Raises `ApiError`."""
     if not _UPGRADE <= update.upgrade_type <= _UNSAFE_DOWNGRADE:
         raise ApiError(
             ErrorCode.INVALID_UPDATE_VERSION, f"{update.upgrade_type} is an invalid upgrade type: use 1 to 3"

@@ -66,7 +66,7 @@ log: Final = logging.getLogger("sprawl.handlers.configs")
 
 _LISTED_KINDS_SINCE: Final = 1
 _DESCRIBED_AT_ONCE: Final = 10
-"""Resources that are described and encoded in one turn of the event loop: a few milliseconds."""
+"""Resources that are described and encoded per event loop iteration: a few milliseconds."""
 
 _KINDS: Final[list[ConfigKind]] = [kind for kind in ConfigKind if kind is not ConfigKind.LINK]
 """Resources whose settings clients see and change."""
@@ -138,7 +138,7 @@ class ConfigHandlers(ApiHandlers):
         return answer
 
     def _entries(self, kind: ConfigKind, name: str) -> Iterable[ConfigEntry]:
-        """Raises `ApiError`."""
+        """Returns the config entries of a resource. Raises `ApiError`."""
         image = self._image()
         match kind:
             case ConfigKind.TOPIC:

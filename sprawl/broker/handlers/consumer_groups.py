@@ -47,7 +47,7 @@ class ConsumerGroupHandlers(ApiHandlers):
         authorizer: Authorizer,
         assignors: Iterable[str],
     ) -> None:
-        """`assignors` are those that `group.consumer.assignors` allows."""
+        """Creates the handlers, which accept only the `assignors` from `group.consumer.assignors`."""
         self._coordinator = coordinator
         self._image = image
         self._authorizer = authorizer
@@ -82,7 +82,7 @@ class ConsumerGroupHandlers(ApiHandlers):
         )
 
     def _check(self, context: RequestContext, request: ConsumerGroupHeartbeatRequest) -> None:
-        """Raises `ApiError` if the heartbeat lacks a field that its type requires."""
+        """Validates the heartbeat's required fields and its assignor. Raises `ApiError`."""
         epoch = request.member_epoch
         needs_member_id = context.api_version >= _MEMBER_ID_REQUIRED_SINCE or epoch > JOINING or epoch == LEAVING
         subscribes = request.subscribed_topic_names is not None or request.subscribed_topic_regex is not None
@@ -146,7 +146,7 @@ class ConsumerGroupHandlers(ApiHandlers):
         )
 
     def _must_see_topics(self, context: RequestContext, members: Iterable[Member]) -> None:
-        """Raises `ApiError` if a member has a topic that the client may not describe."""
+        """Checks that the client may describe all of the members' topics. Raises `ApiError`."""
         names = {
             partition.topic_name
             for member in members

@@ -54,7 +54,10 @@ class CoordinatorHandlers(ApiHandlers):
         return Coordinator(key=key, node_id=node_id, host=at.host, port=at.port, error_message=None)
 
     def _locator(self, context: RequestContext, key_type: int, key: str) -> CoordinatorTopic[Any]:
-        """Raises `ApiError` if the client is not authorized for this coordinator, or if its type is not available."""
+        """Returns the coordinator topic for a key type.
+
+        Raises `ApiError` if the client is not authorized for this coordinator, or if its type is not available.
+        """
         operation = Operation.DESCRIBE
         if key_type == CoordinatorKind.SHARE:
             if context.api_version < _SHARE_KEYS_SINCE:

@@ -47,7 +47,7 @@ from sprawl_protocol.messages import (
 
 _USER = "User"
 _REQUESTER_SINCE: Final = 3
-"""Answers contain the requester of a token besides its owner (KIP-373)."""
+"""First version whose responses contain a token's requester as well as its owner (KIP-373)."""
 
 
 def _made_token(_: Any, answer: Any) -> Iterator[str]:
@@ -177,8 +177,10 @@ class TokenHandlers(ApiHandlers):
         return DescribeDelegationTokenResponse(tokens=tokens)
 
     def _check_groups_unrestricted(self, owner: Principal) -> None:
-        """Raises `ApiError` if an ACL denies something to the user's groups, because a token has none and would bypass
-        it."""
+        """Rejects a delegation token if a DENY ACL applies to one of the owner's groups. Raises `ApiError`.
+
+        A token has no groups, so it would bypass that ACL.
+        """
         for entry in self._image().security.acls.values() if owner.groups else ():
             if entry.permission is Permission.DENY and is_for_groups(entry, owner.groups):
                 message = f"Cannot create a token for {owner}, because a DENY ACL exists for {entry.principal}."

@@ -24,12 +24,12 @@ from sprawl_protocol.primitives import Buffer
 
 _THROTTLED_SINCE: Final = 3
 _THROTTLE_BYTES: Final = 4
-"""These versions begin with the time."""
+"""Size of the throttle time, with which responses of these versions begin."""
 _FLEXIBLE_SINCE: Final = 9
 _ENCODED_AT_ONCE: Final = 100
-"""Partitions that are encoded in one turn of the event loop: about 1 ms."""
+"""Partitions that are encoded per event loop iteration: about 1 ms."""
 _MAX_EXAMINED: Final = 2000
-"""Topics that are looked up in one turn."""
+"""Topics to look up per event loop iteration."""
 _LISTS: Final = 10
 """Lists kept for clients that may see different topics. Each takes up to 100 bytes per partition."""
 

@@ -35,7 +35,8 @@ from sprawl_protocol.messages import REQUESTS, EnvelopeRequest, EnvelopeResponse
 
 _CONTROLLER_TIMEOUT: Final = 30.0
 _ELECTION_SECONDS: Final = 10.0
-"""Time after which a client learns that there is no controller. Clients wait longer, and elections are shorter."""
+"""Time after which a request fails for lack of a controller. It is longer than an election, and shorter than clients'
+timeouts."""
 _LENGTH_BYTES: Final = 4
 _CORRELATION_ID: Final = 0
 P = TypeVar("P")
@@ -239,9 +240,10 @@ MOVED: Final = frozenset(
         ErrorCode.BROKER_NOT_AVAILABLE,
     }
 )
-"""Errors after which another node should be asked, because the metadata was out of date.
+"""Errors that indicate stale metadata on this broker, so that the request should be retried elsewhere.
 
-FENCED_LEADER_EPOCH is none of them: the metadata of the client is out of date, so the next answer would be the same."""
+FENCED_LEADER_EPOCH is excluded: it means that the client's metadata is stale, so a retry would fail too.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -138,7 +138,7 @@ class LogDirHandlers(ApiHandlers):
                 DescribeLogDirsPartition(partition_index=stored.partition, partition_size=stored.size_bytes)
             )
         result.topics = list(by_topic.values())
-        # Logs on a full disk refuse records until `sprawl.disk.reserve.bytes` are free: less is of no use to them.
+        # After the disk was full, logs reject records until `sprawl.disk.reserve.bytes` are free, so less is unusable.
         result.usable_bytes = 0 if self._logs.full else self._files.free_bytes(self._logs.directory)
         result.total_bytes = self._files.total_bytes(self._logs.directory)
         return DescribeLogDirsResponse(results=[result])

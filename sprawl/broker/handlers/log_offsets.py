@@ -41,7 +41,7 @@ from sprawl_protocol.messages import OffsetForLeaderEpochResponseEpochEndOffset 
 from sprawl_protocol.primitives import NO_ID
 
 _DELETION_SECONDS: Final = 5.0
-"""Time for a DeleteRecords with a timeout of 0. Kafka needs none for a single replica, but this broker syncs."""
+"""Timeout for a DeleteRecords that specifies 0. With one replica Kafka needs no time, but this broker must fsync."""
 _REPARTITION: Final = "-repartition"
 _OPENING_SECONDS: Final = 5.0
 """Time for which a search for offsets waits for partitions that are being opened."""
@@ -66,7 +66,7 @@ class LogOffsetHandlers(ApiHandlers):
         limits: LatestLimits,
         record_trim: Callable[[Partition], Awaitable[None]] | None = None,
     ) -> None:
-        """`record_trim` notifies the cloud tier, if the broker has one."""
+        """Creates the handlers. `record_trim` notifies the cloud tier, if the broker has one."""
         self._record_trim = record_trim
         self._router = router
         self._limits = limits

@@ -90,7 +90,10 @@ class LoginHandlers(ApiHandlers):
         delays: LoginDelays,
         count: Callable[[str, str, str], None] = lambda *_: None,
     ) -> None:
-        """`count` is called with the listener, mechanism and outcome of each authentication."""
+        """Creates the SASL handlers.
+
+        `count` is called with the listener, mechanism and outcome of each authentication.
+        """
         self._count = count
         self._families = families
         self._clock = clock
@@ -156,7 +159,7 @@ class LoginHandlers(ApiHandlers):
                 raise await self._refused(context, str(problem), refusal) from None
             self._log(context.client_host, str(problem))
             return refusal
-        if reply.over or connection.peer is None:  # gossip goes on after its proof
+        if reply.over or connection.peer is None:  # gossip continues after authentication
             self._count(context.listener, login.mechanism, "accepted")
         session = reply.client.peer_session
         connection.peer = None if session is None else session.peer
@@ -202,7 +205,7 @@ class ScramCredentials:
         self._secrets = secrets
         self._runtime = runtime
         self._of_tokens: OrderedDict[tuple[str, ScramMechanism], ScramCredential] = OrderedDict()
-        """Credentials of tokens used lately, because it takes milliseconds to derive one."""
+        """Cached credentials of recently used tokens, because deriving one takes milliseconds."""
 
     async def of(self, user: ScramUser, mechanism: ScramMechanism) -> tuple[AuthenticatedClient, ScramCredential]:
         """Returns the credential, or one that matches no password if the user or token is unknown."""
@@ -304,7 +307,7 @@ class ScramExchange:
         """The client that has to prove its identity."""
 
     async def reply(self, message: bytes) -> SaslReply:
-        """Raises `LoginRefused`."""
+        """Processes the client's next SCRAM message. Raises `LoginRefused`."""
         if self._client is None:
             user = self._server.begin(message)
             self._client, credential = await self._credentials.of(user, self._mechanism)

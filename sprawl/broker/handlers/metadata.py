@@ -77,13 +77,13 @@ _AUTO_CREATION_SECONDS: Final = 10.0
 _NO_LEADER: Final = -1
 _MAX_REPORTED: Final = 1000
 _TOPICS_AT_ONCE: Final = 200
-"""Number of topics whose one right is looked up in one turn of the event loop: up to 3 ms with many ACLs."""
+"""Topics to authorize for one operation per event loop iteration. This takes up to 3 ms with many ACLs."""
 _TOPICS_WITH_RIGHTS_AT_ONCE: Final = 20
-"""Number of topics in one turn if the response lists all rights of the client."""
+"""Topics per event loop iteration if the response lists all authorized operations."""
 _KINDS_OF_CLIENTS: Final = 8
 """Number of client kinds with cached topics. Each kind costs about 100 bytes per partition."""
 _NOT_FOR_CLIENTS: Final = INTERNAL_TOPICS | {METADATA_TOPIC}
-"""Topics that their owners make, with settings of their own, and no client's question does."""
+"""Topics that are never auto-created, because their owners create them with specific settings."""
 
 
 class MetadataHandlers(ApiHandlers):
@@ -184,7 +184,7 @@ class MetadataHandlers(ApiHandlers):
         """Returns the encoded topics that all clients with the same view share."""
         kind = view.kind
         encodings = self._encodings.pop(kind, None) or EncodedTopics(view.version)
-        self._encodings[kind] = encodings  # behind those that were used before
+        self._encodings[kind] = encodings  # most recently used last
         if len(self._encodings) > _KINDS_OF_CLIENTS:
             del self._encodings[next(iter(self._encodings))]
         encodings.forget_former(view.image)
@@ -421,7 +421,7 @@ class _View:
             leader = _NO_LEADER
         replicas, isr, offline = list(partition.replicas), list(partition.isr), self.offline(partition)
         if self.version == 0 and offline:
-            # Version 0 has no list of offline replicas: they are left out, and said to be missing.
+            # Version 0 has no list of offline replicas, so they are omitted and reported as unavailable.
             replicas = [replica for replica in replicas if replica not in offline]
             isr = [replica for replica in isr if replica not in offline]
             error = error or ErrorCode.REPLICA_NOT_AVAILABLE

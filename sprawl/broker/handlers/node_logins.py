@@ -44,8 +44,11 @@ class NodeLogins:
         push_pull: Callable[[str], IncomingPushPull | None] = lambda _: None,
         given_up: GivenUpNodes | None = None,
     ) -> None:
-        """`listener` is the inter-broker listener's name. Without `encryption`, brokers connect in plaintext.
-        `push_pull` starts a push-pull with the broker at a host, and returns None while gossip is not running."""
+        """Sets up the SASL mechanisms for other brokers.
+
+        `listener` is the inter-broker listener's name. Without `encryption`, brokers connect in plaintext. `push_pull`
+        starts a push-pull with the broker at a host, and returns None while gossip is not running.
+        """
         self._encryption = encryption
         self._me = me
         self._secrets = secrets
@@ -59,7 +62,7 @@ class NodeLogins:
         return []
 
     async def begin(self, mechanism: str, connection: RequestContext) -> SaslExchange | None:
-        """Raises `MechanismNotReady`."""
+        """Starts a SASL exchange, or returns None for other listeners and mechanisms. Raises `MechanismNotReady`."""
         if connection.listener != self._listener:
             return None
         if mechanism == MECHANISM or (mechanism == TLS_MECHANISM and self._encryption is not None):
@@ -78,7 +81,10 @@ class NodeLogins:
         return None
 
     async def _admit(self, session: PeerSession) -> AuthenticatedClient:
-        """Raises `LoginRefused` for a broker that the cluster has permanently excluded."""
+        """Returns the identity of an authenticated broker.
+
+        Raises `LoginRefused` for a broker that the cluster has permanently excluded.
+        """
         if self._given_up is not None:
             await self._given_up.known.wait()
             try:
@@ -113,7 +119,7 @@ class PeerExchange:
         self._handshake = handshake
 
     async def reply(self, message: bytes) -> SaslReply:
-        """Raises `LoginRefused`."""
+        """Processes the peer's next handshake message. Raises `LoginRefused`."""
         try:
             if not self._handshake.begun:
                 return SaslReply(self._handshake.challenge(message))
@@ -129,7 +135,7 @@ class GossipExchange:
         self._push_pull = push_pull
 
     async def reply(self, message: bytes) -> SaslReply:
-        """Raises `LoginRefused`."""
+        """Processes the peer's next push-pull message. Raises `LoginRefused`."""
         try:
             answer = self._push_pull.reply(message)
         except PeerRefused as refused:

@@ -168,7 +168,7 @@ class OffsetHandlers(ApiHandlers):
         clock: Clock,
         note: Callable[[RequestContext, str, Sequence[str]], None],
     ) -> None:
-        """`note` receives the actions for the audit log, like `Audit.done`."""
+        """Creates the handlers. `note` receives the actions for the audit log, like `Audit.done`."""
         self._observe = note
         self._coordinator = coordinator
         self._image = image
@@ -315,7 +315,7 @@ class OffsetHandlers(ApiHandlers):
     async def _before_reset(
         self, context: RequestContext, group_id: str, topics: list[OffsetFetchResponseTopics]
     ) -> None:
-        """Raises `ApiError`."""
+        """Runs the `before_reset` hook for partitions without a committed offset. Raises `ApiError`."""
         uncommitted = [
             (answers.name, partition.partition_index)
             for answers in topics
@@ -334,7 +334,7 @@ class OffsetHandlers(ApiHandlers):
         by_id = context.api_version >= _IDS_SINCE
         if error is ErrorCode.TOPIC_AUTHORIZATION_FAILED or (topic is None and by_id):
             return _refused(requested, requested.partition_indexes, error)
-        # By name, a topic that does not exist has no offsets, and that is no error: as in Kafka.
+        # As in Kafka, an unknown topic name has no offsets, which is not an error.
         name = requested.name if topic is None else topic.name
         topic_id = UNKNOWN_TOPIC_ID if topic is None else topic.id
         return OffsetFetchResponseTopics(
@@ -349,7 +349,7 @@ class OffsetHandlers(ApiHandlers):
             if error is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 continue
             if topic is None and context.api_version >= _IDS_SINCE:
-                continue  # it has no id to be named by
+                continue  # these versions need a topic ID
             topic_id = UNKNOWN_TOPIC_ID if topic is None else topic.id
             committed = offsets.committed
             live = [index for index in committed.partitions(name) if committed.get(name, index, topic_id) is not None]

@@ -48,7 +48,7 @@ class ProducerHandlers(ApiHandlers):
         expired_before_ms: Callable[[], int],
         harm: ClientHarm | None = None,
     ) -> None:
-        """`expired_before_ms` returns the current time minus `producer.id.expiration.ms`."""
+        """Creates the handlers. `expired_before_ms` returns the current time minus `producer.id.expiration.ms`."""
         self._producer_ids = producer_ids
         self._transactions = transactions
         self._router = router
@@ -68,11 +68,11 @@ class ProducerHandlers(ApiHandlers):
             raise
 
     async def _init_idempotent(self, context: RequestContext) -> InitProducerIdResponse:
-        may = self._authorizer  # KIP-679: whoever may write somewhere may do so idempotently
+        may = self._authorizer  # KIP-679: WRITE on any topic permits idempotent writes
         if not may.authorize_any(context, Operation.WRITE, ResourceType.TOPIC):
             check_access(may, context, Operation.IDEMPOTENT_WRITE, CLUSTER)
-        # A producer without a transactional id always gets an id of its own at epoch 0, as from Kafka: whether it
-        # names a former one (KIP-360) matters only to transactional producers.
+        # As in Kafka, a producer without a transactional ID always gets a new ID with epoch 0. A previous ID in the
+        # request (KIP-360) matters only for transactional producers.
         producer_id = await self._producer_ids.take()
         self._harm.new_producer(context)
         return InitProducerIdResponse(producer_id=producer_id, producer_epoch=0)

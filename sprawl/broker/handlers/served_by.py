@@ -41,7 +41,7 @@ from sprawl_protocol.primitives import NO_ID
 from sprawl_protocol.text import whole_number
 
 _TIMEOUT: Final = 5.0
-"""Seconds for requests that bring no timeout of their own."""
+"""Timeout in seconds for requests that do not specify one."""
 _REBALANCE_TIMEOUT: Final = 1800.0
 K = TypeVar("K")
 T = TypeVar("T")
@@ -97,7 +97,7 @@ class _PartitionSpread:
         self._forwarder = forwarder
         self._repeatable = repeatable
         self._spread_now: Counter[int] = Counter()
-        """Number of requests by connection that are sent in parts. Later records must not overtake theirs."""
+        """Number of split requests in flight, by connection. Later records must not overtake theirs."""
 
     def handle(self, context: RequestContext, request: Any) -> Any:
         if context.is_from_a_node or (
@@ -222,7 +222,7 @@ def _keys(request: Any, field: str) -> list[str]:
 class CoordinatorOfGroup(Coordinated):
     kind = CoordinatorKind.GROUP
     waits: bool = False
-    """True if the answer waits for other members."""
+    """True if the response waits for other members."""
 
     def keys(self, request: Any) -> Iterable[str]:
         return (request.group_id,)
@@ -238,7 +238,7 @@ class CoordinatorOfGroup(Coordinated):
 class CoordinatorsOfGroups(Coordinated):
     kind = CoordinatorKind.GROUP
     always: bool = False
-    """True to pass requests on even if clients look for coordinators themselves."""
+    """True to forward requests even if clients find their coordinators themselves."""
 
     def keys(self, request: Any) -> Iterable[str]:
         return _keys(request, "group_id")
@@ -253,7 +253,7 @@ class CommittedOffsets(CoordinatorsOfGroups):
     """Routes requests to the group's coordinator. While it is unknown, clients get COORDINATOR_LOAD_IN_PROGRESS.
 
     librdkafka 2.16 retries only after this error. After NOT_COORDINATOR or COORDINATOR_NOT_AVAILABLE it drops the
-    request, waits for its answer forever, and never joins a rebalance again.
+    request, waits for its response forever, and never joins a rebalance again.
     """
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
@@ -279,7 +279,7 @@ def _or_ask_again(error: int) -> int:
 class CoordinatorOfTransaction(Coordinated):
     kind = CoordinatorKind.TRANSACTION
     field: str = "transactional_id"
-    """The request's field with the transactional id. Without an id, the node that is asked answers."""
+    """The request field with the transactional ID. The receiving broker serves requests without an ID."""
 
     def keys(self, request: Any) -> Iterable[str]:
         """Returns the transactional IDs. Brokers batch several transactions in one request."""
@@ -331,7 +331,10 @@ class CoordinatorsOfShares(Coordinated):
 def _to_coordinator(
     handler: Handler, forwarder: Forwarder, kind: CoordinatorKind, field: str, timeout: float
 ) -> Handler:
-    """`field` is the request's field for the group ID or transactional ID."""
+    """Wraps a handler so that requests are forwarded to their coordinator.
+
+    `field` is the request's field for the group ID or transactional ID.
+    """
 
     async def passed_on(node: int, context: RequestContext, request: Any) -> Any:
         try:
@@ -355,7 +358,10 @@ def _to_coordinator(
 
 
 def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKind, field: str) -> Handler:
-    """`field` is the field for the group ID or transactional ID, in each item and in older requests."""
+    """Wraps a handler so that batched requests are split among their coordinators.
+
+    `field` is the field for the group ID or transactional ID, in each item and in older requests.
+    """
 
     def coordinator_of(item: Any) -> int:
         return forwarder.coordinator_of(kind, item if isinstance(item, str) else getattr(item, field))
@@ -413,9 +419,9 @@ def _retriable(error: ErrorCode) -> ErrorCode:
 @dataclass(frozen=True, slots=True)
 class NamedBrokers:
     kinds: Container[int]
-    """Types of resources that only the named broker can answer for. If that broker is down, this node answers."""
+    """Resource types that only the specified broker can serve. If it is offline, this broker responds."""
     otherwise: ActiveController | None = None
-    """Answers for resources of other types. None: the node that is asked."""
+    """Serves all other resource types. None means the receiving broker."""
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
         own = handler if self.otherwise is None else self._or_controller(handler, self.otherwise, forwarder)

@@ -54,9 +54,9 @@ EXACT: Final = 1
 """The acquire mode that never exceeds `MaxRecords`."""
 
 _LOADING_SECONDS: Final = 1.0
-"""Time for which a fetch without records waits at least for states that are being loaded."""
+"""Minimum time that an empty fetch waits for share partitions that are loading."""
 _HOLDER_SECONDS: Final = 0.02
-"""Longest wait of a member that has a record for which others wait: clients cannot acknowledge during a fetch."""
+"""Maximum wait of a member whose record blocks others, because clients cannot acknowledge during a fetch."""
 _COORDINATOR_AWAY: Final = frozenset(
     {ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS}
 )
@@ -72,7 +72,7 @@ _KNOWN_TO_FETCHES: Final = frozenset(
         ErrorCode.CORRUPT_MESSAGE,
     }
 )
-"""Errors of partitions after which members go on. With any other one, Java's `poll` fails for good."""
+"""Partition errors from which members recover. Any other error is fatal for Java's `poll`."""
 
 Outcomes = Mapping[TopicIdPartition, ApiError | None]
 
@@ -91,8 +91,11 @@ class ShareFetchHandlers(ApiHandlers):
         old_rights: OldRights,
         traffic: ConsumerTraffic,
     ) -> None:
-        """`memory` limits unsent responses, `read_scheduler` prioritizes producers over cold reads, and `in_thread`
-        runs slow functions."""
+        """Creates the handlers.
+
+        `memory` limits unsent responses, `read_scheduler` prioritizes producers over cold reads, and `in_thread` runs
+        slow functions.
+        """
         self._shares = shares
         self._traffic = traffic
         self._authorizer = authorizer
@@ -241,7 +244,7 @@ class ShareFetchHandlers(ApiHandlers):
         wanted = min(request.min_bytes, request.max_bytes, self._max_response_bytes)
         settings = self._shares.settings(member.group_id)
         if settings.delivery.queue is not None:
-            return True  # records that may go must not wait for others
+            return True  # records that are deliverable must not wait for others
         read_committed = settings.read_committed
         for share in shares:
             if not share.is_loaded:
@@ -286,7 +289,8 @@ class ShareFetchHandlers(ApiHandlers):
                 await share.loaded()
                 if not await records.reserve(share.partition.log.config.max_message_bytes, MEMORY_SECONDS):
                     return
-                check_access(self._authorizer, context, Operation.READ, topic(share.partition.topic))  # it has waited
+                # rechecked after the wait
+                check_access(self._authorizer, context, Operation.READ, topic(share.partition.topic))
                 self._old_rights.check(context, share.partition)
                 if settings.delivery.queue is None:
                     delivered = await deliver(
@@ -392,7 +396,10 @@ class ShareFetchHandlers(ApiHandlers):
         return self._shares.get(SharePartitionKey(member.group_id, topic_id, index))
 
     def _member(self, context: RequestContext, request: ShareFetchRequest | ShareAcknowledgeRequest) -> ShareMember:
-        """Raises `ApiError`, including while share groups are disabled."""
+        """Returns the request's member, after authorization.
+
+        Raises `ApiError`, including while share groups are disabled.
+        """
         self._shares.check_served()
         group_id, member_id = request.group_id, request.member_id
         if group_id is None:
@@ -413,7 +420,10 @@ def acknowledged_in(request: ShareFetchRequest) -> dict[TopicIdPartition, list[A
 
 
 def _check_renewal(request: ShareFetchRequest) -> None:
-    """Raises `ApiError` if a request both renews locks and fetches, because the fetch may outlast the locks."""
+    """Rejects a request that both renews locks and fetches, because the fetch may outlast the locks.
+
+    Raises `ApiError`.
+    """
     if request.is_renew_ack and (request.max_bytes or request.min_bytes or request.max_records or request.max_wait_ms):
         raise ApiError(
             ErrorCode.INVALID_REQUEST,

@@ -91,7 +91,7 @@ from sprawl_protocol.primitives import INT64_MAX
 _LONGEST_MEMBER_ID: Final = 36
 
 LogEnds = Callable[[Iterable[tuple[str, int]]], Awaitable[Mapping[tuple[str, int], int]]]
-"""Returns high watermarks by topic and partition. Omits partitions whose leader does not answer."""
+"""Returns high watermarks by topic and partition. Omits partitions whose leader does not respond."""
 
 
 def _moved_offsets(request: Any, answer: Any) -> Iterator[str]:
@@ -148,7 +148,7 @@ class ShareGroupHandlers(ApiHandlers):
             answer = await self._coordinator.share_heartbeat(request.group_id, beat)
         except ApiError as refusal:
             return ShareGroupHeartbeatResponse(error_code=int(refusal.code), error_message=refusal.message)
-        if context.client_id != "http":  # a node leaves for its workers over HTTP, also if they have crashed
+        if context.client_id != "http":  # a broker leaves on behalf of its HTTP workers, even crashed ones
             self._coordinator.activity.heartbeat(request.group_id, context.connection_id, answer.member_id, beat)
         return ShareGroupHeartbeatResponse(
             member_id=answer.member_id,
@@ -312,7 +312,7 @@ class ShareGroupHandlers(ApiHandlers):
             response.responses.append(answer)
         return response
 
-    # Rights
+    # Authorization
 
     def _topic_refusal(self, context: RequestContext, operation: Operation, name: str) -> ApiError | None:
         if not self._may(context, operation, name):
@@ -326,13 +326,13 @@ class ShareGroupHandlers(ApiHandlers):
         return self._authorizer.authorize(context, operation, topic(name), quiet=operation is Operation.DESCRIBE)
 
     def _must(self, context: RequestContext, operation: Operation, group_id: str) -> None:
-        """Raises `ApiError`, including while share groups are disabled."""
+        """Checks that share groups are enabled, and authorizes the operation on the group. Raises `ApiError`."""
         check_share_groups(self._image().features)
         check_access(self._authorizer, context, operation, group(group_id))
 
 
 def _check_heartbeat(request: ShareGroupHeartbeatRequest) -> None:
-    """Raises `ApiError` if the heartbeat lacks a field that its type requires."""
+    """Validates the heartbeat's required fields. Raises `ApiError`."""
     epoch = request.member_epoch
     for wrong, problem in (
         (
@@ -462,7 +462,7 @@ async def _results(
 
 
 def _asked_batches(partition: Any) -> tuple[Batch, ...]:
-    """Raises `ApiError`."""
+    """Converts the state batches of a request. Raises `ApiError`."""
     try:
         return batches_of(partition.state_batches)
     except ValueError as problem:

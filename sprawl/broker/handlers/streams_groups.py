@@ -81,7 +81,7 @@ _NOT_STORED: Final = 1
 """Status of a description that no plug-in keeps."""
 _FAILURES_NAMED: Final = 3
 _CLIENT_TAGS_SINCE: Final = 1
-"""Version whose members know the status for missing client tags. Older ones stop at it."""
+"""First version that supports the status for missing client tags, which is fatal for older members."""
 
 
 class StreamsGroupHandlers(ApiHandlers):
@@ -121,7 +121,7 @@ class StreamsGroupHandlers(ApiHandlers):
         return response_of(context, answer, failures)
 
     def _check_topics(self, context: RequestContext, topology: StreamsTopology) -> None:
-        """Raises `ApiError` if these topics are invalid for an application, or the member may not describe them."""
+        """Checks that the topology's topics are valid, and that the member may describe them. Raises `ApiError`."""
         names = sorted(topology.all_topics)
         internal = [name for name in names if name in INTERNAL_TOPICS]
         if internal:
@@ -191,13 +191,13 @@ class StreamsGroupHandlers(ApiHandlers):
                 error_code=int(refusal.code), error_message=refusal.message
             )
 
-    # Rights
+    # Authorization
 
     def _may(self, context: RequestContext, operation: Operation, name: str) -> bool:
         return self._authorizer.authorize(context, operation, topic(name), quiet=operation is Operation.DESCRIBE)
 
     def _must(self, context: RequestContext, operation: Operation, group_id: str) -> None:
-        """Raises `ApiError`, including while streams groups are disabled."""
+        """Checks that streams groups are enabled, and authorizes the operation on the group. Raises `ApiError`."""
         check_streams_groups(self._image().features)
         check_access(self._authorizer, context, operation, group(group_id))
 
@@ -212,7 +212,7 @@ def _new_topic(wanted: InternalTopic) -> WantedTopic:
 
 
 def check_heartbeat(request: StreamsGroupHeartbeatRequest) -> None:
-    """Raises `ApiError` if the heartbeat lacks a field that its type requires, or has one that is not allowed."""
+    """Checks that the heartbeat has all required fields and no forbidden ones. Raises `ApiError`."""
     epoch, joins = request.member_epoch, request.member_epoch == JOINING
     kinds = (request.active_tasks, request.standby_tasks, request.warmup_tasks)
     subtopologies = [] if request.topology is None else request.topology.subtopologies

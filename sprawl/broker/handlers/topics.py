@@ -48,11 +48,11 @@ _DELETION_DISABLED_SINCE: Final = 3
 _IDS_SINCE: Final = 6
 _CONFIGS_SINCE: Final = 5
 _CREATE_REFUSED_SINCE: Final = 6
-"""First version whose clients know the error for an exceeded quota (KIP-599). The next two are alike."""
+"""First version that supports the quota error (KIP-599). The next two constants are analogous."""
 _DELETE_REFUSED_SINCE: Final = 5
 _ADD_REFUSED_SINCE: Final = 3
 _ANSWERED_AT_ONCE: Final = 10
-"""New topics whose settings are described in one turn of the event loop."""
+"""New topics whose settings are described per event loop iteration."""
 
 Settled = Callable[[int], Awaitable[None]]
 """Returns when the changes up to a metadata offset have taken effect on this node."""

@@ -90,7 +90,7 @@ class TransactionalOffsetHandlers(ApiHandlers):
         return response
 
     def _committed(self, wanted: TxnOffsetCommitRequestPartition, found: TopicImage) -> CommittedOffset:
-        """Raises `ApiError` if the metadata is too long."""
+        """Builds the offset to commit. Raises `ApiError` if the metadata is too long."""
         metadata = wanted.committed_metadata or ""
         self._coordinator.check_metadata(metadata)
         now_ms = self._clock.agreed_ms()

@@ -89,7 +89,7 @@ _REPLICATION_SECONDS: Final = 3.0
 """Seconds after which the coordinator learns that a partition's replicas are slow. It then sends the marker again."""
 _FORWARD_SECONDS: Final = 10.0
 _APPENDED_AT_ONCE: Final = 50
-"""Markers that are appended before other requests go on."""
+"""Markers to append before yielding to other requests."""
 
 
 class TransactionHandlers(ApiHandlers):
@@ -454,7 +454,7 @@ class TransactionMarkerHandlers(ApiHandlers):
 async def _replicated(commits: list[tuple[PartitionErrorCode, Commit]]) -> None:
     """Waits until the markers are on all in-sync replicas, and records the errors of those that fail."""
     waiting = asyncio.gather(*(commit.wait() for _, commit in commits), return_exceptions=True)
-    with suppress(TimeoutError):  # told below, for each partition
+    with suppress(TimeoutError):  # reported below, per partition
         async with asyncio.timeout(_REPLICATION_SECONDS):
             await waiting
     for result, commit in commits:
