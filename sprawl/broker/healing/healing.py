@@ -93,14 +93,14 @@ class SetMinInSync:
 
 @dataclass(frozen=True, slots=True)
 class EndGrowth:
-    """Removes the notes of topics that have their wanted replicas, or are deleted."""
+    """Removes the growth targets of topics that have reached them, or were deleted."""
 
     notes: tuple[WantedReplicas, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class SetGrowthMinima:
-    """Notes the copies that writes need while these topics grow. None ends a note."""
+    """Records how many copies a write needs while these topics gain replicas. None removes an entry."""
 
     minima: Mapping[UUID, GrowthMinimum | None]
 
@@ -122,10 +122,11 @@ class Healing:
         own_replicas: Callable[[str], int] = lambda _: OWN_REPLICAS,
         min_in_sync: int = 1,
     ) -> None:
-        """`grace` and `step` are seconds, `at_once` is the number of partitions that may move at the same time.
+        """Configures healing for one controller term.
 
-        `weight` is the default for nodes without a setting. `own_replicas` returns the replicas of an internal topic by
-        its name. `min_in_sync` is the default of `min.insync.replicas`.
+        `grace` and `step` are in seconds, and `at_once` limits concurrent reassignments. `weight` is the default for
+        brokers without a configured weight. `own_replicas` maps an internal topic's name to its replication factor.
+        `min_in_sync` is the default of `min.insync.replicas`.
         """
         self._host_of = host_of
         self._grace = grace
@@ -137,7 +138,7 @@ class Healing:
         self._away: dict[int, float] = {}
         """Time since which this controller has seen a node fenced."""
         self._settled: MetadataImage | None = None
-        """The image in which nothing was left to do, whatever time it is."""
+        """The image that required no further action, regardless of elapsed time."""
         self._stepped: dict[int, float] = {}
         self._spread_over: frozenset[tuple[int, int]] = frozenset()
         """Id and broker epoch of the nodes that could take replicas when no partition was left to spread."""
@@ -159,7 +160,7 @@ class Healing:
     def _minima_before(
         self, image: MetadataImage, actions: Iterable[HealingAction]
     ) -> Iterator[tuple[UUID, GrowthMinimum]]:
-        """Yields a note for each topic whose writes would depend on a replica that these actions add."""
+        """Yields a growth minimum for each topic whose writes would depend on a replica that these actions add."""
         for move in (action for action in actions if isinstance(action, MovePartition)):
             topic, replicas = image.topics[move.reassignment.topic], len(move.reassignment.target or ())
             is_new = replicas > len(move.before) and GROWTH_MINIMA.get(image, topic.id) is None
@@ -249,7 +250,7 @@ class Healing:
         ]
 
     def _growth(self, image: MetadataImage, gone: set[int], full: Collection[int]) -> Iterator[MovePartition]:
-        """Adds no second replica to a machine that survived, because that would only fill its disk."""
+        """Plans additional replicas. A surviving host gets no second replica, which would only fill its disk."""
         candidates = self._candidates(image, gone)
         unfit = {*full, *stepped_aside(image)}
         fit = [
@@ -261,7 +262,7 @@ class Healing:
             Shortage.MACHINES: {broker.id: machine_of(broker) for broker in image.brokers.values()},
         }
         held = Counter(node for _, partition in all_partitions(image) for node in partition.replicas)
-        growing: set[tuple[UUID, int]] = set()  # a topic may have two notes
+        growing: set[tuple[UUID, int]] = set()  # a topic may have two growth targets
         for wanted in all_wanted(image):
             topic = image.topics_by_id.get(wanted.topic_id)
             if topic is None:
@@ -272,7 +273,7 @@ class Healing:
                     continue
                 if (new := _grown(old, wanted.count, places[wanted.shortage], candidates, fit, held)) != old:
                     growing.add(key)
-                    # Preferred leaders take turns, or else the first machine would lead all partitions.
+                    # Rotate the preferred leader, because the first host would otherwise lead all partitions.
                     leader = sorted(new)[(topic.id.int + partition.index) % len(new)]
                     new = (leader, *(node for node in new if node != leader))
                     reason = _GROWTH_REASONS[wanted.shortage].format(wanted.count)
@@ -304,7 +305,10 @@ class Healing:
         unfit: set[int],
         maximum: int,
     ) -> list[MovePartition]:
-        """`still` are the partitions that do not move yet. Nodes in `unfit` get no further replica."""
+        """Proposes up to `maximum` reassignments among `still`, the partitions that are not moving yet.
+
+        Brokers in `unfit` get no new replicas.
+        """
         candidates = self._candidates(image, gone)
         roomy = [
             candidate
@@ -348,7 +352,7 @@ class Healing:
 def _moves_to_gone_nodes(
     image: MetadataImage, partitions: Mapping[tuple[UUID, int], PartitionImage], gone: set[int]
 ) -> Iterator[MovePartition]:
-    """Yields the ends of moves to nodes that are gone. The former replicas stay, if one of them is in sync."""
+    """Yields cancellations of reassignments to lost brokers. The original replicas stay, if one is in sync."""
     for (topic_id, index), partition in partitions.items():
         lost = [node for node in partition.adding_replicas if node in gone or node not in image.brokers]
         before = Move.of(partition).original
@@ -367,7 +371,7 @@ def _grown(
     fit: list[dht.Candidate],
     held: Counter[int],
 ) -> tuple[int, ...]:
-    """Adds `fit` nodes until there are `count` replicas, but no node whose place has a replica."""
+    """Adds brokers from `fit` until there are `count` replicas, skipping locations that already have one."""
     while len(replicas) < count:
         taken = {places.get(node) for node in replicas}
         free = [node for node in fit if places[node.id] not in taken]
@@ -410,7 +414,10 @@ class RingPlacement:
     """
 
     def __init__(self, image: Callable[[], MetadataImage], host_of: Label, weight_of: Callable[[int], float]) -> None:
-        """`image` returns the image with all decisions so far. `host_of` returns the label of a broker's machine."""
+        """Places replicas based on `image`, which includes all decisions so far.
+
+        `host_of` returns a broker's host label.
+        """
         self._image = image
         self._host_of = host_of
         self._weight_of = weight_of
@@ -421,7 +428,7 @@ class RingPlacement:
     def propose(
         self, topic_id: UUID, partitions: range, replication_factor: int, brokers: Sequence[BrokerImage]
     ) -> list[tuple[int, ...]]:
-        """Raises `ApiError` INVALID_REPLICATION_FACTOR."""
+        """Chooses replicas for new partitions. Raises `ApiError` with INVALID_REPLICATION_FACTOR."""
         weighted = [broker for broker in brokers if self._weight_of(broker.id) > 0]
         fit = placeable(weighted if len(weighted) >= replication_factor else brokers, replication_factor)
         active = [broker for broker in fit if broker.active and self._weight_of(broker.id) > 0]

@@ -42,7 +42,7 @@ _FULL_SECONDS: Final = 60.0
 """Time for which a node without room gets no replicas."""
 PartitionName = tuple[str, int]
 SPARE: Final = 0.05
-"""Part of a disk that copies leave free, because a node with a full disk refuses writes. With less, alerts fire."""
+"""Fraction of a disk that reassignments leave free, because a full disk rejects writes. Below it, alerts fire."""
 _REQUEST_TIMEOUT: Final = 5.0
 
 
@@ -55,7 +55,7 @@ class HealingService:
         events: EventLog,
         runtime: Runtime,
     ) -> None:
-        """`healing` makes a new `Healing` for each term as controller."""
+        """Creates the service, which calls `healing` for a new `Healing` in each controller term."""
         self._dependencies = dependencies
         self._quorum = dependencies.quorum
         self._controller = controller
@@ -120,7 +120,7 @@ class HealingService:
                 case SetRamp():
                     await self._ramp(action)
                 case EndGrowth():
-                    image = self._quorum.proposed  # `topic grow` may have replaced a note since the decision
+                    image = self._quorum.proposed  # `topic grow` may have replaced a growth target since the decision
                     await self._quorum.propose(
                         [note.end() for note in action.notes if note in wanted_of(image, note.topic_id)]
                     )
@@ -185,8 +185,9 @@ class ReplicaCopy:
 async def disks_of(
     nodes: Iterable[int], dependencies: TopicDependencies, partitions: Iterable[PartitionName] | None = None
 ) -> dict[int, NodeDisk]:
-    """Asks the nodes for the sizes of their replicas and their free disk space. Returns the disks by node id, without
-    nodes that do not answer. `partitions`: the replicas to list.
+    """Asks the nodes for the sizes of their replicas and their free disk space.
+
+    Returns the disks by node id, without nodes that do not respond. `partitions`: the replicas to list.
     """
     node_ids, topics = list(nodes), None
     if partitions is not None:
@@ -212,7 +213,7 @@ def without_room(
 ) -> list[ReplicaCopy]:
     """Returns those of the `wanted` copies that would fill the disk of their target.
 
-    Copies under way need room too. A target with an unknown disk counts as having room.
+    Copies in progress need room too. A target with an unknown disk counts as having room.
     """
     room = {node: disk.free - SPARE * disk.total for node, disk in disks.items()}
 
