@@ -64,7 +64,7 @@ class NodeChannel:
     """
 
     def __init__(self, dependencies: TopicDependencies, channel: str, seconds: float) -> None:
-        """`seconds`: until a request fails that need not wait for records."""
+        """Creates a channel whose requests time out after `seconds` plus their `max_wait_ms`."""
         self._dependencies = dependencies
         self._channel = channel
         self._seconds = seconds
@@ -80,7 +80,10 @@ class NodeChannel:
     async def ask(
         self, message: Request, answer: type[R], broker: int | None = None, *, version: int | None = None
     ) -> R:
-        """`version` has no effect, because nodes know which versions the others have."""
+        """Sends a request to a broker, by default the local one.
+
+        `version` is ignored, because brokers negotiate versions themselves.
+        """
         seconds = self._seconds + getattr(message, "max_wait_ms", 0) / 1000
         return await self._dependencies.ask(
             self.node_id if broker is None else broker, message, answer, seconds, self._channel
@@ -103,7 +106,7 @@ class CommonTopic:
         configs: Mapping[str, str] | None = None,
         codec: Codec = Codec.NONE,
     ) -> None:
-        """`configs`: settings of the topic when it is created."""
+        """Sets up the clients for a topic. `configs` apply when the topic is created."""
         self.name = name
         self._dependencies = dependencies
         self._configs = configs or {}

@@ -44,7 +44,7 @@ class TransactionEnd:
     coordinator_epoch: int
     commit: bool
     transaction_version: int = 0
-    """2 if the coordinator raised the producer's epoch for the marker (KIP-1228)."""
+    """2 if the coordinator bumped the producer's epoch for the marker (KIP-1228)."""
 
 
 class KeyedRecord(NamedTuple):
@@ -65,14 +65,14 @@ class KeyedRecord(NamedTuple):
 
 class KeyedLog:
     def __init__(self, topic: str, router: Router, clock: Clock, guard: TransactionGuard | None = None) -> None:
-        """`guard` asks transaction coordinators; without it, the topic takes no transactional records."""
+        """Wraps an internal topic. Transactional records need a `guard`, which queries their coordinators."""
         self._topic = topic
         self._router = router
         self._clock = clock
         self._guard = guard
 
     def leader_epoch(self, partition: int) -> int:
-        """Raises `ApiError` if this node does not lead the partition."""
+        """Returns the leader epoch. Raises `ApiError` if this node does not lead the partition."""
         return self._partition(partition).leader_epoch
 
     def proof(self, partition: int) -> LeaderProof:
@@ -108,7 +108,7 @@ class KeyedLog:
         """Appends records at once. The result is settled once they are committed.
 
         With a `producer`, they belong to its transaction (see `verify`), and count only if a commit marker follows.
-        `write`: writes them, too, if nothing else is needed to commit them. The result is settled then.
+        With `write`, they are also written immediately if that alone commits them, so the result is already settled.
 
         Raises `ApiError`: NOT_LEADER_OR_FOLLOWER if the leader epoch has changed, or the partition's error.
         """
@@ -172,10 +172,11 @@ class KeyedLog:
     async def read(
         self, partition: int, offset: int, max_bytes: int = _READ_BYTES, read_batch: BatchReader = records_of
     ) -> tuple[Iterator[KeyedRecord], int]:
-        """Returns the next committed records as `read_all` does, and the offset behind them.
+        """Returns the next committed records as `read_all` does, and the offset after them.
 
         Call it only while `offset` is below the high watermark. A topic that clients may write needs a `read_batch`
-        that limits its memory."""
+        that limits its memory.
+        """
         source = self._partition(partition)
         read = await source.read(offset, max_bytes, source.high_watermark, minimum_one=True)
         assert read.next_offset > offset, "a read below the high watermark makes progress"
