@@ -25,11 +25,11 @@ V = TypeVar("V")
 
 _MAX_MEASURED: Final = 10_000
 _CALM_SECONDS: Final = 60.0
-"""A client that is not throttled for this time has a new beginning."""
+"""A client's throttling episode ends after this time without throttling."""
 
 _PAUSE_SECONDS: Final = 10.0
 _LIMITS_KEPT: Final = 10_000
-"""Clients whose quota is not looked up again."""
+"""Maximum number of clients whose quota lookup is cached."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class QuotaUse:
     """None: all clients of the user."""
     limit: float
     used: float
-    """Both per second."""
+    """The usage per second, in the same unit as the limit."""
     throttle_seconds: float
     """Time that responses have asked clients to wait, since the start of the node."""
     throttled_for: float
@@ -61,7 +61,7 @@ class ClientQuotas:
     def __init__(
         self, windows: Windows, mutation_windows: Windows, throttles: Callable[[QuotaUse], None] = lambda _: None
     ) -> None:
-        """`throttles` is called when a client gets over its quota."""
+        """Starts with no quotas. `throttles` is called when a client exceeds its quota."""
         self._throttles = throttles
         self._windows = windows
         self._quotas: Mapping[QuotaEntity, Mapping[str, float]] = {}
@@ -92,7 +92,7 @@ class ClientQuotas:
         return wait
 
     def wait(self, key: QuotaKey, user: str, client_id: str, now: float) -> float:
-        """Returns the rest of the longest wait that `charge` has returned, also if the use has left all windows."""
+        """Returns the remaining time of the longest throttle from `charge`, even if its usage has left all windows."""
         limit = self.limits.of_client(key, user, client_id)
         return 0.0 if limit is None else self._meter(key, limit).wait(now)
 
@@ -108,8 +108,11 @@ class ClientQuotas:
         return None if limit is None else limit.per_second * self._windows.min_span
 
     def charge_connection(self, address: str, now: float) -> float:
-        """Returns the seconds by which the address is ahead of its quota. Counts the connection only if it is within,
-        because others are closed, and an address that tries again too often would never get in."""
+        """Returns the throttle time in seconds for a new connection from an address.
+
+        A connection over the quota is closed and not charged, because an address that retries often would otherwise
+        never connect.
+        """
         limit = self.limits.of_address(address)
         if limit is None:
             return 0.0
@@ -150,7 +153,7 @@ class _QuotaMeter:
         self._over_until = -math.inf
 
     def throttle(self, wait: float, now: float) -> bool:
-        """Notes that a client must wait. Returns True if it was within its quota before."""
+        """Records that a client must wait. Returns True if it was within its quota before."""
         begins = now > self._over_until + _CALM_SECONDS
         if begins:
             self._over_since = now
@@ -159,7 +162,7 @@ class _QuotaMeter:
         return begins
 
     def end_throttling(self) -> None:
-        """The quota has changed. The next request finds the new one."""
+        """Ends the throttling after a quota change. The next request is checked against the new quota."""
         self.limit, self._over_until = 0.0, -math.inf
 
     def wait(self, now: float) -> float:
@@ -167,7 +170,10 @@ class _QuotaMeter:
         return max(self.rate.excess_seconds(self.limit, now), self._over_until - now, 0.0)
 
     def throttled_for(self, now: float) -> float:
-        """Returns 0 for a client within its quota. A client that waited sends again, and may be over it at once."""
+        """Returns for how long the client has been throttled, or 0 if it is within its quota.
+
+        A client may exceed the quota again with its first request after a wait.
+        """
         return max(now - self._over_since, 0.001) if now <= self._over_until + _PAUSE_SECONDS else 0.0
 
 
@@ -274,8 +280,8 @@ class QuotaLimits:
 class MutationQuota:
     """Applies the quota on partitions that a client creates and deletes (KIP-599), on the controller.
 
-    Newer clients are refused topic by topic once the quota is used up. Older ones do not know the error: their requests
-    are carried out, and the response tells them to wait.
+    Newer clients are rejected topic by topic once the quota is used up. Older ones do not know the error: their
+    requests are carried out, and the response tells them to wait.
     """
 
     def __init__(self, quotas: ClientQuotas, clock: Clock) -> None:
@@ -283,7 +289,7 @@ class MutationQuota:
         self._clock = clock
 
     def for_request(self, context: RequestContext, *, strict: bool) -> MutationCharges:
-        """`strict`: the client knows the error for a quota that is used up."""
+        """Starts counting a request's mutations. `strict` means that the client supports the quota error."""
         return MutationCharges(self._quotas, self._clock, context, strict=strict)
 
 
@@ -317,7 +323,7 @@ class MutationCharges:
             self._wait()
 
     def _wait(self) -> float:
-        """Returns the seconds until the quota allows more, and notes them for the response."""
+        """Returns the seconds until the quota allows more, and records them for the response."""
         wait = self._quotas.mutation_wait(self._user, self._client_id, self._now())
         self.throttle_ms = math.ceil(wait * 1000)
         return wait

@@ -25,7 +25,7 @@ class ConnectionRules:
     def __init__(
         self, static: BrokerConfig, present: Callable[[], BrokerConfig], quotas: ClientQuotas, runtime: Runtime
     ) -> None:
-        """`static` holds the settings of the start, `present` returns those with later changes."""
+        """Takes the limits from the `static` settings, and from `present`, which includes dynamic changes."""
         self._present = present
         self._quotas = quotas
         self._now = runtime.clock.monotonic
@@ -34,7 +34,7 @@ class ConnectionRules:
         self._by_listener = {endpoint.name: WindowedRate(windows) for endpoint in static.all_endpoints}
         self._maximum = static.max_connections if static.sources.get("max.connections") == OPEN_FILES else UNLIMITED
         self._hosts = HostAddresses(runtime)
-        self.of_address("")  # looks up the hosts with limits of their own, before clients come
+        self.of_address("")  # resolves hosts with their own limits before clients connect
 
     async def close(self) -> None:
         await self._hosts.close()
@@ -91,7 +91,7 @@ def _charged(rate: WindowedRate, maximum: int, now: float) -> float:
 
 
 class HostAddresses:
-    """Finds the addresses of hosts that limits name, in the background: no connection waits for a DNS server."""
+    """Resolves the host names in connection limits in the background, so that no connection waits for DNS."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._network = runtime.network

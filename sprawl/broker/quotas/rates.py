@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from typing import Final
 
 LONGEST_WAIT: Final = 3600.0
-"""Operators block clients by a quota of 1. Responses have no room for the weeks that it would ask for."""
+"""Maximum throttle time. Operators block clients with a quota of 1, and the resulting weeks would overflow the
+response's field."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +24,7 @@ class Windows:
 
     @property
     def min_span(self) -> float:
-        """The seconds that a rate is averaged over at least, so that a first request is not taken for a flood."""
+        """Minimum seconds over which a rate is averaged, so that a first request does not look like a burst."""
         return max((self.count - 1) * self.seconds, self.seconds)
 
 
@@ -36,7 +37,7 @@ class WindowedRate:
         """Start and amount of each window, oldest first."""
 
     def add(self, amount: float, now: float) -> None:
-        """`amount` is negative if something that was added did not happen after all."""
+        """Records an amount. A negative amount refunds an earlier one."""
         if not self._parts or now - self._parts[-1][0] >= self._windows.seconds:
             self._parts.append([now, 0.0])
         self._parts[-1][1] += amount
@@ -47,7 +48,7 @@ class WindowedRate:
         return min(max(0.0, used / limit - span), LONGEST_WAIT)
 
     def per_second_for(self, wait: float, limit: float) -> float:
-        """Returns the average that makes a client wait so long."""
+        """Returns the average rate that results in the given throttle time."""
         return limit * (1 + wait / self._windows.min_span)
 
     def per_second(self, now: float) -> float:

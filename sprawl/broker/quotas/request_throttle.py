@@ -39,13 +39,13 @@ from sprawl_protocol.messages import (
 T = TypeVar("T")
 
 MAX_REQUEST_TIME: Final = 1.0
-"""Seconds of throttling for used time: one window, as in Kafka."""
+"""Maximum throttle time in seconds for the request quota: one window, as in Kafka."""
 _MAX_FETCH: Final = 5.0
-"""Seconds of throttling for fetched bytes. A consumer sends heartbeats by the same connection, and would lose its
-group. It gets further empty responses until it may fetch again."""
+"""Maximum throttle time in seconds for fetches, because heartbeats share the connection and the consumer would lose its
+membership. It gets further empty responses until it may fetch again."""
 _ACKS_NONE: Final = 0
 _MAX_LEFT: Final = 10_000
-"""Clients that have disconnected while they were throttled. More of them are not remembered."""
+"""Maximum number of tracked clients that disconnected while they were throttled."""
 
 
 class RequestThrottle:
@@ -77,7 +77,7 @@ class RequestThrottle:
         began = self._now()
         result = handler(context, request)
         used = self._now() - began
-        if isinstance(request, ProduceRequest):  # before the next one is taken, which may be here already
+        if isinstance(request, ProduceRequest):  # before reading the next request, which may already be buffered
             user, client_id = context.principal.name, context.client_id
             over = self._quotas.charge(QuotaKey.PRODUCED_BYTES, user, client_id, size, began)
             if over:
@@ -100,7 +100,7 @@ class RequestThrottle:
             request.max_bytes = 0
 
     def _limit_fetch(self, context: RequestContext, request: FetchRequest | ShareFetchRequest) -> None:
-        """Offers no more bytes than the quota can ever allow at once. The client would wait for them forever."""
+        """Caps a fetch at the bytes that the quota can ever allow, because a larger one would be throttled forever."""
         maximum = self._quotas.max_concurrent(QuotaKey.FETCHED_BYTES, context.principal.name, context.client_id)
         if maximum is not None:
             request.max_bytes = min(request.max_bytes, max(int(maximum), 1))
@@ -109,7 +109,7 @@ class RequestThrottle:
         self, context: RequestContext, request: Any, response: Response | None, seconds: float
     ) -> Response | None:
         user, client_id, now = context.principal.name, context.client_id, self._now()
-        wait = getattr(response, "throttle_time_ms", 0) / 1000  # the controller's word on changes of the metadata
+        wait = getattr(response, "throttle_time_ms", 0) / 1000  # the controller's mutation throttle time
         if isinstance(request, ProduceRequest):
             wait = max(wait, self._quotas.charge(QuotaKey.PRODUCED_BYTES, user, client_id, 0, now))
         if not (isinstance(request, ProduceRequest) and request.acks == _ACKS_NONE):
