@@ -24,9 +24,10 @@ from sprawl_protocol.transaction_markers import ReadCommitted
 
 _PIECE_BYTES: Final = 1024 * 1024
 _EDGE_BYTES: Final = 256 * 1024
-"""Bytes at each end of a record that is too large, in which the walk looks for its key and its headers."""
+"""Bytes at each end of an oversized record that are searched for its key and headers."""
 _HEADER_BYTES: Final = 160
-"""Bytes that a header counts against the largest record. An empty one has 2 bytes in a batch, and 300 as objects."""
+"""Bytes charged per header against the record size limit. An empty header takes 2 bytes in a batch, and 300
+as objects."""
 _SHORT_BYTES: Final = 16 * 1024
 
 
@@ -40,13 +41,14 @@ class BatchPiece:
     next_offset: int
 
     def records(self) -> Iterator[Record]:
-        """Raises `ProtocolError`."""
+        """Iterates over the records. Raises `ProtocolError`."""
         return records_in(self.content, self.header, self.count)
 
     def may_have(self, keys: Iterable[bytes]) -> bool:
         """Returns False if no record has one of the keys, without reading the records one by one.
 
-        A record has its key behind the key's length, which tells `c7` from `c77` and from most values."""
+        The search includes the key's length prefix, which distinguishes `c7` from `c77` and from most values.
+        """
         content = bytes(self.content)
         return any(_last_length_byte(key) + key in content for key in keys)
 
@@ -75,19 +77,20 @@ class StoredBatches:
 
     @property
     def next_offset(self) -> int:
-        """Returns the offset behind the batches, also if their last records are not visible."""
+        """Returns the offset after the batches, also if their last records are not visible."""
         return min(max([self.start, *(header.next_offset for _, header in headers(self.batches))]), self.end)
 
     @property
     def is_short(self) -> bool:
-        """Returns True if the event loop may go through the records itself."""
+        """Returns True if the records are few enough to process on the event loop."""
         is_small = len(self.batches) <= _SHORT_BYTES
         return is_small and not any(header.codec_number for _, header in headers(self.batches))
 
     def pieces(self, committed: ReadCommitted | None = None) -> Iterator[BatchPiece | LeftOut]:
-        """Yields pieces that may begin before `start`, and go on behind `end`.
+        """Yields pieces that may begin before `start`, and go on after `end`.
 
-        `committed` takes the place of `aborted` if it has seen earlier batches."""
+        `committed` takes the place of `aborted` if it has seen earlier batches.
+        """
         committed = committed or ReadCommitted(self.aborted)
         view = memoryview(self.batches)
         bytes_since_rest = 0
@@ -114,8 +117,10 @@ class StoredBatches:
         return self.records_of(self.pieces())
 
     def fitting(self, max_bytes: int, max_records: int) -> tuple[int, int]:
-        """Returns the offset up to which the records fit into an answer, and at least their decompressed size. The
-        first record always fits. Reads single records only in the piece that exceeds `max_bytes`."""
+        """Returns the offset up to which the records fit into a response, and at least their decompressed size.
+
+        The first record always fits. Reads single records only in the piece that exceeds `max_bytes`.
+        """
         budget = ReadBudget(max_bytes)
         for piece in self.pieces():
             if isinstance(piece, BatchPiece) and budget.bytes + len(piece.content) > max_bytes:
@@ -129,7 +134,7 @@ class StoredBatches:
         return self.end, budget.bytes
 
     def records_of(self, pieces: Iterable[BatchPiece | LeftOut]) -> Iterator[Record | LeftOut]:
-        """Does the same for some of the `pieces`."""
+        """Like `records`, for a subset of the `pieces`."""
         following = self.start
         for piece in pieces:
             if piece.next_offset <= following:  # the rest of a damaged batch
@@ -155,8 +160,10 @@ class StoredBatches:
 
 
 def pieces_of(batch: memoryview, header: BatchHeader, largest: int) -> Iterator[BatchPiece | LeftOut]:
-    """Yields all pieces of one batch. No record is too large that is smaller than the stored batch, because the batch
-    is in memory anyway."""
+    """Yields all pieces of one batch.
+
+    A record smaller than the stored batch is never oversized, because that batch is in memory anyway.
+    """
     following = header.base_offset
     try:
         try:
@@ -172,7 +179,7 @@ def pieces_of(batch: memoryview, header: BatchHeader, largest: int) -> Iterator[
 
 
 def whole_records(batch: memoryview, header: BatchHeader, largest: int) -> Iterator[Record]:
-    """Yields the records of one batch, for a caller that cannot do without any. Raises `ProtocolError`."""
+    """Yields the records of one batch, for callers that cannot skip any. Raises `ProtocolError`."""
     for piece in pieces_of(batch, header, largest):
         if isinstance(piece, LeftOut):
             raise ProtocolError(f"offset {piece.offset}: {piece.problem}")
@@ -180,7 +187,7 @@ def whole_records(batch: memoryview, header: BatchHeader, largest: int) -> Itera
 
 
 def damaged(header: BatchHeader, offset: int, problem: Exception) -> LeftOut:
-    """Returns the note for the records of a batch from `offset` on."""
+    """Returns the placeholder for the records of a batch from `offset` on."""
     reason = f"its batch, up to offset {header.last_offset}, cannot be read: {problem}"
     return LeftOut(
         min(offset, header.last_offset), header.next_offset, header.max_timestamp, LeftOutCause.DAMAGED, reason
@@ -188,7 +195,7 @@ def damaged(header: BatchHeader, offset: int, problem: Exception) -> LeftOut:
 
 
 def _split(batch: memoryview, header: BatchHeader, largest: int) -> Iterator[BatchPiece | LeftOut]:
-    """Raises `ProtocolError`."""
+    """Decompresses a batch incrementally into pieces of whole records. Raises `ProtocolError`."""
     stream = DecompressedStream(header.compression, batch[HEADER_SIZE:], ANY_SIZE)
     unread = b""
     left = header.record_count
@@ -282,7 +289,7 @@ def _place(content: bytes, at: int, header: BatchHeader) -> tuple[int, int, int]
 
 
 def _key_and_value(content: bytes, at: int) -> tuple[memoryview | None, memoryview | None, int]:
-    """Returns both as far as the content has them, and the start of the headers. Raises `IndexError`."""
+    """Returns the available bytes of the key and the value, and the start of the headers. Raises `IndexError`."""
     fields = []
     for _ in range(2):
         size, at = read_varint(content, at)

@@ -21,7 +21,7 @@ _HEADER_BYTES: Final = 64
 
 
 class ReadBudget:
-    """The records and decompressed bytes that one answer may have. The first record always fits."""
+    """The records and decompressed bytes that one response may have. The first record always fits."""
 
     def __init__(self, max_bytes: float = math.inf, max_records: float = math.inf) -> None:
         self._max_bytes = max_bytes

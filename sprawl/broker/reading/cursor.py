@@ -36,7 +36,7 @@ class CursorRead(NamedTuple):
     start: int
     """The wanted offset, or the start of the log if retention has passed that offset. `data` has no records then."""
     data: PartitionData
-    """Whole batches, or an error that another try will not mend."""
+    """Complete batches, or a non-retriable error."""
 
 
 class TopicCursor:
@@ -50,8 +50,10 @@ class TopicCursor:
         quota: ReadQuota | None = None,
         unless: tuple[type[Exception], ...] = (),
     ) -> None:
-        """`wait_limit` is the seconds for which a partition may be leaderless. `unless` lists the exceptions of
-        `cluster` that count as a missing leader.
+        """Prepares to read the topics.
+
+        `wait_limit` is the seconds for which a partition may be leaderless. `unless` lists the exceptions of `cluster`
+        that count as a missing leader.
         """
         self._cluster = cluster
         self._topics = {topic.name: topic for topic in topics}
@@ -66,8 +68,9 @@ class TopicCursor:
     ) -> dict[Place, CursorRead]:
         """Fetches each partition once. Leaves out those whose leader has changed, and finds their new leaders.
 
-        A partition gets its error of `LED_ELSEWHERE` only after the patience. Raises `QuotaUsedUp`, and the exceptions
-        of the cluster and of `TopicClient.refresh`."""
+        A partition returns a `LED_ELSEWHERE` error only after `wait_limit`. Raises `QuotaUsedUp`, and the exceptions of
+        the cluster and of `TopicClient.refresh`.
+        """
         leaders = {place: self._topics[place[0]].leader_of(place[1]) for place in offsets}
         ids = {name: topic.id for name, topic in self._topics.items() if topic.id is not None}
         fetch = partial(
@@ -95,7 +98,7 @@ class TopicCursor:
                 return reads[place]
 
     async def _skip_deleted(self, reads: dict[Place, CursorRead], leaders: Mapping[Place, Leader]) -> None:
-        """Asks for the start of the logs, because Kafka does not name it beside OFFSET_OUT_OF_RANGE."""
+        """Requests the log start offsets, because Kafka does not return them with OFFSET_OUT_OF_RANGE."""
         outside = {
             place: leaders[place]
             for place, read in reads.items()
@@ -110,7 +113,10 @@ class TopicCursor:
                 reads[place] = CursorRead(earliest.offset, PartitionData(partition_index=place[1]))
 
     async def _follow_leaders(self, reads: dict[Place, CursorRead]) -> None:
-        """Removes the partitions that may still get a new leader. Their patience begins once no other has records."""
+        """Removes the partitions that may still get a new leader.
+
+        Their `wait_limit` starts once no other partition has records.
+        """
         now = asyncio.get_running_loop().time()
         has_records = any(read.data.records for read in reads.values())
         moved: set[str] = set()

@@ -61,9 +61,9 @@ def _text(value: Any, hidden: Sequence[Sequence[str]]) -> str:
 
 
 def _hide(value: Any, steps: Sequence[str]) -> None:
-    """Hides a field in place. A name behind a list stands for all its items.
+    """Masks a field in place. A path that passes through a list applies to all its items.
 
-    Avro's unions name the type of a value: `{"Card": {"number": "41"}}`. Such an only name may be left out of a path.
+    Avro unions wrap a value in its type name, as in `{"Card": {"number": "41"}}`. A path may omit such a sole key.
     """
     if isinstance(value, list):
         for each in value:

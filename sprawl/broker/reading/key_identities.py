@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 class KeyIdentities:
     def __init__(self, codecs: Mapping[SchemaId, SchemaCodec]) -> None:
-        """`codecs` are those of all keys of a topic."""
+        """Collects the Avro fields and defaults from `codecs`, which cover all keys of a topic."""
         self._codecs = codecs
         self._defaults: dict[str, dict[str, Any]] = {}
         """The newest default of each field of Avro, by the name of the record."""
@@ -60,7 +60,7 @@ class KeyIdentities:
 
 
 def _short(name: str) -> str:
-    """Avro matches records by their names without the namespace."""
+    """Strips the namespace, because Avro matches records by their unqualified names."""
     return name.rpartition(".")[2]
 
 

@@ -19,10 +19,10 @@ from sprawl_protocol.records import Record, headers
 
 _RECORDS: Final = 500
 _PLACES: Final = 5
-"""Producers write runs of one key, so a single place would mislead."""
+"""Number of positions to sample. Producers write runs of one key, so a single position would mislead."""
 _READ_BYTES: Final = 128 * 1024
 _CONTENT_BYTES: Final = 2 * 1024 * 1024
-"""Limits for one place: as stored, and decompressed."""
+"""Limits per sampled position: stored and decompressed bytes."""
 _FEWEST: Final = 20
 _MAX_KEYS: Final = 3
 _KEY_BYTES: Final = 1024
@@ -41,7 +41,7 @@ async def frequent_keys(partition: Partition, in_thread: InThread, newest: int =
         read = await partition.read(offset, _READ_BYTES, end, minimum_one=True)
         batches = b"".join(read.buffers)
         base = next((min(header.base_offset, offset) for _, header in headers(batches)), offset)
-        first = base + (offset - base) % _RECORDS  # to pass over 5,000 records of a batch took 70 ms
+        first = base + (offset - base) % _RECORDS  # skipping 5,000 records of a batch took 70 ms
         await in_thread(partial(counts.add, StoredBatches(batches, first, first + stride)))
     return counts.maximum()
 

@@ -16,7 +16,7 @@ class LeftOut:
     timestamp: int
     cause: LeftOutCause
     problem: str
-    """Has no content of the record, which may be masked."""
+    """The reason. It never quotes the record, which may be masked."""
     size: int = 0
     """Decompressed bytes of a record that is too large."""
     beginning: Record | None = None

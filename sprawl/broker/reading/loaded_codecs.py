@@ -15,7 +15,7 @@ from sprawl.broker.reading.subjects import schema_topic
 from sprawl_protocol.records import Record
 
 _MAX_FAILURES: Final = 100
-"""Schemas that cannot be had, after which no more are asked for. Binary data can look like thousands of ids."""
+"""Failed lookups after which no more schemas are requested. Binary data can look like thousands of schema IDs."""
 
 
 class SchemaNeeded(Exception):
@@ -39,7 +39,10 @@ class LoadedCodecs:
             self._failures.append(codec)
 
     def codec(self, part: RecordPart, schema: SchemaId, record: Record | None = None) -> SchemaCodec:
-        """`record` may be a dead letter with the subjects of another topic. Raises `SchemaNeeded`, `SchemaError`."""
+        """Returns a codec that is already loaded. Raises `SchemaNeeded`, `SchemaError`.
+
+        If `record` is a dead letter, the subjects of its original topic apply.
+        """
         subject = TopicPart(self._topic if record is None else schema_topic(self._topic, record), part)
         codec = self._codecs.get((subject, schema))
         if codec is None and len(self._failures) >= _MAX_FAILURES:
@@ -52,12 +55,12 @@ class LoadedCodecs:
         return codec
 
     def decode(self, record: Record, part: RecordPart) -> Decoded:
-        """Raises `SchemaNeeded`, `NotFramed` if the part names no schema, and `SchemaError`."""
+        """Decodes a key or value. Raises `SchemaNeeded`, `SchemaError`, or `NotFramed` if it has no schema ID."""
         framed = unframe(part, bytes(getattr(record, part)), headers_of(record))
         value, message = self.codec(part, framed.schema, record).decode(framed)
         return Decoded(value, SchemaName(framed.schema, message))
 
 
 def is_undecided(problem: SchemaError) -> bool:
-    """Returns True if the registry may have the schema, but does not tell it now."""
+    """Returns True if the registry may have the schema, but the lookup currently fails."""
     return isinstance(problem, RegistryError) and not isinstance(problem, UnknownSchema)

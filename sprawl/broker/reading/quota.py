@@ -33,7 +33,7 @@ class ReadQuota:
     """The quotas of one request."""
 
     def __init__(self, quotas: ClientQuotas, clock: Clock, user: str, client_id: str, wait_limit: float) -> None:
-        """`wait_limit`: seconds from now in which the request waits for its quotas."""
+        """Applies a client's quotas to one request, which may be throttled until `wait_limit` seconds from now."""
         self._quotas = quotas
         self._clock = clock
         self._client = user, client_id
@@ -46,7 +46,7 @@ class ReadQuota:
         return self._quotas.max_concurrent(QuotaKey.FETCHED_BYTES, *self._client) is not None
 
     def max_bytes(self, wanted: int) -> int:
-        """Returns the size that one fetch or one answer may have."""
+        """Returns the size that one fetch or one response may have."""
         allowed = self._quotas.max_concurrent(QuotaKey.FETCHED_BYTES, *self._client)
         return wanted if allowed is None else max(min(wanted, int(allowed / _FETCHES)), 1)
 

@@ -39,7 +39,7 @@ RecordContents = dict[RecordPart, Decoded | SchemaError]
 
 _REST_RECORDS: Final = 50
 _REST_BYTES: Final = 64 * 1024
-"""Records and bytes between two rests of a thread: about a millisecond."""
+"""Records and bytes that a thread processes before it yields, which takes about a millisecond."""
 _SHORT_BYTES: Final = 16 * 1024
 
 
@@ -55,8 +55,11 @@ class RecordReader:
         largest: int = LARGEST_RECORD,
         schema_seconds: float = math.inf,
     ) -> None:
-        """`schemas`: None without a registry. `schema_seconds`: time at the registry after which the reader asks for no
-        further schemas."""
+        """Creates a reader for one topic.
+
+        `schemas` is None without a registry. The reader stops requesting schemas once it has waited for the registry
+        for `schema_seconds` in total.
+        """
         self.topic: Final = topic
         self.codecs: Final = None if schemas is None else LoadedCodecs(topic)
         self.mask: Final = mask
@@ -88,7 +91,7 @@ class RecordReader:
         return fetched[part]
 
     def max_bytes(self, wanted: int) -> int:
-        """Returns the size of a fetch or an answer that the user's quota allows."""
+        """Returns the size of a fetch or a response that the user's quota allows."""
         return wanted if self.quota is None else self.quota.max_bytes(wanted)
 
     def batches(self, data: PartitionData, start: int, end: int = INT64_MAX) -> StoredBatches:
@@ -103,13 +106,13 @@ class RecordReader:
         return self.mask is not None and self.mask.hides_key_of(record)
 
     def visible(self, records: Iterable[Record | LeftOut]) -> Iterator[Record | LeftOut]:
-        """Does the same for many records, and lets the event loop go on in between."""
+        """Like `masked` for many records, with pauses for the event loop."""
         if self.mask is None:
             return resting(records)
         return (record if isinstance(record, LeftOut) else self.masked(record) for record in resting(records))
 
     async def page(self, batches: StoredBatches, max_bytes: int, max_records: int) -> list[Record | LeftOut]:
-        """Returns the first visible records that fit into an answer. Raises `ProtocolError`."""
+        """Returns the first visible records that fit into a response. Raises `ProtocolError`."""
 
         def read() -> list[Record | LeftOut]:
             budget = ReadBudget(self.max_bytes(max_bytes), max_records)
@@ -147,7 +150,7 @@ class RecordReader:
         return kept
 
     def _contents_of(self, record: Record) -> RecordContents:
-        """Raises `SchemaNeeded`."""
+        """Returns the decoded key and value, or the error for each. Raises `SchemaNeeded`."""
         contents: RecordContents = {}
         problems = record.problems if isinstance(record, MaskedRecord) else {}
         for part in RecordPart:
@@ -161,8 +164,10 @@ class RecordReader:
         return contents
 
     async def run(self, work: Callable[[], T], *, is_short: bool = False) -> T:
-        """Repeats pure work on records until it has the codecs and the rights that it needs. A thread does the work
-        unless it is short."""
+        """Repeats pure work on records until it has the codecs and the permissions that it needs.
+
+        A thread does the work unless it is short.
+        """
         async with self._working:
             while True:
                 try:
@@ -193,7 +198,7 @@ class RecordReader:
 
 
 def resting(records: Iterable[T]) -> Iterator[T]:
-    """Yields records in a thread, and lets the event loop go on every millisecond or so."""
+    """Yields records in a thread, and pauses for the event loop about every millisecond."""
     size = 0
     for count, record in enumerate(records, 1):
         yield record

@@ -27,7 +27,7 @@ class FieldsOfRecord:
         decoded: Mapping[str, Any] = MappingProxyType({}),
         codecs: LoadedCodecs | None = None,
     ) -> None:
-        """`decoded`: `key` and `value` as far as they are decoded already."""
+        """Wraps a record. `decoded` has its `key` and `value`, if they are already decoded."""
         self._record = record
         self._codecs = codecs
         self._known: dict[str, Any] = {"partition": partition, **decoded}
@@ -35,7 +35,7 @@ class FieldsOfRecord:
         """Parts that may have fields, but were taken as text, with the reasons."""
 
     def field(self, name: str) -> Any:
-        """Raises `SchemaNeeded`."""
+        """Returns a top-level field, decoding it on first use. Raises `SchemaNeeded`."""
         if name not in self._known:
             match name:
                 case "key" | "value":

@@ -37,10 +37,13 @@ class OriginNeeded(Exception):
 
 
 class TopicMask:
-    """Hides fields in the records of one topic. `masked` may run in a thread, but only the event loop knows rights."""
+    """Hides fields in the records of one topic.
+
+    `masked` may run in a thread, but only the event loop checks permissions.
+    """
 
     def __init__(self, name: str, rules: Sequence[str], may_alter: Callable[[str], bool]) -> None:
-        """`rules` are those of `sprawl.masked.fields`."""
+        """Builds a topic's mask from the `rules` in `sprawl.masked.fields`."""
         self._name = name
         self._rules = MaskRules(rules, may_alter)
         self._by_origins: dict[frozenset[str], FieldMask | None] = {}
@@ -74,7 +77,7 @@ class TopicMask:
         return self._by_origins[origins]
 
     def judge(self, origins: frozenset[str]) -> None:
-        """Decides about records that were copied from these topics."""
+        """Determines the masks for records that were copied from these topics."""
         hidden = self._rules.hidden_fields([self._name, *origins])
         self._by_origins[origins] = FieldMask([*hidden, *(_QUOTES if origins else ())]) if hidden else None
 

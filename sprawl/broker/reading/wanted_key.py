@@ -32,7 +32,7 @@ class WantedKey:
     """The methods raise `SchemaNeeded`."""
 
     def __init__(self, typed: bytes, codecs: LoadedCodecs | None, forms: Collection[bytes] = ()) -> None:
-        """`forms`: other bytes that are known to be this key."""
+        """Wraps a key as the user typed it. `forms` lists other known encodings of the same key."""
         self.typed: Final = typed
         self._forms = frozenset((typed, *forms))
         self._unknown_schemas: set[SchemaId] = set()
@@ -50,7 +50,7 @@ class WantedKey:
         return bool(self._encodings) and not has_others and not any(self._encodings.values())
 
     def framed(self) -> Iterator[bytes]:
-        """Yields the key behind the id of each schema so far."""
+        """Yields the encoded key with its schema ID prefix, for each schema seen so far."""
         for schema, encodings in self._encodings.items():
             if isinstance(schema, int):
                 yield from (schema.to_bytes(_ID_BYTES) + encoding for encoding in encodings)
@@ -77,7 +77,7 @@ class WantedKey:
         try:
             fronts = {key[:_ID_BYTES] for some in keyed_records(content, piece.count) for key in some.keys if key}
         except ProtocolError:
-            return True  # the walk names the damage
+            return True  # iterating over the records reports the corruption
         if _KEY.header.encode() in content or any(front[0] == 1 for front in fronts):  # by a GUID
             return True
         self._has_seen_plain_keys |= any(front[0] or len(front) < _ID_BYTES for front in fronts)
