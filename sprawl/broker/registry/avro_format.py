@@ -112,7 +112,7 @@ def _text(path: Path) -> str:
 
 class ParsedAvro(ParsedSchema):
     def __init__(self, text: str, references: Mapping[str, str], *, new: bool) -> None:
-        """Raises `SchemaError`."""
+        """Parses an Avro schema. Raises `SchemaError`."""
         parser = AvroParser(AvroChecks.NEW if new else AvroChecks.REGISTERED)
         self._node, self._known = parser.parse(text, references.values())
         self.text = write_avro(self._node, self._known)
@@ -128,9 +128,9 @@ class ParsedAvro(ParsedSchema):
         return list(_AvroResolution().problems(self._node, writer._node, ()))
 
     def equals(self, other: ParsedSchema) -> bool:
-        """A client may send a schema with all references resolved."""
+        """Compares two schemas, allowing for a client that sends its schema with all references resolved."""
         return self.formatted("resolved") == other.formatted("resolved")
 
     def formatted(self, style: str) -> str:
-        """`resolved` contains the types of all references."""
+        """Returns the schema text. The style `resolved` inlines all referenced types."""
         return write_avro(self._node, frozenset()) if style == "resolved" else self.text

@@ -87,7 +87,7 @@ class GivenSchema:
 
     @classmethod
     def of(cls, body: Mapping[str, Any]) -> GivenSchema:
-        """Raises `KeyError`, `TypeError`, `ValueError`, `RegistryRefusal`."""
+        """Parses a request body. Raises `KeyError`, `TypeError`, `ValueError`, `RegistryRefusal`."""
         if not isinstance(body.get("schema"), str | None):
             raise refusals.RegistryRefusal(400, "the `schema` field must be a string that contains the schema's JSON")
         number = body.get("id")
@@ -122,7 +122,7 @@ class RegistryChanges:
     # -- schemas ------------------------------------------------------------------------------------------------------
 
     def register(self, subject: str, given: GivenSchema, *, normalize: bool, force: bool = False) -> RegistryChange:
-        """Answers with the registered version. Raises `RegistryRefusal`."""
+        """Registers a schema. The response is the registered version. Raises `RegistryRefusal`."""
         state, name = self._state, SubjectName.of(subject)
         if not name.is_valid:
             raise refusals.invalid_subject(subject)
@@ -131,8 +131,8 @@ class RegistryChanges:
         normalize = normalize and not importing
         versions = state.versions(subject)
         alive = [version for version in versions if not version.deleted]
-        # Producers register each schema that they use. So one that is there already is accepted in any mode, and with
-        # mistakes that newer ones must not have.
+        # Producers register every schema that they use, so an existing schema is accepted in any mode, and even if it
+        # fails the checks for new schemas.
         if given.text.strip() and not given.keeps_tags and not state.config(subject).keys() & _ADDED:
             parsed, wanted = self.parsed(subject, given, normalize=normalize)
             if (known := self.find(subject, wanted, parsed, _meant(given, alive))) is not None:
@@ -167,7 +167,7 @@ class RegistryChanges:
         return RegistryChange(made, [*records, made.record()])
 
     def _check_new(self, subject: str, submitted: GivenSchema) -> None:
-        """Raises `RegistryRefusal` for mistakes that only older schemas may have."""
+        """Runs the checks that apply only to new schemas. Raises `RegistryRefusal`."""
         for reference in submitted.references:
             target = SubjectName.of(subject).reference(reference.subject)
             if self.version(target, reference.version, with_deleted=False) is None:
@@ -179,7 +179,10 @@ class RegistryChanges:
             raise refusals.invalid_schema(f"Invalid schema of type {submitted.kind}, details: {message}")
 
     def _made(self, subject: str, submitted: GivenSchema, following: int, *, importing: bool) -> RegisteredSchema:
-        """`following`: the version after the newest one. Raises `RegistryRefusal`."""
+        """Assigns a version and an ID to a schema. Raises `RegistryRefusal`.
+
+        `following` is the subject's next version.
+        """
         version = submitted.version if submitted.version > 0 else following
         if version != following and not importing:
             raise refusals.invalid_schema("Version is not one more than previous version")
@@ -335,11 +338,14 @@ class RegistryChanges:
         ]
 
     def parse(self, schema: RegisteredSchema) -> ParsedSchema:
-        """Raises `SchemaError`."""
+        """Parses a registered schema with its references. Raises `SchemaError`."""
         return parse_schema(schema.kind, schema.text, self.references(schema.subject, schema.references))
 
     def _check_mode(self, subject: str, submitted: GivenSchema) -> None:
-        """Raises `RegistryRefusal` if the subject takes no schemas, or only those with ids of another registry."""
+        """Checks that the subject is writable, and that the schema has an ID exactly if it is in import mode.
+
+        Raises `RegistryRefusal`.
+        """
         mode, context = self._state.mode(subject), SubjectName.of(subject).prefix
         what = f"Subject {subject} in context {context}"
         self._reject_if_read_only(subject)
@@ -349,7 +355,7 @@ class RegistryChanges:
             raise refusals.not_permitted(f"{what} is not in read-write mode")
 
     def _completed(self, subject: str, submitted: GivenSchema, latest: RegisteredSchema | None) -> GivenSchema:
-        """Adds what the newest version and the configuration say about metadata and rules. Raises `RegistryRefusal`."""
+        """Adds the metadata and rules from the newest version and the configuration. Raises `RegistryRefusal`."""
         if not submitted.text.strip():
             if latest is None:
                 raise refusals.invalid_schema("Empty schema")
@@ -396,7 +402,7 @@ class RegistryChanges:
     # -- deletion -----------------------------------------------------------------------------------------------------
 
     def delete_subject(self, subject: str, *, permanent: bool) -> RegistryChange:
-        """Answers with the deleted versions. Raises `RegistryRefusal`."""
+        """Deletes a subject. The response lists the deleted versions. Raises `RegistryRefusal`."""
         if not self._state.has(subject, with_deleted=True):
             raise refusals.no_subject(subject)
         if not permanent and not self._state.has(subject, with_deleted=False):
@@ -415,7 +421,7 @@ class RegistryChanges:
         return RegistryChange(numbers, self._removal(subject, versions[::-1]))
 
     def delete_version(self, subject: str, version: int, *, permanent: bool) -> RegistryChange:
-        """Answers with the number of the version. Raises `RegistryRefusal`."""
+        """Deletes a version. The response is its number. Raises `RegistryRefusal`."""
         registered = self.version(subject, version)
         if registered is None:
             unknown = not self._state.has(subject, with_deleted=True)
@@ -431,7 +437,7 @@ class RegistryChanges:
         return RegistryChange(registered.version, records)
 
     def delete_context(self, context: str) -> RegistryChange:
-        """Raises `RegistryRefusal`."""
+        """Returns the change that deletes an empty context. Raises `RegistryRefusal`."""
         if self._state.has(str(SubjectName(context, "")), with_deleted=True):
             raise refusals.context_not_empty(context)
         return RegistryChange(None, [SchemaRecord(StoredKey(StoredKind.CONTEXT, context), None)])
@@ -440,7 +446,7 @@ class RegistryChanges:
         return [referrer for referrer in self._state.referring(schema) if with_deleted or not referrer.deleted]
 
     def _removal(self, subject: str, versions: Sequence[RegisteredSchema]) -> list[SchemaRecord]:
-        """Removes versions for good. Their ids stay given, and settings go with the last version."""
+        """Permanently deletes versions. Their IDs stay reserved, and the settings are deleted with the last version."""
         state = self._state
         records = [SchemaRecord(StoredKey(StoredKind.NOOP), state.highest_ids())]
         records += [SchemaRecord(version.key, None) for version in versions]
@@ -458,7 +464,7 @@ class RegistryChanges:
     # -- settings -----------------------------------------------------------------------------------------------------
 
     def set_config(self, subject: str | None, given: Mapping[str, Any]) -> RegistryChange:
-        """Answers with the settings as they are then. Raises `RegistryRefusal`."""
+        """Updates a configuration. The response has the resulting settings. Raises `RegistryRefusal`."""
         if subject is not None and not SubjectName.of(subject).names_settings:
             raise refusals.invalid_subject(subject)
         self._reject_if_read_only(subject or "")
@@ -481,7 +487,7 @@ class RegistryChanges:
         return RegistryChange(config, [SchemaRecord(StoredKey(StoredKind.CONFIG, subject), about | config)])
 
     def delete_config(self, subject: str | None) -> RegistryChange:
-        """Answers with the former settings. Raises `RegistryRefusal`."""
+        """Deletes a configuration. The response has the previous settings. Raises `RegistryRefusal`."""
         self._reject_if_read_only(subject or "")
         config = self._state.configs.get(subject)
         if config is None and subject is not None:
@@ -490,7 +496,7 @@ class RegistryChanges:
         return RegistryChange(former, [SchemaRecord(StoredKey(StoredKind.CONFIG, subject), None)])
 
     def set_mode(self, subject: str | None, mode: str | None, *, force: bool) -> RegistryChange:
-        """Answers with the mode. None removes the present one. Raises `RegistryRefusal`."""
+        """Sets the mode, or removes it if None. The response is the mode. Raises `RegistryRefusal`."""
         if subject is not None and not SubjectName.of(subject).names_settings:
             raise refusals.invalid_subject(subject)
         if mode is None:
@@ -507,7 +513,7 @@ class RegistryChanges:
         return RegistryChange({"mode": mode}, records)
 
     def _clearance(self, subject: str | None) -> list[SchemaRecord]:
-        """Removes softly deleted schemas, so that imported ones can have their ids. Raises `RegistryRefusal`."""
+        """Removes soft-deleted schemas, so that imported ones can have their ids. Raises `RegistryRefusal`."""
         schemas = list(self._state.matching(subject))
         if any(not schema.deleted for schema in schemas):
             raise refusals.not_permitted("Cannot import since found existing subjects")
@@ -517,7 +523,7 @@ class RegistryChanges:
         return [SchemaRecord(schema.key, None) for schema in schemas]
 
     def delete_mode(self, subject: str | None, *, recursive: bool) -> RegistryChange:
-        """Answers with the former mode. Raises `RegistryRefusal`."""
+        """Deletes the mode. The response is the previous one. Raises `RegistryRefusal`."""
         modes = self._state.modes
         if subject is not None and subject not in modes and not recursive:
             raise refusals.no_subject(subject)
@@ -533,14 +539,14 @@ class RegistryChanges:
 
 
 def _meant(submitted: GivenSchema, alive: Sequence[RegisteredSchema]) -> Sequence[RegisteredSchema]:
-    """Returns the versions of which a schema to be registered may be one."""
+    """Returns the existing versions that a submitted schema may match."""
     if submitted.version <= 0:
         return alive if submitted.version == 0 else alive[-1:]
     return [schema for schema in alive if (schema.version, schema.id) == (submitted.version, submitted.id)]
 
 
 def _tags_of(entries: list[JsonObject] | None) -> dict[Place, list[str]]:
-    """Raises `KeyError`, `TypeError`."""
+    """Groups a request's tags by entity type and path. Raises `KeyError`, `TypeError`."""
     tags: dict[Place, list[str]] = {}
     for entry in entries or ():
         entity = entry["schemaEntity"]

@@ -24,15 +24,17 @@ LEVELS: Final = (
     "FULL_TRANSITIVE",
 )
 _SHOWN: Final = 10 * 1024
-"""Longest text of an older schema that an answer contains."""
+"""Longest text of an older schema that a response contains."""
 _KEPT: Final = {4_000: 1000, 16_000: 250, 64_000: 60, 1_000_000: 4}
-"""Number of schemas that stay parsed, by their longest text. Each letter takes up to 20 bytes, so each line 80 MB."""
+"""Cache capacities by maximum schema length. A parsed schema takes up to 20 bytes per character, so each cache up to 80
+MB."""
 
 
 def parse_schema(kind: str, text: str, references: Mapping[str, str], *, new: bool = False) -> ParsedSchema:
-    """`references` are schemas by the name that this one has for them, in the order of their dependencies.
+    """Parses a schema, with caching. Raises `SchemaError`.
 
-    `new`: refuses mistakes that registered schemas may have. Raises `SchemaError`.
+    `references` maps reference names to schemas, in dependency order. `new` enables stricter checks, which already
+    registered schemas may fail.
     """
     kept = next((_CACHES[longest] for longest in _KEPT if len(text) <= longest), _parsed)
     return kept(kind, text, tuple(references.items()), new)
@@ -67,7 +69,7 @@ def compatibility_problems(
     *,
     lenient: bool,
 ) -> list[str]:
-    """Returns the reasons against a new schema. `older` begins with the oldest version. Raises `SchemaError`."""
+    """Returns a new schema's incompatibilities. `older` begins with the oldest version. Raises `SchemaError`."""
     direction = level.removesuffix("_TRANSITIVE")
     if direction == "NONE":
         return []

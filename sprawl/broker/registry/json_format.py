@@ -52,8 +52,11 @@ Pair = tuple[JsonShape, JsonShape]
 
 
 def json_incompatibilities(reader: JsonShape, writer: JsonShape, allowed: frozenset[str] = frozenset()) -> list[str]:
-    """`allowed` are names of differences that do not matter. `%s` stands for the reading schema, and then for the
-    writing one. Raises `SchemaError`."""
+    """Describes why `reader` cannot read the data of `writer`. Raises `SchemaError`.
+
+    The differences in `allowed` are ignored. In each message, the first `%s` stands for the reader's schema, and the
+    second for the writer's.
+    """
     wrong: set[Pair] = set()
     while True:
         comparison = _JsonComparison(wrong, allowed)
@@ -64,10 +67,10 @@ def json_incompatibilities(reader: JsonShape, writer: JsonShape, allowed: frozen
 
 
 class _JsonComparison:
-    """Compares two schemas that may contain themselves.
+    """Compares two schemas, which may be recursive.
 
-    A pair that is being compared already counts as compatible, unless an earlier comparison found it wrong. The caller
-    repeats the comparison until no further pairs are wrong.
+    A pair that is already being compared is assumed to be compatible, unless an earlier pass found otherwise. The
+    caller repeats the comparison until it finds no new incompatible pairs.
     """
 
     def __init__(self, known_wrong: set[Pair], allowed: frozenset[str]) -> None:
@@ -83,7 +86,7 @@ class _JsonComparison:
         return {pair for pair, differences in self._found.items() if differences}
 
     def differences(self, new: JsonShape, old: JsonShape) -> list[Difference]:
-        """Returns the reasons against the pair. Paths begin at the pair."""
+        """Returns the pair's incompatibilities, with paths relative to the pair."""
         if (new, old) not in self._found:
             self._found[new, old] = None
             self._found[new, old] = [
@@ -122,7 +125,7 @@ class _JsonComparison:
                     yield from self._array(new, old)
 
     def _is_part(self, new: JsonShape, old: JsonShape) -> bool:
-        """Returns True if one schema is a choice that contains the other, or one of several demands on it."""
+        """Returns True if one schema is a union or an intersection that includes the other."""
         if new.kind in _COMBINED and (len(new.parts) == 1 or new.kind in _CHOICES):
             return self._one(new.parts, [old])
         return old.kind in _COMBINED and (len(old.parts) == 1 or old.kind == "allOf") and self._one([new], old.parts)
@@ -185,7 +188,7 @@ class _JsonComparison:
     def _added(
         self, path: Path, schema: JsonShape, former: JsonShape, what: str, need: str = ""
     ) -> Iterator[Difference]:
-        """`former` is what the older schema says about properties or items that it does not name."""
+        """Checks an added property or item against `former`, the old schema's rule for undeclared ones."""
         if former.kind == "any":
             if schema.kind != "any":
                 yield f"{need}{what}_ADDED_TO_OPEN_CONTENT_MODEL", path
@@ -196,14 +199,14 @@ class _JsonComparison:
             yield "REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", path
 
     def _covered(self, path: Path, new: JsonShape, old: JsonShape, change: str) -> Iterator[Difference]:
-        """Compares a named part with what the other schema says about parts that it does not name."""
+        """Compares a declared property or item with the other schema's rule for undeclared ones."""
         differences = list(self._within(path, new, old))
         yield from differences
         if differences:
             yield f"{change}_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL", path
 
     def _removed(self, path: Path, schema: JsonShape, present: JsonShape, what: str) -> Iterator[Difference]:
-        """`present` is what the new schema says about properties or items that it does not name."""
+        """Checks a removed property or item against `present`, the new schema's rule for undeclared ones."""
         if present.kind == "none":
             if schema.kind != "none":
                 yield f"{what}_REMOVED_FROM_CLOSED_CONTENT_MODEL", path
@@ -288,7 +291,7 @@ def _multiples(new: Decimal | None, old: Decimal | None) -> Iterator[Difference]
 
 
 def _number(value: Any) -> Decimal | None:
-    """Draft 4 has `exclusiveMaximum: true`, which is no limit of its own."""
+    """Returns a numeric limit. Draft 4's `exclusiveMaximum: true` is not a limit by itself."""
     return None if isinstance(value, bool) or not isinstance(value, int | float) else Decimal(str(value))
 
 
@@ -358,7 +361,7 @@ def _matches(pattern: str, name: str) -> bool:
 
 
 def _max_pairs(fitting: Sequence[Sequence[int]]) -> int:
-    """Returns how many can have one of their fitting partners, each partner being given once (Kuhn's algorithm)."""
+    """Returns the size of a maximum bipartite matching (Kuhn's algorithm)."""
     pairs: dict[int, int] = {}
 
     def place(one: int, tried: set[int]) -> bool:
@@ -374,7 +377,7 @@ def _max_pairs(fitting: Sequence[Sequence[int]]) -> int:
 
 
 def _constant(name: str) -> str:
-    """`maxLength` is `MAX_LENGTH`."""
+    """Converts a keyword such as `maxLength` to `MAX_LENGTH`."""
     return re.sub("([A-Z])", r"_\1", name).upper()
 
 
@@ -404,7 +407,7 @@ def _told(kind: str, path: Path) -> str:
 
 class ParsedJsonSchema(ParsedSchema):
     def __init__(self, text: str, references: Mapping[str, str], *, new: bool) -> None:
-        """Raises `SchemaError`."""
+        """Parses a JSON Schema. Raises `SchemaError`."""
         self._schema = _read(text)
         self.text = write_json(self._schema, COMPACT)
         self._document = json_documents(
@@ -418,7 +421,7 @@ class ParsedJsonSchema(ParsedSchema):
         return write_json(with_sorted_keys(self._schema), COMPACT)
 
     def equals(self, other: ParsedSchema) -> bool:
-        """The order of keywords does not matter."""
+        """Compares two schemas, ignoring the order of keywords."""
         return isinstance(other, ParsedJsonSchema) and self._schema == other._schema
 
     def fields(self) -> Iterable[str]:
@@ -431,7 +434,7 @@ class ParsedJsonSchema(ParsedSchema):
 
 
 def _check_usable(text: str) -> None:
-    """Raises `SchemaError` for a schema by which a topic would refuse all records."""
+    """Rejects a schema that would make a topic reject every record. Raises `SchemaError`."""
     try:
         from sprawl.base.schemas.json_schema_validators import json_validator
     except ImportError:  # without the extra, this node checks no records

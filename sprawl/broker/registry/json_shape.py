@@ -31,7 +31,7 @@ _OF_TYPE: Final = {
         "dependentSchemas",
     ),
 }
-"""Keywords that tell the type of a value where the schema does not name it."""
+"""Keywords that imply a type if the schema does not specify one."""
 _COMBINED: Final = ("allOf", "anyOf", "oneOf")
 _META: Final = ("http://json-schema.org/", "https://json-schema.org/")
 
@@ -61,7 +61,7 @@ class JsonDocument:
     """A schema with what its references lead to."""
 
     def __init__(self, root: Any, others: Callable[[str], JsonDocument | None]) -> None:
-        """`others` finds documents by the names that references have for them."""
+        """Indexes a document's named schemas. `others` looks up other documents by reference name."""
         self.root = root
         self._others = others
         self._shapes: dict[int, JsonShape] = {}
@@ -72,7 +72,7 @@ class JsonDocument:
         """True for drafts with `unevaluatedProperties`."""
 
     def shape(self, schema: Any) -> JsonShape:
-        """Raises `SchemaError`."""
+        """Returns the cached shape of a schema, following `$ref`. Raises `SchemaError`."""
         if isinstance(schema, bool):
             return ANY if schema else NONE
         if not isinstance(schema, dict):
@@ -84,7 +84,7 @@ class JsonDocument:
         return self._shapes[id(schema)]
 
     def check(self) -> None:
-        """Looks at all parts of the schema. Raises `SchemaError`."""
+        """Validates all parts of the schema. Raises `SchemaError`."""
         for schema in _schemas_in(self.root):
             self.shape(schema)
 
@@ -156,7 +156,7 @@ def json_documents(root: Any, references: Mapping[str, Any]) -> JsonDocument:
     others: dict[str, JsonDocument] = {}
 
     def find(name: str) -> JsonDocument | None:
-        """A reference may name a schema by its `$id`, or relative to the one of the schema that refers to it."""
+        """Finds a referenced document, also by its `$id` or relative to the `$id` of the referring schema."""
         names = [other for other in others if other == name or other.rpartition("/")[2] == name.rpartition("/")[2]]
         return others[min(names, key=lambda other: other != name)] if names else None
 

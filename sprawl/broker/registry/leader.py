@@ -37,17 +37,20 @@ _ONLY: Final = 0
 """The topic's partition."""
 _TRIES: Final = 100
 _PAUSE: Final = 0.05
-"""Seconds between two tries to write behind the records of another registry."""
+"""Seconds between two tries to write after the records of another registry."""
 
 
 class SchemaLog:
-    """Applies what is committed. A change is written only if nothing stands between it and the records that it was
-    decided on. So an id is given once, even while a registry of another kind writes to the same topic.
+    """Applies the committed records of `_schemas`, and appends changes.
 
-    All methods raise `ApiError` if this node does not lead `_schemas`."""
+    A change is written only directly after the records that it was based on. Each ID is therefore assigned once, even
+    while another registry implementation writes to the same topic.
+
+    All methods raise `ApiError` if this node does not lead `_schemas`.
+    """
 
     def __init__(self, topic: KeyedLog, topic_id: Callable[[], UUID | None], in_thread: InThread) -> None:
-        """`topic_id` returns None while the topic does not exist."""
+        """Starts with an empty state. `topic_id` returns None while the topic does not exist."""
         self._topic = topic
         self._topic_id = topic_id
         self._in_thread = in_thread
@@ -138,7 +141,10 @@ class RegistryLeader:
         self._changing = asyncio.Lock()
 
     async def answer(self, requester: Requester, request: RestRequest) -> RestResponse:
-        """Raises `ApiError`, NOT_LEADER_OR_FOLLOWER if another node leads, or may do so."""
+        """Serves a registry request as the leader.
+
+        Raises `ApiError`, with NOT_LEADER_OR_FOLLOWER if another broker may be the leader.
+        """
         proof = self._keyed_log.proof(_ONLY) if self._topic.exists else None
         answer = await self._answer(requester, request)
         if proof is not None:
@@ -155,7 +161,7 @@ class RegistryLeader:
             return await self._change(request, access)
 
     async def _change(self, request: RestRequest, access: SubjectAccess) -> RestResponse:
-        """Decides again if another registry has written in between."""
+        """Decides and writes a change, and retries if another registry has written in between."""
         for _ in range(_TRIES):
             if self._topic.exists:
                 await self._log.catch_up()
@@ -183,7 +189,7 @@ class RegistryLeader:
         )
 
     def _prepare(self, request: RestRequest, access: SubjectAccess) -> tuple[RestResponse, list[KeyValue]]:
-        """Returns the answer and the records to write. All work on large schemas happens here, in a thread."""
+        """Returns the response and the records to write. All work on large schemas happens here, in a thread."""
         answer, state = self._decide(request, access), self._log.state
         pairs = [pair for record in answer.records for pair in state.to_store(record)]
         return RestResponse(answer.status, answer.body), pairs
@@ -193,7 +199,7 @@ class RegistryLeader:
         return RegistryApi(self._log.state, self._quorum.image.cluster_id, __version__).answer(request, access)
 
     async def _make_topic(self) -> None:
-        """Raises `ApiError`."""
+        """Creates the schemas topic unless it exists. Raises `ApiError`."""
         try:
             await self._topic.make()
         except ApiError as refusal:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 
 class ParsedSchema(ABC):
     text: str
-    """The schema as registries keep it. Equal schemas have equal texts, whatever their blanks."""
+    """The schema as registries keep it. Equal schemas have equal texts, regardless of whitespace."""
 
     @abstractmethod
     def normalized(self) -> str:
@@ -19,8 +19,10 @@ class ParsedSchema(ABC):
         """Returns the names of the fields that a record has."""
 
     def missing_types(self) -> Sequence[str]:
-        """Returns the types that neither the schema nor its references have. Registries take Protobuf schemas with
-        some, unless they check fields."""
+        """Returns the types that neither the schema nor its references have.
+
+        Registries accept such Protobuf schemas, unless they validate fields.
+        """
         return ()
 
     @abstractmethod
@@ -31,7 +33,7 @@ class ParsedSchema(ABC):
         stands for the reading schema, `new` or `old`, and then for the writing one."""
 
     def equals(self, other: ParsedSchema) -> bool:
-        """Returns True if both say the same, however they are written."""
+        """Returns True if both schemas are equivalent, regardless of formatting."""
         return self.text == other.text
 
     def resembles(self, other: ParsedSchema) -> bool:

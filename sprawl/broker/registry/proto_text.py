@@ -61,7 +61,7 @@ def proto_text(file: FileDescriptorProto) -> str | None:
 
 
 def with_map_fields(text: str) -> str:
-    """Returns source that has `map<...>` in place of entry types that are written out behind their fields."""
+    """Returns source that has `map<...>` in place of entry types that are written out after their fields."""
     fields: dict[str, list[re.Match[str]]] = {}
     edits = []
     for match in sorted((*_ENTRY_FIELD.finditer(text), *_ENTRY_TYPE.finditer(text)), key=re.Match.start):
@@ -96,7 +96,7 @@ def _has_unknown(message: Message) -> bool:
 
 
 def _options(options: Message) -> list[str]:
-    """`java_package = "com.example"`, and so on."""
+    """Formats options as sorted lines, such as `java_package = "com.example"`."""
     text = text_format.MessageToString(options, as_one_line=False, print_unknown_fields=False)
     return sorted(" = ".join(line.split(": ", 1)) for line in text.splitlines())
 
@@ -182,7 +182,7 @@ def _reserved(
     beyond: int,
     last: int,
 ) -> Lines:
-    """`beyond`: distance from the last number of a span to its `end`."""
+    """Yields `reserved` statements. `beyond` is 1 if a span's `end` is exclusive, and 0 if it is inclusive."""
     if spans:
         yield f"reserved {', '.join(_span(span.start, span.end - beyond, last) for span in spans)};"
     if names:

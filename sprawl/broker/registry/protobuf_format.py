@@ -51,7 +51,10 @@ Difference = tuple[str, Path]
 
 
 def protobuf_incompatibilities(reader: FileDescriptor, writer: FileDescriptor) -> list[str]:
-    """`%s` stands for the reading schema, and then for the writing one."""
+    """Describes why `reader` cannot read the data of `writer`.
+
+    In each message, the first `%s` stands for the reader's schema, and the second for the writer's.
+    """
     problems = []
     for kind, path in _ProtobufComparison(reader, writer).differences():
         text = _TOLD.get(kind, _OTHERWISE).format(path="#/" + "/".join(path))
@@ -177,7 +180,7 @@ def _local_name(message: Descriptor) -> str:
 
 class ParsedProtobuf(ParsedSchema):
     def __init__(self, text: str, references: Mapping[str, str], *, new: bool) -> None:
-        """Raises `SchemaError`."""
+        """Parses a Protobuf schema from source text or a serialized descriptor. Raises `SchemaError`."""
         descriptor = descriptor_in(text)
         if new and descriptor is None:
             parse_proto("", text, strict=True)
@@ -188,12 +191,13 @@ class ParsedProtobuf(ParsedSchema):
         self._descriptor = FileDescriptorProto()
         self._file.CopyToProto(self._descriptor)
         imports = [dependency for dependency in self._descriptor.dependency if dependency not in files.missing]
-        self._descriptor.dependency[:] = imports  # the made files come last, so that numbers of others stay
+        self._descriptor.dependency[:] = imports  # generated files come last, so other indexes are stable
         self.text = f"{text.strip()}\n" if descriptor is None else proto_text(descriptor) or text
 
     def normalized(self) -> str:
-        """Sorts imports and fields. Custom options, default values and others are known by the source alone, which
-        stays as it is then.
+        """Sorts imports and fields.
+
+        Source with custom options, default values or other details that only the source has is left unchanged.
 
         Java's producers send source, and do not count the entry types of maps if they normalize. Others still do.
         """
@@ -218,7 +222,7 @@ class ParsedProtobuf(ParsedSchema):
         return protobuf_incompatibilities(self._file, writer._file)
 
     def equals(self, other: ParsedSchema) -> bool:
-        """Compares what the source says. Blanks, comments and the qualification of names do not matter."""
+        """Compares two schemas, ignoring whitespace, comments and the qualification of names."""
         return isinstance(other, ParsedProtobuf) and _meaning(self._descriptor) == _meaning(other._descriptor)
 
     def resembles(self, other: ParsedSchema) -> bool:
@@ -229,7 +233,7 @@ class ParsedProtobuf(ParsedSchema):
         return _with_entries_last(_meaning(self._descriptor))
 
     def formatted(self, style: str) -> str:
-        """`serialized` is a descriptor in base64."""
+        """Returns the schema text, or a base64 descriptor for the style `serialized`."""
         if style != "serialized":
             return self.text
         return base64.b64encode(self._descriptor.SerializeToString()).decode()
@@ -247,14 +251,14 @@ def _sorted(file: FileDescriptorProto) -> FileDescriptorProto:
 
 
 def _with_entries_last(file: FileDescriptorProto) -> FileDescriptorProto:
-    """Moves the entry types of maps behind the other nested messages, in place."""
+    """Moves the entry types of maps after the other nested messages, in place."""
     for _, message in all_messages("", file.message_type):
         message.nested_type.sort(key=lambda nested: nested.name if nested.options.map_entry else "")
     return file
 
 
 def _meaning(file: FileDescriptorProto) -> FileDescriptorProto:
-    """Returns a copy without what changes no message, and without names in JSON that are the usual ones."""
+    """Returns a copy without default JSON names and other details that do not affect messages."""
     meaning = FileDescriptorProto()
     meaning.CopyFrom(file)
     del meaning.service[:]

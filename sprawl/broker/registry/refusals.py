@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 class RegistryRefusal(Exception):
-    """The code begins with the HTTP status: 40401 is a 404."""
+    """A registry error. Its code begins with the HTTP status: 40401 is a 404."""
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)

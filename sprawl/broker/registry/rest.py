@@ -31,7 +31,7 @@ from sprawl.broker.registry.tags import tags_in
 from sprawl_protocol.text import InvalidFieldError, check_text
 
 _MAX_SCHEMAS: Final = 1000
-"""Schemas in one answer; clients ask for further ones with `offset`."""
+"""Schemas in one response; clients ask for further ones with `offset`."""
 _LONG: Final = 64 * 1024
 _QUOTED_CHARACTERS: Final = 40
 _POSITION_CHARACTERS: Final = 200
@@ -85,7 +85,7 @@ class RestCall:
 
 
 RestOperation = Callable[["RegistryApi", RestCall], Any]
-"""Returns the answer, or a `RegistryChange`. Raises `RegistryRefusal`."""
+"""Returns the response, or a `RegistryChange`. Raises `RegistryRefusal`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,14 +94,14 @@ class RestRoute:
     path: re.Pattern[str]
     do: RestOperation
     quick: bool
-    """True if it takes no longer with more schemas, and parses none."""
+    """True if the operation parses no schema, and its cost is independent of the number of schemas."""
 
 
 _ROUTES: Final[list[RestRoute]] = []
 
 
 def _route(method: str, path: str, *, quick: bool = False) -> Callable[[RestOperation], RestOperation]:
-    """`{name}` stands for a part of the path."""
+    """Registers a REST operation. In `path`, `{name}` matches one path segment."""
 
     def declare(do: RestOperation) -> RestOperation:
         pattern = re.compile(re.sub(r"{(\w+)}", r"(?P<\1>[^/]+)", path) + "/?")
@@ -206,7 +206,7 @@ class RegistryApi:
         made = self._changes.register(subject, _given(call), normalize=normalize, force=force)
         shown = self._shown(made.answer, call)
         if made.answer.kind == "PROTOBUF" and call.body.get("schema"):
-            # Clients of Python keep what comes back, and need a descriptor if they have sent one.
+            # Python clients cache the response, and need a descriptor if they sent one.
             shown["schema"] = call.body["schema"]
         return RegistryChange(_without(shown, "subject", *_OF_READERS), made.records)
 
@@ -359,7 +359,7 @@ class RegistryApi:
     def set_config(self, call: RestCall) -> Any:
         made = self._changes.set_config(self._scope(call, Operation.ALTER_CONFIGS), call.body)
         shown = dict(made.answer)
-        if "compatibilityLevel" in shown:  # the request and its answer have another name for it
+        if "compatibilityLevel" in shown:  # the request and its response have another name for it
             shown = {"compatibility": shown.pop("compatibilityLevel"), **shown}
         return RegistryChange(shown, made.records)
 
@@ -407,7 +407,10 @@ class RegistryApi:
     @_route("GET", "/associations/resources/{id}", quick=True)
     @_route("GET", "/associations/resources/{namespace}/{name}", quick=True)
     def associations(self, call: RestCall) -> Any:
-        """Serializers ask for the subject of a topic. It has the usual one unless another registry gave it one."""
+        """Lists the subject associations that serializers query.
+
+        A topic has the default subject unless another registry assigned one.
+        """
         path = {name: unquote(value) for name, value in call.path.items()}
         wanted = {
             "subject": path.get("subject"),
@@ -439,7 +442,7 @@ class RegistryApi:
     @_route("GET", "/", quick=True)
     @_route("POST", "/", quick=True)
     def root(self, call: RestCall) -> Any:
-        """Answers clients that only look whether a registry is there."""
+        """Responds to clients that only check whether the registry is reachable."""
         return {}
 
     @_route("GET", "/v1/metadata/id", quick=True)
@@ -489,7 +492,7 @@ class RegistryApi:
         return [subject, *(str(SubjectName(context, subject)) for context in sorted(self._state.contexts))]
 
     def _version_of(self, call: RestCall, *, with_deleted: bool = False) -> RegisteredSchema:
-        """Raises `RegistryRefusal`."""
+        """Returns the schema for the subject and version in the request's path. Raises `RegistryRefusal`."""
         subject, version = self._subject(call, Operation.DESCRIBE), _version(call.path["version"])
         with_deleted = with_deleted or call.flag("deleted")
         for qualified in self._in_contexts(subject):
@@ -543,7 +546,7 @@ class RegistryApi:
         return [(context, number) for context, number in ids if number is not None]
 
     def _shown(self, schema: RegisteredSchema, call: RestCall) -> JsonObject:
-        """Raises `RegistryRefusal`."""
+        """Returns a schema's JSON representation, as the query parameters specify. Raises `RegistryRefusal`."""
         style, wanted = call.text("format"), set(call.query.get("findTags", []))
         try:
             text = self._changes.parse(schema).formatted(style) if style else schema.text
@@ -576,7 +579,7 @@ class RegistryApi:
 
 
 class _PlainText(str):
-    """An answer that is a schema by itself, and not JSON about it."""
+    """A response that is the raw schema text, without a JSON wrapper."""
 
 
 def _without(fields: JsonObject, *names: str) -> JsonObject:
@@ -612,7 +615,7 @@ def _route_of(method: str, path: str) -> tuple[RestRoute, dict[str, str]]:
 
 
 def _within_context(path: str, query: dict[str, list[str]]) -> tuple[str, dict[str, list[str]]]:
-    """`/contexts/.staging/subjects/orders` stands for `/subjects/:.staging:orders`."""
+    """Rewrites a path such as `/contexts/.staging/subjects/orders` to `/subjects/:.staging:orders`."""
     _, _, named, *rest = path.rstrip("/").split("/")
     if not rest:
         return path, query
@@ -631,7 +634,7 @@ def _within_context(path: str, query: dict[str, list[str]]) -> tuple[str, dict[s
 
 
 def _has_prefix(subject: str, prefix: str) -> bool:
-    """A prefix without a context selects subjects of the default one."""
+    """Matches a subject against a prefix. A prefix without a context applies to the default context."""
     name = SubjectName.of(subject)
     if prefix.startswith(EVERY_CONTEXT):
         return name.name.startswith(prefix.removeprefix(EVERY_CONTEXT))
@@ -653,7 +656,7 @@ def _body(text: str) -> JsonObject:
 
 
 def _check_values(body: JsonObject) -> None:
-    """Raises `InvalidFieldError` for keys and values that other readers of `_schemas` could not parse."""
+    """Rejects keys and values that other readers of `_schemas` could not parse. Raises `InvalidFieldError`."""
     pending: list[tuple[str, Any]] = [("the body", body)]
     while pending:
         position, value = pending.pop()
@@ -676,7 +679,7 @@ def _number(text: str) -> int:
 
 
 def _version(text: str) -> int:
-    """Raises `RegistryRefusal`."""
+    """Parses a version number or `latest`. Raises `RegistryRefusal`."""
     if text.strip().lower() == "latest" or text.strip() == str(LATEST):
         return LATEST
     if not re.fullmatch(r"[0-9]{1,10}", text.strip()) or not 0 < int(text) < 1 << 31:

@@ -21,7 +21,7 @@ _TWO_ACTIONS: Final = ("WRITEREAD", "UPDOWN")
 
 
 def check_rules(rules: JsonObject | None) -> None:
-    """Raises `RegistryRefusal` for rules that no client could apply."""
+    """Rejects rules that no client could apply. Raises `RegistryRefusal`."""
     names: set[str] = set()
     for group, modes in _MODES.items():
         for rule in (rules or {}).get(group) or ():
@@ -68,7 +68,7 @@ def without_rules(rules: JsonObject | None, names: list[str]) -> JsonObject | No
 
 
 def merged_metadata(*parts: JsonObject | None) -> JsonObject | None:
-    """Combines metadata; the last part counts most."""
+    """Merges metadata. Later parts take precedence."""
     merged: JsonObject | None = None
     for part in parts:
         if part is None or merged is None:
@@ -96,7 +96,7 @@ def with_version(metadata: JsonObject | None, version: int) -> JsonObject | None
 
 
 def same_metadata(given: JsonObject | None, registered: JsonObject | None, version: int) -> bool:
-    """Clients may send metadata with or without the version that the registry puts there."""
+    """Compares metadata, which clients may send with or without the version that the registry adds."""
     sent, known = property_of(given, VERSION), property_of(registered, VERSION)
     if sent is not None and known is None and sent != str(version):
         return False

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 _FORBIDDEN: Final = 403
 _SECONDS: Final = 10.0
-"""Until the topic must have a leader that can be reached. Serializers of clients wait for longer."""
+"""Timeout for reaching the topic's leader. Clients' serializers wait longer."""
 _PAUSE: Final = 0.1
 """Seconds between two tries."""
 _MOVED: Final = (
@@ -40,9 +40,9 @@ _MOVED: Final = (
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode.BROKER_NOT_AVAILABLE,
 )
-"""Refusals because another node leads, or the leader is starting. A change that was in doubt is decided again."""
+"""Errors from a former or starting leader. A change with an unknown outcome is decided again."""
 _POLLS: Final = 0.5
-"""Seconds between two looks whether the asked node still leads."""
+"""Seconds between checks that the target broker is still the leader."""
 
 
 class RegistryService:
@@ -56,7 +56,7 @@ class RegistryService:
         record_act: RecordAudit,
         back_up: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
-        """`back_up` puts new schemas into the cluster's backup."""
+        """Creates the service. `back_up` puts new schemas into the cluster's backup."""
         self._back_up = back_up
         self._record_act = record_act
         self._quorum = dependencies.quorum
@@ -74,7 +74,7 @@ class RegistryService:
         return self._topic.exists
 
     async def answer(self, requester: Requester, request: RestRequest) -> RestResponse:
-        """Answers a request here, or passes it on.
+        """Serves a request locally, or forwards it to the leader.
 
         Raises `ApiError`, `ClientError` if the leader of `_schemas` cannot be asked.
         """
@@ -102,8 +102,10 @@ class RegistryService:
             await sleep(_PAUSE)
 
     async def serve(self, requester: Requester, request: RestRequest) -> RestResponse:
-        """Answers on the node that leads `_schemas`, or on any node while the topic does not exist. Raises
-        `ApiError`."""
+        """Serves a request on the node that leads `_schemas`, or on any node while the topic does not exist.
+
+        Raises `ApiError`.
+        """
         if self._leader is None:
             await import_in_thread(self._in_thread, "sprawl.broker.registry.leader")
             from sprawl.broker.registry.leader import RegistryLeader  # takes 40 ms
@@ -114,11 +116,11 @@ class RegistryService:
         answer = await self._leader.answer(requester, request)
         audit_change(self._record_act, requester, request, answer)
         if self._back_up is not None and request.method == "POST":
-            await self._back_up()  # before the client writes records with the id, which a restore may have
+            await self._back_up()  # before the client produces records with this ID, which a restore may contain
         return answer
 
     async def _ask_leader(self, leader: int, requester: Requester, request: RestRequest) -> RestResponse:
-        """Does not wait for a node that has lost its leadership: it may be gone."""
+        """Forwards a request to the leader. Stops waiting if that broker loses leadership, because it may be down."""
         asking = asyncio.ensure_future(self._calls.ask_node(leader, ASK_REGISTRY, request, requester))
         try:
             while not (await asyncio.wait({asking}, timeout=_POLLS))[0]:
@@ -135,7 +137,10 @@ class RegistryService:
 
 
 def _may_repeat(request: RestRequest, problem: ClientError) -> bool:
-    """Returns True if a leader that has died may be asked again. Only deletions answer differently the second time."""
+    """Returns True if a request may be retried after its leader failed.
+
+    Only deletions respond differently to a retry.
+    """
     if isinstance(problem, ConnectionLostError):
         return request.method != "DELETE" and not isinstance(problem, TimedOutError)
     return isinstance(problem, NotConnectedError)
@@ -169,7 +174,7 @@ class OwnRegistry:
         return (await self._ask(user, target)).status != _FORBIDDEN
 
     async def get(self, target: str) -> HttpAnswer:
-        """Raises `OSError`."""
+        """Sends a GET request to the built-in registry. Raises `OSError`."""
         from sprawl.base.runtime.http_get import HttpAnswer
 
         try:

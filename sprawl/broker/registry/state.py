@@ -35,7 +35,7 @@ _MAX_IDS: Final = "maxIds"
 class RegistryState:
     def __init__(self) -> None:
         self.subjects: dict[str, dict[int, RegisteredSchema]] = {}
-        """Versions of each subject, softly deleted ones included."""
+        """Versions of each subject, soft-deleted ones included."""
         self.contexts: set[str] = set()
         """Contexts besides the default one."""
         self.configs: dict[str | None, JsonObject] = {}
@@ -44,7 +44,7 @@ class RegistryState:
         self.associations: dict[bytes, JsonObject] = {}
         """Subjects that another registry gave to topics, by the key of their record."""
         self.max_ids: dict[str, int] = {}
-        """The highest id of each context that was ever given."""
+        """The highest id of each context that was ever assigned."""
         self.id_floor = 0
         """New ids are higher, because a restore or a deletion of the topic has lost schemas with lower ones."""
         self._by_id: dict[tuple[str, int], dict[tuple[str, int], None]] = {}
@@ -132,11 +132,11 @@ class RegistryState:
         return max(self.max_ids.get(context, 0), self.id_floor) + 1
 
     def highest_ids(self) -> JsonObject:
-        """Returns a value for `NOOP` that keeps the ids of permanently deleted schemas from being given again."""
+        """Returns a value for `NOOP` that keeps the ids of permanently deleted schemas from being assigned again."""
         return {_MAX_IDS: self.max_ids}
 
     def _replace(self, subject: str, version: int, schema: RegisteredSchema | None) -> None:
-        """Sets or removes a version of a subject, and what finds it."""
+        """Sets or removes a version of a subject, and updates the indexes."""
         context, place = SubjectName.of(subject).context, (subject, version)
         versions = self.subjects.get(subject, {})
         old = versions.pop(version, None)
@@ -182,7 +182,7 @@ class RegistryState:
         return self._by_guid.get((context, guid))
 
     def referring(self, schema: RegisteredSchema) -> list[RegisteredSchema]:
-        """Returns the schemas that refer to one, softly deleted ones included."""
+        """Returns the schemas that refer to one, soft-deleted ones included."""
         found = self._referring.get((schema.subject, schema.version), ())
         return [self.subjects[subject][version] for subject, version in sorted(found)]
 

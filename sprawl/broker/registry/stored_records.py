@@ -40,7 +40,7 @@ class StoredKind(StrEnum):
     CLEAR_SUBJECT = "CLEAR_SUBJECT"
     CONTEXT = "CONTEXT"
     ASSOC = "ASSOC"
-    """Another subject of a topic than the usual one. Sprawl reads these records, and writes none."""
+    """Associates a topic with a non-default subject. Sprawl reads these records, but never writes them."""
     NOOP = "NOOP"
     """Readers ignore its value. Sprawl keeps the highest ids there, because compaction removes deleted schemas."""
 
@@ -86,13 +86,13 @@ class RegisteredSchema:
     metadata: JsonObject | None = None
     rules: JsonObject | None = None
     deleted: bool = False
-    """True if it is softly deleted: found by its id, but no longer listed."""
+    """True if it is soft-deleted: found by its id, but no longer listed."""
     timestamp: int = 0
     """Milliseconds when its record was written."""
 
     @classmethod
     def of(cls, value: JsonObject) -> RegisteredSchema:
-        """Raises `KeyError`, `TypeError`, `ValueError`."""
+        """Parses the value of a stored schema record. Raises `KeyError`, `TypeError`, `ValueError`."""
         return cls(
             str(value["subject"]),
             int(value["version"]),

@@ -22,11 +22,11 @@ class SubjectAccess:
         self._requester = requester
 
     def allows(self, operation: Operation, subject: str) -> bool:
-        """Asks about an item of a list."""
+        """Returns whether the user is authorized for one item of a listing."""
         return self._authorizer.authorize(self._requester, operation, _resource(subject), quiet=True)
 
     def require(self, operation: Operation, subject: str | None) -> None:
-        """`subject` None: all subjects. Raises `RegistryRefusal`."""
+        """Authorizes an operation on a subject, or on all subjects if it is None. Raises `RegistryRefusal`."""
         resource = _resource(subject)
         if not self._authorizer.authorize(self._requester, operation, resource):
             user = self._requester.principal
