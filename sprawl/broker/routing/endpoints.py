@@ -39,7 +39,8 @@ class Routes:
     reachable: Mapping[int, AdvertisedAddress]
     """The reachable brokers with their true ids."""
     shown: Mapping[int, AdvertisedAddress]
-    """The brokers in the answer to the client. These are the fenced ones if all are fenced, as in a cluster's stop."""
+    """The brokers in the response to the client. These are the fenced ones if all are fenced, as in a
+    cluster's stop."""
     representative: int | None
     """Id of the broker that represents all others, with `sprawl.routing=any`."""
 
@@ -63,7 +64,7 @@ class Endpoints:
         any_node_listeners: Container[str] = (),
         advertised: Mapping[str, AdvertisedAddress] | None = None,
     ) -> None:
-        """`advertised`: the addresses that this node advertises, by listener; used on `any_node_listeners` only."""
+        """Takes endpoints from the image, except on `any_node_listeners`, which use this broker's `advertised` ones."""
         self.isolation = Isolation()
         self._image = image
         self._any_node_listeners = any_node_listeners

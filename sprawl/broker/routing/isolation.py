@@ -26,7 +26,7 @@ from sprawl_protocol.message import Request, Response
 
 R = TypeVar("R", bound=Response)
 _ASKING_SECONDS: Final = 2.0
-"""Time for which a connection gets the answers of an isolated node. A tool's single question needs less."""
+"""How long an isolated broker serves a connection's metadata requests. A tool's single query needs less."""
 _AWAY_SECONDS: Final = 10.0
 _ASK_ANOTHER_NODE: Final = "this broker is isolated from the cluster: use another broker"
 _OWN_TOOL: Final = "sprawl-admin"
@@ -36,19 +36,19 @@ _OWN_TOOL: Final = "sprawl-admin"
 class Isolation:
     def __init__(self) -> None:
         self.is_isolated = False
-        """True if this node has long had no lease, or cannot pass requests on to a leader."""
+        """True if this broker has had no lease for a long time, or cannot forward requests to a leader."""
         self.serves_nothing = False
         """True if this node is isolated, and doubts all its leaderships."""
         self.doubted: frozenset[TopicIdPartition] = frozenset()
         """Partitions that this node leads in doubt (`Replica.in_doubt`)."""
         self.unreachable: dict[int, float] = {}
-        """Brokers that do not answer this node's probes, each with the time of the first failure."""
+        """Brokers that do not respond to this node's probes, each with the time of the first failure."""
         self._sent_on: dict[tuple[str, str], float] = {}
-        """Hosts and ids of clients, each with the time until which this node refuses it. The earliest first."""
+        """Redirected clients by host and ID, with the time until which they are rejected, earliest first."""
         self._subscribers: list[Callable[[UUID, int], None]] = []
 
     def on_doubt(self, subscriber: Callable[[UUID, int], None]) -> None:
-        """Calls back with each partition whose doubt begins."""
+        """Registers a callback for each partition whose leadership becomes uncertain."""
         self._subscribers.append(subscriber)
 
     def doubt_began(self, topic_id: UUID, index: int) -> None:
@@ -60,7 +60,7 @@ class Isolation:
         return NO_LEADER if self.doubted and (topic.id, index) in self.doubted else topic.partitions[index].leader
 
     def admit(self, handler: Handler, context: RequestContext, request: Request) -> Outcome:
-        """Lets `handler` answer the first request of a connection. Raises `Hangup` for a client that was sent on."""
+        """Passes a connection's first request to `handler`. Raises `Hangup` for a client that was redirected."""
         if self.serves_nothing and context.peer is None:
             now = asyncio.get_running_loop().time()
             if now < self._sent_on.get((context.client_host, context.client_id), now):
@@ -68,9 +68,10 @@ class Isolation:
         return handler(context, request)
 
     def send_on(self, context: RequestContext, answer: R) -> R:
-        """Returns the answer to a client that looks for a leader or a coordinator.
+        """Returns the response to a leader or coordinator lookup.
 
-        Raises `Hangup` with the answer if the client should ask another node."""
+        Raises `Hangup` with the response if the client should switch to another broker.
+        """
         connection = context.connection
         if connection is None or connection.peer is not None or context.client_id == _OWN_TOOL:
             return answer

@@ -28,7 +28,7 @@ _FETCH_SINCE: Final = 16
 _WRONG_LEADER: Final = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH})
 
 AnsweredTopic = tuple[str, UUID, Iterable[Any]]
-"""Name and id of a topic, and the answers for its partitions."""
+"""Name and id of a topic, and the results for its partitions."""
 
 
 class LeaderHints:
@@ -51,9 +51,9 @@ class LeaderHints:
         response.node_endpoints = self._add(context, topics, "partition_index")
 
     def _add(self, context: RequestContext, topics: Iterable[AnsweredTopic], index: str) -> list[NodeEndpoint]:
-        """Adds the leaders of partitions that were asked elsewhere. Returns the addresses of these leaders.
+        """Adds the current leaders to the results of misrouted partitions, and returns their addresses.
 
-        `index` names the field of an answer with the number of its partition.
+        `index` is the name of a result's partition index field.
         """
         endpoints: dict[int, NodeEndpoint] = {}
         for name, topic_id, answers in topics:
@@ -68,9 +68,10 @@ class LeaderHints:
         return list(endpoints.values())
 
     def _leader(self, context: RequestContext, name: str, topic_id: UUID, index: int) -> tuple[int, int, Routes]:
-        """Returns -1 for leader and epoch if the partition has no leader that the client can reach.
+        """Returns a partition's leader and epoch, or -1 for both if the client can reach no leader.
 
-        Only the node that the client is connected to knows the client's listener."""
+        Only the node that the client is connected to knows the client's listener.
+        """
         image, routes = self._image(), self._endpoints.routes(context)
         topic = image.topics.get(name) if name else image.topics_by_id.get(topic_id)
         if context.passed_on or topic is None or not 0 <= index < len(topic.partitions):

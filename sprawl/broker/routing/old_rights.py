@@ -17,7 +17,7 @@ OLD_RIGHTS: Final = (
 class OldRights:
     def __init__(self, needs_no_acl: Callable[[Principal], bool]) -> None:
         self.ends: dict[Partition, int] | None = None
-        """The high watermarks at the time when the ACLs became old; None while they are current."""
+        """The high watermarks at the time when the ACLs became stale; None while they are current."""
         self._needs_no_acl = needs_no_acl
 
     def begin(self, partitions: Iterable[Partition]) -> None:
@@ -30,7 +30,7 @@ class OldRights:
         return self.ends is not None and not self._needs_no_acl(requester.principal)
 
     def readable_until(self, requester: Requester, partition: Partition, offset: int, until: int) -> int:
-        """Shortens a read to the records that the old ACLs cover. Raises `ApiError` if it has only newer ones."""
+        """Shortens a read to the records that the stale ACLs cover. Raises `ApiError` if it has only newer ones."""
         if self.ends is None or offset >= until or not self.apply_to(requester):
             return until
         end = self.ends.get(partition, 0)
@@ -39,7 +39,7 @@ class OldRights:
         return min(end, until)
 
     def check(self, requester: Requester, partition: Partition | None = None) -> None:
-        """Raises `ApiError` for a read that cannot stop at an offset, unless its partition has no newer records."""
+        """Rejects a read that cannot stop at an offset, if its partition has records past `ends`. Raises `ApiError`."""
         if self.ends is None or not self.apply_to(requester):
             return
         if partition is None or partition.high_watermark > self.ends.get(partition, 0):

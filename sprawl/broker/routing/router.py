@@ -25,13 +25,13 @@ from sprawl_protocol.records import read_header
 _METADATA_SECONDS: Final = 0.2
 """Longest time for which a request waits for metadata that its client may have got from another node."""
 _BUSY_CPU: Final = (0.75, 0.9)
-"""Part of its one core. The node is overloaded from the second mark on, and recovers below the first."""
+"""CPU thresholds, as fractions of a core. A broker is overloaded from the second, and recovers below the first."""
 _BUSY_LAG_MS: Final = (100.0, 250.0)
-"""Delay of its event loop."""
+"""The same thresholds for event loop lag."""
 
 
 class NotYetServed(ApiError):
-    """This node is about to lead the partition, or may have to learn of it. `find_once_open` waits for both."""
+    """This broker is about to lead the partition, or may lack its metadata. `find_once_open` waits in both cases."""
 
 
 class PossiblyElected(ApiError):
@@ -46,7 +46,7 @@ class Router:
         image: Callable[[], MetadataImage],
         may_lag: Callable[[], bool],
     ) -> None:
-        """`may_lag` returns True if other nodes may have newer metadata."""
+        """Creates the router. `may_lag` returns True if other nodes may have newer metadata."""
         self._node_id = node_id
         self._partitions = partitions
         self.open_partitions = partitions.open_partitions
@@ -145,7 +145,10 @@ class Router:
         return known.name if known is not None else ""
 
     def _unknown(self, topic: str | UUID, code: ErrorCode, message: str) -> ApiError:
-        """No request waits for a deleted topic, because that would hold up the producer's records for other topics."""
+        """Returns the error for an unknown partition.
+
+        Requests never wait for a deleted topic, because that would delay the producer's records for other topics.
+        """
         may_come = self._may_lag() and not self._partitions.was_deleted(topic)
         return NotYetServed(code, message) if may_come else ApiError(code, message)
 
@@ -180,7 +183,7 @@ class NearestReplica:
     """
 
     def __init__(self, node_id: int, image: Callable[[], MetadataImage], congested: Callable[[int], bool]) -> None:
-        """`congested` returns True for an overloaded node."""
+        """Creates the selector. `congested` returns whether a broker is overloaded."""
         self._node_id = node_id
         self._image = image
         self._congested = congested
@@ -210,8 +213,8 @@ class NearestReplica:
 class Congestion:
     """Detects overloaded nodes from their gossip digests.
 
-    A node without a digest does not count as overloaded. Each limit has two marks, and a node between them keeps its
-    state, so that consumers do not alternate between replicas.
+    A node without a digest does not count as overloaded. Each limit has two thresholds, and a node between them keeps
+    its state, so that consumers do not alternate between replicas.
     """
 
     def __init__(self, digests: Callable[[], Mapping[int, Digest]]) -> None:
