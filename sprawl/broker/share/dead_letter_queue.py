@@ -45,7 +45,7 @@ _COPIED_BYTES: Final = 1024 * 1024
 
 class SendLetters(Protocol):
     async def send(self, group_id: str, partition: Partition, letters: DeadLetters) -> None:
-        """Returns once the queue has the records, or has refused them for good."""
+        """Waits until the queue has accepted or permanently rejected the records."""
         ...
 
 
@@ -57,7 +57,7 @@ class DeadLetterQueue:
         topic_config: Callable[[MetadataImage, str], TopicConfig],
         in_thread: InThread = without_thread,
     ) -> None:
-        """`config` returns the present settings of the broker. `topic_config` may raise `ApiError`."""
+        """Creates the queue. `config` returns the current broker settings. `topic_config` may raise `ApiError`."""
         self.lost = 0
         """Number of records without a dead letter since the node started."""
         self._losses: deque[tuple[float, int]] = deque()
@@ -129,7 +129,10 @@ class DeadLetterQueue:
         return name, check_queue(group_id, name, prefix, topic)
 
     async def _create(self, name: str, config: BrokerConfig) -> None:
-        """Raises `ApiError`, also if another partition's letters create the topic at this moment."""
+        """Creates the dead-letter topic if it is missing.
+
+        Raises `ApiError`, including when another share partition creates it concurrently.
+        """
         if name not in self._image.topics:
             named = max(min(config.default_replication_factor, len(self._image.brokers)), 1)
             replicas = named if config.names_replicas else DEFAULT
@@ -137,7 +140,7 @@ class DeadLetterQueue:
             await self._dependencies.any_controller.make_topic(name, config.num_partitions, replicas, settings)
 
     async def _insist(self, name: str, attempt: Callable[[], Awaitable[None]]) -> None:
-        """Raises `ApiError` after the last attempt."""
+        """Retries `attempt` with backoff. Raises `ApiError` after the last attempt."""
         for pause in (*_PAUSES, None):
             try:
                 await attempt()
@@ -153,7 +156,7 @@ class DeadLetterQueue:
                 return
 
     async def _produce(self, name: str, source: int, batch: list[Record]) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Writes a batch to the dead-letter partition for partition `source`. Raises `ApiError`, `ClientError`."""
         topic = TopicClient(self._cluster, name)
         await topic.find()
         await topic.write(source % len(topic.leaders), build_batch(batch))
@@ -176,7 +179,7 @@ async def _read(partition: Partition, first: int, end: int, in_thread: InThread)
 
 _BATCH_OVERHEAD: Final = 61
 _RECORD_OVERHEAD: Final = 32
-"""More than the lengths and times of a record take."""
+"""Upper bound on the size of a record's length and timestamp fields."""
 
 _NOT_COPIED: Final = Record(0, 0, None, None)
 
@@ -188,9 +191,9 @@ class LetterOrigin(NamedTuple):
 
 
 def check_queue_name(group_id: str, name: str, prefix: str) -> None:
-    """Raises `ApiError` if no topic of this name can be the group's dead-letter queue.
+    """Validates the name of a group's dead-letter topic. Raises `ApiError`.
 
-    A group's settings can be changed by users who may not write to every topic. These rules keep them from that.
+    These rules prevent users who may change a group's settings from writing to arbitrary topics.
     """
     if not name:
         raise _refusal(group_id, name, f"{DEAD_LETTER_QUEUE} is not set")
@@ -217,7 +220,7 @@ def _refusal(group_id: str, name: str, problem: str) -> ApiError:
 
 
 def _demanded_headers(queue: TopicConfig) -> list[tuple[str, bytes]]:
-    """A delay topic without a fixed delay refuses records that do not say when they are due."""
+    """Returns the headers that the topic requires. A delay topic without a fixed delay requires a due time."""
     return [(AFTER, b"0")] if queue.sprawl_deliver_to and not queue.sprawl_deliver_after_ms else []
 
 

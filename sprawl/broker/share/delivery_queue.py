@@ -17,44 +17,44 @@ from sprawl.broker.share.key_order import KeyOrder
 from sprawl.broker.share.record_states import KeyOrderMode, QueueSettings, ReleasePause
 
 MAX_RUNS: Final = 100_000
-"""Runs of neighbours in the backlogs of all keys (1.6 MB). Beyond that, the broker reads no further records."""
+"""Limit on runs of consecutive offsets in all key backlogs (1.6 MB). Beyond it, the broker stops reading."""
 _MANY_WAITING: Final = 9_000
-"""Waiting records from which on a busy key is reported, as in `deploy/prometheus/rules.yaml`."""
+"""Number of waiting records at which a busy key is reported, as in `deploy/prometheus/rules.yaml`."""
 _BUSY_PART: Final = 10
-"""A key is busy if it has more than this part of the waiting records. A backlog of many keys holds up no consumer."""
+"""A key is busy if it has more than one in this many waiting records. A backlog of many keys blocks no consumer."""
 _SPREAD: Final = 0.2
-"""Pauses are up to this part longer or shorter, so that failed records do not all come back at once."""
+"""Jitter as a fraction of the backoff, so that failed records are not all redelivered together."""
 
 
 class DeliveryQueue:
-    """All times are milliseconds of the monotonic clock."""
+    """Tracks which unfinished records are deliverable. Times are monotonic milliseconds."""
 
     def __init__(self, settings: QueueSettings, held: Collection[int]) -> None:
-        """`held`: the records that members have, at any time."""
+        """Creates an empty queue. `held` is a live view of the records that members have acquired."""
         self.settings: Final = settings
         self.order: Final = KeyOrder()
         self._held = held
         self._in_batches: Final = settings.order is KeyOrderMode.BATCH
         self._ready: list[int] = []
-        """Records that may go. Those that were added last may be out of order."""
+        """Deliverable records. Those that were added last may be out of order."""
         self._early: dict[int, int] = {}
         """Records that members got before the queue began, although an earlier one of the key was unfinished. Each key
         waits for all of them."""
         self._ends: list[tuple[float, int]] = []
-        """A heap of pauses. Those of records that have ended meanwhile are still there."""
+        """A heap of backoff deadlines, which may include records that have since finished."""
         self._paused: dict[int, float] = {}
-        """Records that may go from a time on."""
+        """Records in backoff, with the time at which they become deliverable."""
 
-    # Questions
+    # Queries
 
     @property
     def ready(self) -> Sequence[int]:
-        """Returns the records that may go, in no order."""
+        """Returns the records that are deliverable, in no order."""
         return self._ready
 
     @property
     def room(self) -> int:
-        """Returns the number of further records that surely may wait for their keys."""
+        """Returns how many more waiting records are guaranteed to fit."""
         return MAX_RUNS - self.order.backlog_runs
 
     @property
@@ -78,10 +78,10 @@ class DeliveryQueue:
         return self._ends[0][0] if self._ends else inf
 
     def next(self, count: int, *, failed: Container[int]) -> list[int]:
-        """Returns the next records that may go to one member, in order: at most `count` of them.
+        """Returns the next records that are deliverable to one member, in order: at most `count` of them.
 
-        `failed`: records that were delivered before. They go without the later records of their key, because clients
-        hand these to the application although the earlier record fails again.
+        `failed` has the records that were delivered before. They are redelivered without the later records of their
+        key, because clients hand these to the application although the earlier record fails again.
         """
         self._ready.sort()
         firsts = self._ready[:count]
@@ -100,11 +100,11 @@ class DeliveryQueue:
     # Changes
 
     def add(self, first: int, keys: Sequence[int | None]) -> None:
-        """Adds records that were never delivered, behind all others."""
+        """Adds records that were never delivered, after all others."""
         self._ready += self.order.add(first, keys)
 
     def add_delivered(self, offset: int, key: int | None, deliveries: int, now_ms: float) -> None:
-        """Adds a record behind all others that members have, or had before."""
+        """Appends a record that is acquired, or was delivered before."""
         is_first = bool(self.order.add(offset, [key]))
         if offset not in self._held:
             if is_first:
@@ -115,14 +115,14 @@ class DeliveryQueue:
             self._withdraw({self.order.first_of(key)})
 
     def taken(self, offsets: Sequence[int]) -> None:
-        """A member has got records that `next` has named."""
+        """Marks records from `next` as acquired by a member."""
         if self._ready[: len(offsets)] == offsets:
             del self._ready[: len(offsets)]
         else:
             self._withdraw(frozenset(offsets))
 
     def released(self, offsets: Iterable[int], deliveries: int, now_ms: float) -> None:
-        """Members have the records no longer, and others may get them. They pause if they have `deliveries`."""
+        """Makes released records available to other members, after a backoff if they have `deliveries`."""
         for offset in offsets:
             if self._early:
                 self._settle_early(offset)
@@ -130,7 +130,7 @@ class DeliveryQueue:
                 self._release(offset, deliveries, now_ms)
 
     def ended(self, offsets: Sequence[int]) -> None:
-        """The records are finished, and this is stored. Or the log does not have them any more."""
+        """Removes records whose final state is stored, or that are no longer in the log."""
         freed = self.order.remove(offsets)
         if not self._early and not self._in_batches:
             self._ready += freed
@@ -141,7 +141,7 @@ class DeliveryQueue:
             self._settle_early(offset)
 
     def lost(self, offsets: Sequence[int]) -> None:
-        """The log does not have the records any more, and no member has them."""
+        """Removes records that are neither in the log nor acquired by a member."""
         self._withdraw(frozenset(offsets))
         for offset in offsets:
             self._paused.pop(offset, None)
@@ -185,7 +185,7 @@ class DeliveryQueue:
 
 
 def _length_of(pause: ReleasePause, offset: int, deliveries: int) -> float:
-    """Returns milliseconds. The same delivery of a record always gets the same part of the spread."""
+    """Returns the backoff in milliseconds. The jitter is deterministic for each delivery of a record."""
     length = float(pause.ms)
     if pause.grows:
         length = min(length * 2 ** min(deliveries - 1, 32), pause.max_ms)

@@ -21,13 +21,13 @@ from sprawl_protocol.primitives import INT64_MAX
 CROWDED: Final = 10_000
 """Waiting records in chains, beyond which further ones go to backlogs. Refills may double this number."""
 _SHORTEST_CHAIN: Final = 2
-"""Least length of a chain with a backlog, so that the chain alone shows that records wait."""
+"""Minimum length of a chain with a backlog, so that the chain alone shows that records wait."""
 _REFILLED_CHAIN: Final = 500
 """Length up to which a chain is refilled: Java's `max.poll.records`, for `share.key.order.mode=batch`."""
 
 
 def hashes_of(keys: Iterable[bytes | None]) -> list[int | None]:
-    """Records without a key wait for nobody. An empty key is a key."""
+    """Hashes the keys. Records with a null key never wait, but an empty key counts as a key."""
     return [None if key is None else crc32(key) for key in keys]
 
 
@@ -76,7 +76,7 @@ class KeyBacklog:
 
 
 class KeyOrder:
-    """`in`, iteration and questions about an offset know only records that are not in a backlog."""
+    """The unfinished records of each key. `in`, iteration and lookups by offset exclude records in backlogs."""
 
     __slots__ = ("_backlogged", "_backlogs", "_chains", "_keys", "_refilled", "backlog_runs", "waiting")
 
@@ -161,7 +161,7 @@ class KeyOrder:
         return chain[place - 1] if place else None
 
     def add(self, first: int, keys: Sequence[int | None]) -> list[int]:
-        """Adds neighbouring records behind all others. Returns those that are the first of their keys."""
+        """Adds consecutive records after all others. Returns those that are the first of their keys."""
         known, chains, backlogs = self._keys, self._chains, self._backlogs
         free: list[int] = []
         room = CROWDED - (self.waiting - self._backlogged)

@@ -45,10 +45,10 @@ log: Final = logging.getLogger("sprawl.share.led_share_partition")
 _CHANGED: Final = frozenset({ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH, ErrorCode.INVALID_REQUEST})
 """Errors that mean that another leader or an administrator has changed or deleted the state."""
 _PAUSE: Final = 1.0
-"""Seconds before releases that were not stored are stored again."""
+"""Seconds before a failed write of releases is retried."""
 
 _Entry = tuple[StateWrite, asyncio.Future[None] | None]
-"""A write, and the acknowledgement that waits for it. Releases have none, because they hold already."""
+"""A write, and the acknowledgement that waits for it. Releases have none, because they take effect immediately."""
 
 
 class LedSharePartition:
@@ -63,7 +63,10 @@ class LedSharePartition:
         drop: Callable[[LedSharePartition], None],
         counters: ClientCounters,
     ) -> None:
-        """`drop` is called if another leader or an administrator has changed the state: it must be loaded again."""
+        """Starts loading the share partition's state.
+
+        `drop` is called if the state must be reloaded, because another leader or an administrator has changed it.
+        """
         self.key: Final = key
         self.partition: Final = partition
         self.leader_epoch: Final = partition.leader_epoch
@@ -82,7 +85,7 @@ class LedSharePartition:
         self.watchers = Watchers()
         self._queue: list[_Entry] = []
         self._unstored: list[StateWrite] = []
-        """Releases that the share coordinator did not take. Each further write has them too."""
+        """Releases that the share coordinator failed to store. Every later write includes them."""
         self._timer: asyncio.TimerHandle | None = None
         self._retry: asyncio.TimerHandle | None = None
         self._loading = asyncio.create_task(self._load(), name=f"share partition {key}: loading")
@@ -95,13 +98,13 @@ class LedSharePartition:
     # Lifecycle
 
     async def _load(self) -> None:
-        """Raises `ApiError`."""
+        """Reads the state from the share coordinator, and sets the start offset if it has none. Raises `ApiError`."""
         await self.partition.until_established()
         state = await self._states.read(self.key, self.leader_epoch)
         start = state.start_offset
         if start == UNKNOWN_OFFSET:
             start = await self._first_offset(self._settings().reset)
-            # Stored at once: otherwise the next leader would choose again, and skip what came since.
+            # Stored immediately, because the next leader would otherwise choose again, and skip newer records.
             await self._states.write(self.key, state.state_epoch, StateUpdate(self.leader_epoch, start))
         self._state_epoch = state.state_epoch
         self._stored = state.batches
@@ -153,7 +156,7 @@ class LedSharePartition:
             raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{self.partition} has a new leader: retry")
 
     def stop(self, refusal: ApiError) -> None:
-        """Answers all waiting requests with `refusal`."""
+        """Fails all waiting requests with `refusal`."""
         if self._refusal is not None:
             return
         self._refusal = refusal
@@ -194,7 +197,7 @@ class LedSharePartition:
         return StuckKey(offset, records.queue.order.waiting_for(offset))
 
     def summary(self) -> DeliverySummary | None:
-        """Returns None while the state is being loaded."""
+        """Summarizes the unfinished records, or returns None while the state is loading."""
         return None if self._records is None else self._records.summary(self._now_ms())
 
     def next_offset(self) -> int | None:
@@ -308,7 +311,7 @@ class LedSharePartition:
         self._store_behind(StateWrite())
 
     def _store_behind(self, write: StateWrite | None) -> None:
-        """Stores states that hold already, because nobody must wait for records that were released."""
+        """Stores states in the background that are already in effect, so that released records are not delayed."""
         if write is not None and self._refusal is None:
             self._queue.append((write, None))
             self._begin_to_write()
@@ -370,7 +373,7 @@ class LedSharePartition:
                 )
 
     def _reject_followers(self, problem: ApiError) -> None:
-        """Records may end only because earlier ones of their keys were about to end, which has failed."""
+        """Rejects the queued acknowledgements after a failed write, because they may depend on it for key order."""
         waiting, self._queue = self._queue, []
         for write, stored in waiting:
             if stored is None:

@@ -19,7 +19,7 @@ from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl_protocol.batches import BatchHeader
 
 _MIN_THROTTLED: Final = 2
-"""Records that were delivered less often are never held back."""
+"""Records with a lower delivery count are never throttled."""
 
 
 class AcquiredRange(NamedTuple):
@@ -28,7 +28,7 @@ class AcquiredRange(NamedTuple):
     """The offset after the last one."""
     deliveries: int
 
-    # Names in `ShareFetchResponse`, which so has these objects instead of copies.
+    # Aliases for the fields of `ShareFetchResponse`, so that it can use these objects without copying.
     @property
     def first_offset(self) -> int:
         return self.first
@@ -78,7 +78,7 @@ class OpenDelivery:
         return self._acquire(max(first, known_until), end, NEW, self._max_locks - (known_until - self._records.start))
 
     def _acquire(self, first: int, end: int, status: RecordStatus, room: int) -> bool:
-        """Returns False if it has not taken all."""
+        """Acquires a range of records. Returns False if it acquired only a part, or none."""
         throttled = status.deliveries >= self._throttled_from
         if self._delivery.size and throttled != self._throttled:
             return False
@@ -140,7 +140,7 @@ class FetchedRecords:
 def describe_fetched(
     first: int, end: int, headers: Iterable[BatchHeader], aborted: Iterable[TransactionIndexEntry] = ()
 ) -> FetchedRecords:
-    """Leaves out the records of the `aborted` transactions. The log was read up to `end`.
+    """Describes a read of the log up to `end`, omitting the records of `aborted` transactions.
 
     Members get transaction markers, as in Kafka: clients acknowledge their offsets as gaps.
     """

@@ -92,7 +92,7 @@ class ShareStates:
     def initialize(
         self, key: SharePartitionKey, state_epoch: int, start_offset: int, now_ms: int
     ) -> StateRecord | None:
-        """Returns None if the state is as asked for. Raises `ApiError`."""
+        """Returns the record that initializes a state, or None if it already matches. Raises `ApiError`."""
         state, finished = self._states.get(key), UNKNOWN_OFFSET if start_offset == UNKNOWN_OFFSET else 0
         if state is None:
             new = PartitionState(state_epoch, start_offset, finished_records=finished, created_ms=now_ms)
@@ -112,7 +112,7 @@ class ShareStates:
         return StateRecord(key, update)
 
     def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> StateRecord:
-        """Raises `ApiError`."""
+        """Validates the epochs of an update, and returns its record. Raises `ApiError`."""
         state = self._known(key, update.leader_epoch)
         self._reject_old_state(key, state, state_epoch)
         return StateRecord(key, replace(update, snapshot_epoch=state.snapshot_epoch))
@@ -246,7 +246,7 @@ def structs_of(batches: Iterable[RecordStateBatch]) -> list[Any]:
 
 
 def batches_of(structs: Iterable[BatchStruct]) -> tuple[RecordStateBatch, ...]:
-    """Raises `ValueError` for an unknown delivery state."""
+    """Converts state batches from their wire format. Raises `ValueError` for an unknown delivery state."""
     return tuple(
         struct
         if isinstance(struct, RecordStateBatch)

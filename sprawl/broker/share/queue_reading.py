@@ -51,15 +51,15 @@ _KEPT_RATIO: Final = 16
 """A batch that expands more is kept only as it is stored."""
 _COMPACTED_SECONDS: Final = 0.5
 _MAX_LAID_OUT: Final = 50_000
-"""Records whose places are kept, also without their batches."""
+"""Maximum number of records whose positions are cached, even after their batches are evicted."""
 _MAX_READS: Final = 16
-"""Reads of forgotten batches for one answer."""
+"""Reads of forgotten batches for one response."""
 _NOTHING: Final = memoryview(b"")
 
 
 @dataclass(eq=False, slots=True)
 class OpenBatch:
-    """A batch and the places of its records."""
+    """A batch and the positions of its records."""
 
     header: BatchHeader
     whole: memoryview
@@ -68,7 +68,7 @@ class OpenBatch:
     begins: array[int]
     """The start of each record in the content, and the end of the last one."""
     offsets: array[int] | None
-    """Offset of each record, less that of the batch. None if compaction has removed no record."""
+    """Each record's offset delta. None if compaction has removed no record."""
     runs: Sequence[KeyedRun] = ()
     """The keys, until the queue knows them."""
 
@@ -106,7 +106,7 @@ class OpenBatch:
 
 
 class KeptBatches:
-    """The batches that were used last. Those beyond `_KEPT_BYTES` have only the places of their records."""
+    """The batches that were used last. Those beyond `_KEPT_BYTES` have only the positions of their records."""
 
     def __init__(self) -> None:
         self._in_order: list[OpenBatch] = []
@@ -164,7 +164,7 @@ class QueueReader:
         reader_may: Callable[[], Awaitable[None]],
         in_thread: InThread,
     ) -> None:
-        """`reader_may` lets producers go first: it is awaited before each read of old records."""
+        """Creates the reader, which awaits `reader_may` before each cold read to give producers priority."""
         self._share = share
         self._reader_may = reader_may
         self._in_thread = in_thread
@@ -172,13 +172,15 @@ class QueueReader:
         """Held while the queue learns the keys of records."""
         self._kept = KeptBatches()
         self._reading_on: asyncio.Task[None] | None = None
-        """Looks for records behind those of busy keys."""
+        """Looks for records after those of busy keys."""
         self._watching: asyncio.Task[None] | None = None
         """Looks for paused records that compaction has removed."""
 
     async def deliver(self, member_id: str, limits: DeliveryLimits) -> Delivered:
-        """Returns nothing if no record may go. Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if
-        another node may lead the partition."""
+        """Acquires the deliverable records for a member, if there are any.
+
+        Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if another node may lead the partition.
+        """
         share = self._share
         proof = LeaderProof(share.partition.replica)
         self._watch_pauses()
@@ -196,7 +198,7 @@ class QueueReader:
                 delivered.acquired = records.acquire(member_id, offsets)
                 share.arm()
                 return delivered
-            max_reads = 1  # records are lost, or other requests came first: do not give them as much time again
+            max_reads = 1  # Records were removed, or other requests acquired them first. Keep the retry short.
             await sleep(0)
             records = await self._learned(limits.max_records)
         return Delivered()
@@ -206,7 +208,7 @@ class QueueReader:
     ) -> tuple[Delivered, int]:
         """Returns batches with the first of these records, and the number of reads that this took. Raises `ApiError`.
 
-        Ends at a record that compaction has removed, and loses that record.
+        Ends at a record that compaction has removed, and drops it from the queue.
         """
         delivered = Delivered()
         reads = 0
@@ -259,7 +261,7 @@ class QueueReader:
             log.warning("%s: cannot clear the retry backoff of compacted records: %s", self._share.partition, problem)
 
     async def _free_compacted(self) -> None:
-        """Loses paused records that compaction has removed, so that their keys go on at once. Raises `ApiError`."""
+        """Drops records in backoff that compaction has removed, to unblock their keys. Raises `ApiError`."""
         segments = self._share.partition.log.segments
         before = tuple(segments)
         while (records := self._share.queued()) is not None and records.queue.pauses:
@@ -276,7 +278,7 @@ class QueueReader:
     # Keys
 
     async def _learned(self, count: int) -> QueuedSharePartition | None:
-        """Returns the share partition, with `count` records that may go if the log has them. Raises `ApiError`.
+        """Returns the share partition, with `count` deliverable records if the log has them. Raises `ApiError`.
 
         Returns None if the settings have changed, and the group has no queue any more.
         """
@@ -295,7 +297,10 @@ class QueueReader:
         return records
 
     async def _learn_piece(self, records: QueuedSharePartition, count: int) -> bool:
-        """Returns False if `count` records may go already, or if no more can be read. Raises `ApiError`."""
+        """Reads the keys of more records.
+
+        Returns False if `count` are already deliverable, or if no more can be read. Raises `ApiError`.
+        """
         share = self._share
         if not records.needs(count):
             return False
@@ -330,7 +335,7 @@ class QueueReader:
             try:
                 while (records := share.queued()) is not None and await self._learn_piece(records, count):
                     if not records.queue.order.is_crowded:
-                        share.watchers.changed()  # they read on by themselves
+                        share.watchers.changed()  # the waiting fetches continue reading
                         break
                     if records.queue.ready:
                         share.watchers.changed()
@@ -342,7 +347,7 @@ class QueueReader:
         return self._share.partition.readable_until(READ_COMMITTED if records.queue.settings.read_committed else 0)
 
     async def _read(self, records: QueuedSharePartition, offset: int, room: int) -> LogRead:
-        """Raises `ApiError`, also if this node does not lead the partition any more."""
+        """Reads from the log. Raises `ApiError`, including when this broker is no longer the leader."""
         partition, until = self._share.partition, self._readable_until(records)
         with_aborted = records.queue.settings.read_committed
         read = partition.read_now(offset, room, until, True, with_aborted)
@@ -379,9 +384,9 @@ class QueueReader:
         return OpenBatch(header, whole, whole[HEADER_SIZE:], kept.begins, kept.offsets)
 
     async def _read_again(self, records: QueuedSharePartition, offset: int) -> OpenBatch | None:
-        """Reads a batch that is not in memory any more, and small ones behind it. Raises `ApiError`.
+        """Reads a batch that is not in memory any more, and small ones after it. Raises `ApiError`.
 
-        Returns None, and loses the record, if compaction has removed it.
+        Returns None, and drops the record from the queue, if compaction has removed it.
         """
         read = await self._read(records, offset, _AGAIN_BYTES)
         batches = [
@@ -439,7 +444,7 @@ def _open(batch: memoryview, header: BatchHeader, order: KeyOrderMode, content: 
 
 
 def _keyed_records(piece: BatchPiece | LeftOut, header: BatchHeader) -> Iterable[KeyedRecords]:
-    """A record that is too large has its place, too. Raises `ProtocolError`."""
+    """Locates a batch's records and keys, including oversized records. Raises `ProtocolError`."""
     if isinstance(piece, BatchPiece):
         return keyed_records(bytes(piece.content), piece.count)
     if piece.cause is LeftOutCause.DAMAGED:

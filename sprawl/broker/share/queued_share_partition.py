@@ -49,8 +49,8 @@ from sprawl.broker.share.transitions import (
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 MAX_STORED_RANGES: Final = 30_000
-"""Ranges in the stored state, from which on only the oldest records are delivered. Finished records between waiting
-ones need a range each, of 20 bytes, and the whole state must fit into one batch of 1 MiB."""
+"""Number of stored ranges at which only the oldest records are delivered. Finished records between waiting ones need a
+range each, of 20 bytes, and the whole state must fit into one batch of 1 MiB."""
 _MIN_LEARNED: Final = 1_000
 """Records that a nearly full queue learns at once, because slicing the keys for each record would take long."""
 _ONLY_ACCEPTED: Final = frozenset({AcknowledgeType.ACCEPT})
@@ -59,7 +59,7 @@ _AVAILABLE: Final = RecordState.AVAILABLE
 
 
 class KeyedRun(NamedTuple):
-    """Neighbouring records in the log that members may see."""
+    """Consecutive records in the log that members may see."""
 
     first: int
     keys: Sequence[int | None]
@@ -71,7 +71,7 @@ class KeyedRun(NamedTuple):
 
 
 class OutOfOrderError(ApiError):
-    """Refuses acknowledgements that end a record before an earlier one of its key."""
+    """An acknowledgement would finish a record before an earlier one with the same key."""
 
     def __init__(self, offsets: Sequence[int], write: StateWrite | None) -> None:
         super().__init__(
@@ -80,7 +80,7 @@ class OutOfOrderError(ApiError):
         )
         self.offsets = offsets
         self.write = write
-        """The other acknowledgements of the request, which hold once this is stored."""
+        """The other acknowledgements of the request, which take effect once this is stored."""
 
 
 @dataclass(eq=False, slots=True)
@@ -95,7 +95,7 @@ class Hold:
 
 
 class QueuedSharePartition:
-    """All times are milliseconds of the monotonic clock."""
+    """A share partition whose deliveries a `DeliveryQueue` controls. Times are monotonic milliseconds."""
 
     has_queue = True
 
@@ -118,7 +118,7 @@ class QueuedSharePartition:
         self.read_until = self.start_offset
         """The keys of all unfinished records below this offset are known."""
         self._read: Final[deque[KeyedRun]] = deque()
-        """Records from there on that were read, but that must not wait in the queue yet."""
+        """Records from `read_until` on that were read, but do not fit into the queue yet."""
         self._held: Final[dict[int, Hold]] = {}
         """The records that members have."""
         for first, end, status in self._unread:
@@ -136,7 +136,7 @@ class QueuedSharePartition:
         self.queue: Final = DeliveryQueue(queue, self._held)
         self.log_start_moved(other.deleted_before)
 
-    # Questions
+    # Queries
 
     @property
     def end_offset(self) -> int:
@@ -199,7 +199,7 @@ class QueuedSharePartition:
         return self.queue.busy_record()
 
     def _window_end(self) -> int:
-        """Returns the offset from which on no record may go, because the stored state would grow too large."""
+        """Returns the offset at which delivery stops, because the stored state would grow too large."""
         if self.stored_ranges < MAX_STORED_RANGES:
             return self.read_until
         return self.start_offset + self._settings().max_locks
@@ -234,7 +234,7 @@ class QueuedSharePartition:
     # Records
 
     def needs(self, count: int) -> bool:
-        """Returns True if more records must be read, so that `count` of them can go."""
+        """Returns True if more records must be read, so that `count` of them are deliverable."""
         if self._read:
             self._learn_more()
         if self.read_until < self._held_until:
@@ -288,7 +288,7 @@ class QueuedSharePartition:
                 self.queue.add_delivered(offset, None, self._held[offset].deliveries, 0.0)
 
     def lose(self, offsets: Iterable[int]) -> None:
-        """The log has lost records that the queue knows, because it was compacted."""
+        """Drops queued records that compaction has removed from the log."""
         lost = [offset for offset in offsets if offset in self.queue.order and offset not in self._held]
         for offset in lost:
             self._delivered.pop(offset, None)
@@ -297,7 +297,8 @@ class QueuedSharePartition:
             self._move_start()
 
     def lose_until(self, offset: int, until: int) -> None:
-        """The log has no records from `offset` up to `until`. Loses the first record, and the others of its key."""
+        """Handles a gap in the log from `offset` to `until`, by dropping its first record and the others of
+        that key."""
         order = self.queue.order
         key = order.key_of(offset)
         if key is not None:
@@ -312,7 +313,7 @@ class QueuedSharePartition:
                 del self._delivered[offset]
 
     def log_start_moved(self, offset: int) -> None:
-        """Retention has deleted the records below `offset`. Keys still wait for members that work on them."""
+        """Drops the records below `offset`, which retention has deleted. Acquired ones still block their keys."""
         if offset <= self._deleted_before:
             return
         self._deleted_before = offset
@@ -334,7 +335,7 @@ class QueuedSharePartition:
     # Deliveries
 
     def next_records(self, count: int) -> list[int]:
-        """Returns the records that may go to a member with one answer, in order: at most `count` of them."""
+        """Returns the records that are deliverable to a member in one response, in order: at most `count` of them."""
         settings = self._settings()
         self.queue.resume(self._now_ms())
         maximum = min(count, settings.max_locks - len(self._held) - len(self.queue.pauses))
@@ -347,7 +348,7 @@ class QueuedSharePartition:
         return self._together(offsets, settings)
 
     def _together(self, offsets: Sequence[int], settings: DeliverySettings) -> list[int]:
-        """Returns the first records that may go together, although some were delivered before."""
+        """Returns the first records that can be delivered together, although some were delivered before."""
         states: OffsetRanges[RecordStatus] = OffsetRanges(offsets[0])
         for offset in offsets:
             if states.end < offset:
@@ -360,8 +361,10 @@ class QueuedSharePartition:
         return [offset for first, end, _ in delivery.acquired for offset in range(first, end)]
 
     def acquire(self, member_id: str, offsets: Sequence[int]) -> list[AcquiredRange]:
-        """Gives a member the first ones of `next_records`. The answer must have all of them, because clients take a
-        missing record for a gap."""
+        """Gives a member the first ones of `next_records`.
+
+        The response must have all of them, because clients take a missing record for a gap.
+        """
         now_ms = self._now_ms()
         locked_until_ms = now_ms + self._settings().lock_ms
         delivery = Delivery(member_id, len(offsets), now_ms)
@@ -439,7 +442,7 @@ class QueuedSharePartition:
         return write
 
     def _parts(self, offsets: Iterable[int]) -> list[tuple[int, int, Hold]]:
-        """Divides held records, which are in order, into neighbours with the same lock."""
+        """Splits sorted acquired records into consecutive runs with the same lock."""
         return [
             (first, end, hold)
             for hold, some in groupby(offsets, self._held.__getitem__)
@@ -449,7 +452,7 @@ class QueuedSharePartition:
     def _checked(
         self, member_id: str, acknowledgements: Iterable[Acknowledgement], now_ms: float
     ) -> list[Acknowledgement]:
-        """Leaves out deleted records that the member has no more. Raises `ApiError`."""
+        """Validates acknowledgements, omitting deleted records that the member no longer holds. Raises `ApiError`."""
         checked: list[Acknowledgement] = []
         for first, end, kind in acknowledgements:
             kept = [offset for offset in self._held if first <= offset < min(end, self._deleted_before)]
@@ -465,7 +468,7 @@ class QueuedSharePartition:
     # Written states
 
     def written(self, write: StateWrite) -> list[DeadLetters]:
-        """The states of a write are stored. Returns the dead letters to send now."""
+        """Applies a write that has been stored. Returns the dead letters to send now."""
         held = self._held
         ended: list[int] = []
         for first, end, state, deliveries in write.batches:
@@ -486,8 +489,11 @@ class QueuedSharePartition:
         return [letters for letters in write.dead_letters if self._is_archiving(letters.first)]
 
     def not_written(self, write: StateWrite) -> list[DeadLetters]:
-        """Members keep the records that they had acknowledged, until the locks end. Returns no dead letters, because
-        their records must be stored first."""
+        """Handles a failed write.
+
+        Members keep the records that they had acknowledged, until the locks end. Returns no dead letters, because their
+        records must be stored first.
+        """
         before: dict[Hold, Hold] = {}
         for first, end, *_ in write.batches:
             for offset in range(first, end):
@@ -507,7 +513,7 @@ class QueuedSharePartition:
         return status is not None and status.state is RecordState.ARCHIVING
 
     def dead_letters_sent(self, letters: DeadLetters) -> StateWrite:
-        """Archives the records, also if the dead-letter queue has refused them."""
+        """Archives the records, even if the dead-letter queue has rejected them."""
         write = StateWrite()
         for first, end in runs_of(
             [offset for offset in range(letters.first, letters.end) if self._is_archiving(offset)]
@@ -533,7 +539,7 @@ class QueuedSharePartition:
     def release_member(self, member_id: str, *, closes: bool = False) -> StateWrite | None:
         """Releases the records of a member that has gone. Returns None if it has none.
 
-        `closes`: the member has left in order, so its records need no pause.
+        `closes`: the member closed cleanly, so its records need no pause.
         """
         return self._release(
             [
@@ -561,7 +567,7 @@ class QueuedSharePartition:
         return write if write.batches else None
 
     def _released(self, offsets: Sequence[int], *, may_pause: bool = True) -> None:
-        """Members have the records no longer."""
+        """Releases records. In batch mode, it also takes back the later records of their keys."""
         for offset in offsets:
             later = self._later(offset) if self._in_batches else ()
             self._give_up(offset, RecordEvent.RELEASE, may_pause=may_pause)
@@ -669,7 +675,7 @@ class QueuedSharePartition:
 
 
 def runs_of(offsets: Sequence[int]) -> list[tuple[int, int]]:
-    """Returns the first offset and the end of each run of neighbours. `offsets` are in order."""
+    """Returns the first offset and the end of each run of consecutive offsets. `offsets` are in order."""
     if not offsets:
         return []
     first = offsets[0]

@@ -77,8 +77,10 @@ async def deliver(
     *,
     read_committed: bool,
 ) -> Delivered:
-    """Returns nothing if no records are available. Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if
-    another node may lead the partition, because its members may have finished any record.
+    """Acquires the available records for a member, if there are any.
+
+    Exceeds `max_bytes` for a single batch. Raises `ApiError`, also if another node may lead the partition, because its
+    members may have finished any record.
 
     `reader_may` lets producers go first: it is awaited before each read of old records.
     """
@@ -126,14 +128,14 @@ async def deliver(
         for buffer in _cut(batches, acquired[0].first, acquired[-1].end):
             found.buffers.append(buffer)
             found.size += len(buffer)
-        # Records that were delivered before may have to be alone.
+        # Redelivered records may have to be delivered alone.
         if share.next_offset() != read.next_offset or any(each.deliveries > 1 for each in acquired):
             break
     return found
 
 
 def _cut(batches: Sequence[tuple[Buffer, int, BatchHeader]], first: int, end: int) -> Iterator[Buffer]:
-    """Yields the batches with records from `first` up to `end`, neighbours in one piece."""
+    """Yields the batches with records from `first` up to `end`, joining adjacent batches."""
     piece: tuple[Buffer, int, int] | None = None
     for buffer, position, header in batches:
         if header.next_offset <= first or header.base_offset >= end:

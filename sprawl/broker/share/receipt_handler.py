@@ -26,7 +26,7 @@ class ReceiptHandler:
         self._authorizer = authorizer
 
     async def acknowledge(self, requester: Requester, query: ReceiptsQuery) -> list[list[RecordRefusal]]:
-        """Returns the refusals for each of the `parts`, once the other records are stored. Raises `ApiError`."""
+        """Acknowledges records, and returns the errors per part once the others are stored. Raises `ApiError`."""
         self._shares.check_served()
         check_access(self._authorizer, requester, Operation.READ, group(query.group))
         return await asyncio.gather(*(self._refusals(requester, query.group, part) for part in query.parts))

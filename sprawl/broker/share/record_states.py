@@ -12,11 +12,11 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 
 class RecordState(IntEnum):
-    """Kafka's numbers, as in the log and in requests between nodes."""
+    """A record's delivery state, with the numeric values of Kafka's log and inter-broker requests."""
 
     AVAILABLE = 0
     ACQUIRED = 1
-    """A member has the record, and a lock on it that ends."""
+    """A member holds the record until its acquisition lock expires."""
     ACKNOWLEDGED = 2
     ARCHIVING = 3
     """The record is on its way to the dead-letter queue (KIP-1191)."""
@@ -39,14 +39,14 @@ class AcknowledgeType(IntEnum):
 
 
 class DeadLetterReason(StrEnum):
-    """Sentences for the dead-letter queue."""
+    """The reason texts that dead letters contain."""
 
     DELIVERED_TOO_OFTEN = "Delivery count limit reached."
     REJECTED = "Rejected by the consumer."
 
 
 class RecordStateBatch(NamedTuple):
-    """Neighbouring records in one state, as the share coordinator stores them."""
+    """Consecutive records in one state, as the share coordinator stores them."""
 
     first: int
     end: int
@@ -54,7 +54,7 @@ class RecordStateBatch(NamedTuple):
     state: RecordState
     deliveries: int
 
-    # Names in messages and stored records, which so have these objects instead of copies.
+    # Aliases for the fields of messages and stored records, so that they can use these objects without copying.
     @property
     def first_offset(self) -> int:
         return self.first
@@ -108,7 +108,7 @@ class DeliverySettings:
     lock_ms: int = 30_000
     """A member must acknowledge a record in this time, or others get it."""
     delivery_limit: int = 5
-    """A record that was delivered so often is archived instead of released."""
+    """A record with this delivery count is archived instead of released."""
     max_locks: int = 2_000
     """Records between the start offset and the last delivered record. No others are delivered beyond that."""
     may_renew: bool = True
@@ -140,7 +140,7 @@ class StateWrite:
 
 @dataclass(eq=False, slots=True)
 class Delivery:
-    """The records that a member got with one answer."""
+    """The records that a member got with one response."""
 
     member_id: str
     size: int = 0
@@ -169,11 +169,11 @@ NEW = RecordStatus(RecordState.AVAILABLE)
 GONE = RecordStatus(RecordState.ARCHIVED)
 """A record that the log does not have, or that members must not see."""
 FINISHED = {state: RecordStatus(state) for state in RecordState if state.is_final}
-"""Finished records have one status, so that neighbours become one range."""
+"""Finished records have one status, so that adjacent records become one range."""
 
 
 class AcknowledgedBatch(Protocol):
-    """A batch in one of the two requests."""
+    """An acknowledgement batch of ShareFetch or ShareAcknowledge."""
 
     first_offset: int
     last_offset: int
@@ -210,7 +210,7 @@ def read_acknowledgements(batches: Iterable[AcknowledgedBatch], *, may_renew: bo
 
 
 def _check_batch(first: int, last: int, types: Sequence[int], follows: int, greatest: int) -> None:
-    """Raises `ApiError`."""
+    """Validates the offsets and types of an acknowledgement batch. Raises `ApiError`."""
     for wrong, problem in (
         (first > last, "the first offset is above the last one"),
         (first < follows, "batches overlap, are not in order, or begin below offset 0"),

@@ -42,7 +42,7 @@ class OffsetReset:
 
     @classmethod
     def parse(cls, text: str) -> OffsetReset:
-        """`text` was found to be valid when it was set."""
+        """Parses the setting, which was validated when it was set."""
         if text.startswith(_BY_DURATION):
             return cls(ResetPoint.BY_DURATION, duration_ms(text.removeprefix(_BY_DURATION)) or 0)
         return cls(ResetPoint[text.upper()])
@@ -68,7 +68,7 @@ class ShareSettings:
         )
 
     def of_group(self, own: OwnGroupSettings, *, has_dead_letters: bool) -> ShareSettings:
-        """Returns the settings of a group that has some of its own. `has_dead_letters`: the cluster has them."""
+        """Returns the settings with a group's overrides. `has_dead_letters` is True if the cluster supports them."""
         delivery, read_committed = self.delivery, own.get("share.isolation.level", "") == "read_committed"
         order, pause = KeyOrderMode(own.get(KEY_ORDER, KeyOrderMode.OFF)), self._pause(own)
         has_queue = order is not KeyOrderMode.OFF or pause is not None
@@ -116,7 +116,7 @@ class ShareStateSettings:
 
     @property
     def topic(self) -> CoordinatorTopicSettings:
-        """Describes `__share_group_state` as Kafka creates it. The journal compacts the topic."""
+        """Describes `__share_group_state` as Kafka creates it. The coordinator's writer compacts the topic."""
         config = {
             "cleanup.policy": "delete",
             "compression.type": "producer",

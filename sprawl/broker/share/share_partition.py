@@ -62,7 +62,7 @@ class DeliverySummary:
 
 
 class SharePartition:
-    """All times are milliseconds of the monotonic clock."""
+    """The delivery state of one partition for one share group. Times are monotonic milliseconds."""
 
     has_queue = False
     """True for a `QueuedSharePartition`."""
@@ -70,7 +70,7 @@ class SharePartition:
     def __init__(
         self, settings: Callable[[], DeliverySettings], start_offset: int, batches: Iterable[RecordStateBatch] = ()
     ) -> None:
-        """`batches` are the stored states, in order. Offsets without one are delivered again."""
+        """Restores the state from the stored `batches`, in offset order. Offsets outside them are redelivered."""
         self._settings = settings
         self._records: OffsetRanges[RecordStatus] = OffsetRanges(start_offset)
         self._searched = start_offset
@@ -103,7 +103,7 @@ class SharePartition:
         partition._move_start()
         return partition
 
-    # Questions
+    # Queries
 
     @property
     def start_offset(self) -> int:
@@ -213,7 +213,7 @@ class SharePartition:
         return [part for run in delivery.acquired for part in _divided(run, fetched, batch_size)]
 
     def _archive_missing(self, first: int, end: int) -> None:
-        """The log has no records for members from `first` up to `end`."""
+        """Archives the offsets from `first` up to `end`, at which the log has no visible records."""
         if first >= end:
             return
         for run in list(self._records.between(first, end)):
@@ -254,8 +254,11 @@ class SharePartition:
         return list(self._records.between(acknowledgement.first, acknowledgement.end))
 
     def _check(self, member_id: str, acknowledgement: Acknowledgement, now_ms: float) -> None:
-        """An acknowledgement of deleted records is without effect. Other records below the start offset are finished: a
-        member that comes too late with them must hear of it, because another one has handled them."""
+        """Validates an acknowledgement.
+
+        Acknowledging deleted records has no effect. Other records below the start offset were finished by another
+        member, so a late acknowledgement must fail.
+        """
         first, end, _ = acknowledgement
         if max(first, self._deleted_before) < min(end, self.start_offset):
             raise not_acknowledged(max(first, self._deleted_before), "is finished")
@@ -268,7 +271,7 @@ class SharePartition:
     # Written states
 
     def written(self, write: StateWrite) -> list[DeadLetters]:
-        """The states of a write are stored. Returns the dead letters to send now."""
+        """Applies a write that has been stored. Returns the dead letters to send now."""
         for batch in write.batches:
             for run in self._waiting_for(write, batch):
                 self._set_state(run, batch.state)
@@ -276,8 +279,11 @@ class SharePartition:
         return self._due_letters(write)
 
     def not_written(self, write: StateWrite) -> list[DeadLetters]:
-        """Members keep the records that they had acknowledged, until the locks end. Returns the dead letters that must
-        still be sent, because a timeout released their records."""
+        """Handles a failed write.
+
+        Members keep the records that they had acknowledged, until the locks end. Returns the dead letters that must
+        still be sent, because a timeout released their records.
+        """
         for batch in write.batches:
             for run in self._waiting_for(write, batch):
                 self._records.put(run.first, run.end, run.value._replace(write=None))
@@ -295,7 +301,7 @@ class SharePartition:
         return [run for run in self._records.between(batch.first, batch.end) if run.value.write is write]
 
     def dead_letters_sent(self, letters: DeadLetters) -> StateWrite:
-        """Archives the records, also if the dead-letter queue has refused them."""
+        """Archives the records, even if the dead-letter queue has rejected them."""
         write = StateWrite()
         for run in list(self._records.between(letters.first, letters.end)):
             if run.value.state is RecordState.ARCHIVING:
@@ -316,7 +322,7 @@ class SharePartition:
     def release_member(self, member_id: str, *, closes: bool = False) -> StateWrite | None:
         """Releases the records of a member that has gone. Returns None if it has none.
 
-        `closes`: the member has left in order.
+        `closes`: the member closed cleanly.
         """
         return self._release(self._held_by(member_id))
 
@@ -337,7 +343,7 @@ class SharePartition:
         return write if write.batches else None
 
     def log_start_moved(self, offset: int) -> None:
-        """Retention has deleted the records below `offset`."""
+        """Drops the records below `offset`, which retention has deleted."""
         self._deleted_before = max(self._deleted_before, offset)
         self._finished -= count_finished(self._records.between(self.start_offset, offset))
         self._records.drop_before(offset)

@@ -56,7 +56,7 @@ class SharePartitions:
         """Time of the last fetch without a session, by group."""
 
     def check_served(self) -> None:
-        """Raises `ApiError` while the cluster does not serve share groups."""
+        """Checks that share groups are enabled. Raises `ApiError`."""
         check_share_groups(self._image().features)
 
     def settings(self, group_id: str) -> ShareSettings:
@@ -116,7 +116,7 @@ class SharePartitions:
                 self._drop(share)
 
     def doubt_began(self, topic_id: UUID, index: int) -> None:
-        """Refuses the waiting members of a partition that may have another leader, so that they ask there."""
+        """Fails the waiting requests for a partition whose leadership is uncertain, so that members find its leader."""
         for key, share in tuple(self._led.items()):
             if (key.topic_id, key.partition) == (topic_id, index):
                 self._drop(share)
@@ -154,8 +154,10 @@ class SharePartitions:
     # Members
 
     def expect(self, group_id: str) -> None:
-        """Call it before a member begins a session. The first one of its group gets the stored states, because an
-        administrator may have set offsets or deleted the group while it had no members.
+        """Prepares for a member's new session.
+
+        The stored states are reloaded for a group's first member, because an administrator may have set offsets or
+        deleted the group while it had no members.
 
         Also forgets other groups without members, which may never have any again. Keeps the locks and pauses of
         workers over HTTP, which have no sessions.
@@ -172,7 +174,7 @@ class SharePartitions:
             del self._sessionless[group]
 
     def expect_sessionless(self, group_id: str) -> None:
-        """Call it before each fetch without a session."""
+        """Prepares for a sessionless fetch. Call it before each one."""
         now = self._clock.monotonic()
         if now - self._sessionless.get(group_id, -inf) >= SESSIONLESS_SECONDS:
             self.expect(group_id)

@@ -17,7 +17,7 @@ OPENING: Final = 0
 CLOSING: Final = -1
 """Epochs of the first and the last request of a session."""
 SESSIONLESS: Final = -2
-"""Epoch of a fetch that a node makes for a worker over HTTP. Only the ends of their locks release its records."""
+"""Epoch of a fetch that a node makes for a worker over HTTP. Its records are released only when their locks expire."""
 _GREATEST_EPOCH: Final = 2**31 - 1
 
 
@@ -32,10 +32,10 @@ class ShareSession:
     epoch: int = 1
     """The epoch that the next request must have."""
     partitions: dict[TopicIdPartition, None] = field(default_factory=dict)
-    """Partitions to fetch, those that gave records last at the end."""
+    """Partitions to fetch, with the most recently served last."""
 
     def served(self, partition: TopicIdPartition) -> None:
-        """Lets all other partitions go first next time, because this one gave records."""
+        """Moves a partition that returned records to the back of the queue."""
         if partition in self.partitions:
             del self.partitions[partition]
             self.partitions[partition] = None
@@ -86,7 +86,7 @@ class ShareSessions:
         return session
 
     def follow(self, member: ShareMember, connection_id: int) -> None:
-        """Notes the connection by which another node asks for a member, whose session it keeps."""
+        """Records the connection of a broker that holds a member's session and forwards its requests."""
         session = self._sessions.get(member)
         if session is None or session.connection_id != connection_id:
             self._sessions[member] = ShareSession(connection_id)

@@ -97,7 +97,7 @@ class ShareStateClient:
         return PartitionState(found.state_epoch, found.start_offset, leader_epoch, batches=batches)
 
     async def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> None:
-        """Raises `ApiError`."""
+        """Sends a state update to the share coordinator. Raises `ApiError`."""
         asked = WriteShareGroupStateRequestPartitionData(
             partition=key.partition,
             state_epoch=state_epoch,
@@ -201,7 +201,7 @@ class ShareStateClient:
 
 
 async def all_of(work: Sequence[Coroutine[Any, Any, T]]) -> Sequence[T]:
-    """Returns all results, as `asyncio.gather`. A single coroutine needs no task, and no turn of the event loop."""
+    """Returns all results, as `asyncio.gather`. A single coroutine needs no task, and no extra event loop iteration."""
     return [await work[0]] if len(work) == 1 else await asyncio.gather(*work)
 
 

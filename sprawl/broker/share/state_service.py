@@ -114,8 +114,8 @@ class ShareStateShard:
     """The states of one `__share_group_state` partition that this node leads. Implements `CoordinatorShard`.
 
     `ShareStates` decides. Most requests are writes, and one leader writes to a share partition at a time. So writes are
-    decided on at once and share appends. The others raise epochs: they wait for their turn in the journal, and so do
-    writes to the same share partition meanwhile.
+    decided on at once and share appends. Other requests bump epochs, so they are decided at the head of the write
+    queue, as are any concurrent writes to the same share partition.
     """
 
     def __init__(self, writer: CoordinatorWriter, now_ms: Callable[[], int]) -> None:
@@ -123,7 +123,7 @@ class ShareStateShard:
         self._now_ms = now_ms
         self._states = ShareStates()
         self._changing: Counter[SharePartitionKey] = Counter()
-        """Share partitions with requests that wait for their turn in the journal."""
+        """Share partitions with requests that are waiting in the write queue."""
 
     # Lifecycle
 
@@ -152,7 +152,7 @@ class ShareStateShard:
                 yield encode(StateRecord(key, state))
 
     def end(self, error: ApiError) -> None:
-        """All waiting requests wait for the journal, which refuses them."""
+        """Does nothing, because all pending requests wait for the writer, which fails them."""
 
     # Requests
 
@@ -160,7 +160,7 @@ class ShareStateShard:
         return self._states.get(key)
 
     async def initialize(self, key: SharePartitionKey, state_epoch: int, start_offset: int) -> None:
-        """Raises `ApiError`."""
+        """Stores the initial state of a share partition. Raises `ApiError`."""
         await self._in_turn(key, lambda: self._states.initialize(key, state_epoch, start_offset, self._now_ms()))
 
     async def read(self, key: SharePartitionKey, leader_epoch: int) -> PartitionState:
@@ -171,7 +171,7 @@ class ShareStateShard:
         return state
 
     async def write(self, key: SharePartitionKey, state_epoch: int, update: StateUpdate) -> None:
-        """Raises `ApiError`."""
+        """Stores a state update. Raises `ApiError`."""
         if key in self._changing:
             await self._in_turn(key, lambda: self._states.write(key, state_epoch, update))
             return
@@ -179,7 +179,7 @@ class ShareStateShard:
         await self._writer.commit([encode(record)], partial(self._states.apply, record))
 
     async def delete(self, key: SharePartitionKey) -> None:
-        """Raises `ApiError`. A share partition without state needs no deletion."""
+        """Deletes a share partition's state, if it has any. Raises `ApiError`."""
         await self._in_turn(key, lambda: None if self._states.get(key) is None else StateRecord(key, None))
 
     async def forget_topics(self, topic_ids: Set[UUID]) -> None:
@@ -262,7 +262,7 @@ def encode(record: StateRecord) -> tuple[bytes, bytes | None]:
 
 
 def decode(key: Buffer, value: Buffer | None) -> StateRecord | None:
-    """Returns None for unknown kinds of records. Raises `ProtocolError` for damaged records of known kinds."""
+    """Parses a record, or returns None if its type is unknown. Raises `ProtocolError` if it is corrupt."""
     kind = StoredRecord.version_of(key)
     if kind not in (_SNAPSHOT, _UPDATE) or (value is not None and StoredRecord.version_of(value) != 0):
         return None

@@ -37,7 +37,7 @@ class RecordEvent(Enum):
     GAP = auto()
     """The log has no record for members at this offset."""
     LETTER_DONE = auto()
-    """The dead-letter queue has the record or refuses it for good, or the group has no such queue."""
+    """The dead-letter queue has the record or has permanently rejected it, or the group has no such queue."""
     NEW_LEADER = auto()
 
 
@@ -128,7 +128,7 @@ def lock_problem(lock: RecordLock, member_id: str, now_ms: float) -> str | None:
 def check_acknowledgements(
     acknowledgements: Iterable[Acknowledgement], end_offset: int, settings: DeliverySettings
 ) -> None:
-    """Raises `ApiError` for offsets that were never delivered, and for renewals that the group does not allow."""
+    """Rejects offsets that were never delivered, and renewals that the group disallows. Raises `ApiError`."""
     for first, end, kind in acknowledgements:
         if end > end_offset:
             message = f"offsets {first} to {end - 1} were not delivered: the next offset to deliver is {end_offset}"
