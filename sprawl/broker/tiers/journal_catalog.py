@@ -34,7 +34,11 @@ class JournalCatalog:
         cold: Callable[[UUID, int], TieredRecords],
         usable: asyncio.Event,
     ) -> None:
-        """`usable` is set while the store is fit for records, and is this cluster's: another one would delete them."""
+        """Wraps the tier's catalogs.
+
+        `usable` is set while the store can take records and belongs to this cluster, because another cluster would
+        delete them.
+        """
         self._node_id = node_id
         self._topic = topic
         self._catalogs = catalogs

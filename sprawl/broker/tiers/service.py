@@ -123,7 +123,9 @@ class TierService:
         unwritten: Callable[[Log], int | None],
         calls: NodeCalls,
     ) -> None:
-        """`records` gives the leaders of the tier's topic access to it, once partitions are open.
+        """Builds the cloud tier's components.
+
+        `records` gives the leaders of the tier's topic access to it, once partitions are open.
 
         `group_records` returns the records of the groups that this node coordinates, for the backup. `record_event`
         writes an event about a segment in the bucket. `holds_lease`: see `Replica`. `unwritten`: see
@@ -188,9 +190,12 @@ class TierService:
         self._started = 0.0
 
     async def start(self, opened: OpenStore | None = None) -> None:
-        """Call it before partitions open. Sends no request to the store yet. Raises `ConfigError`, `OSError`.
+        """Starts the tier without contacting the store.
 
-        `opened` opens the store in place of `open_store`."""
+        Call it before partitions open. Raises `ConfigError`, `OSError`.
+
+        `opened` opens the store in place of `open_store`.
+        """
         config, runtime = self._config, self._runtime
         self._cache = ChunkCache(runtime, self._volume, f"{config.data_dir}/tier-cache", config.sprawl_tier_cache_bytes)
         await self._cache.start()
@@ -221,7 +226,10 @@ class TierService:
     def lead_diskless(
         self, lifecycle: BrokerLifecycle, logs: LogManager, partitions: PartitionManager, others: JournalNames | None
     ) -> None:
-        """Call it after `start`, when the broker is registered. `others`: see `DisklessPartitions`."""
+        """Starts leading diskless partitions.
+
+        Call it after `start` and registration. For `others`, see `DisklessPartitions`.
+        """
         config = self._config
         catalog = JournalCatalog(
             self._identity.node_id, self._topic, self.catalogs, self._runtime, self.cold, self.fence.opened
@@ -316,9 +324,10 @@ class TierService:
         return 0 if self._cache is None else self._cache.disk_bytes
 
     async def record_trim(self, partition: Partition) -> None:
-        """Returns once each later leader knows that the trimmed records skip the trash.
+        """Durably records a trim, so that its records skip the trash under every later leader.
 
-        Raises `ApiError`, `TimeoutError`."""
+        Raises `ApiError`, `TimeoutError`.
+        """
         key, offset = (partition.topic_id, partition.index), partition.trimmed_until
         tail = self.catalogs[key].tail
         if offset <= tail.log_start or not (partition.config.remote_storage_enable or tail.log_start < tail.tiered):
@@ -349,7 +358,7 @@ class TierService:
         return [(partition.topic_id, partition.index) for partition in self._partitions() if partition.leading]
 
     def _found_damaged(self, key: TopicIdPartition, segment: TierSegment, what: str) -> None:
-        """Notes damage if this node leads the partition, because its leader repairs it."""
+        """Records damage if this node leads the partition, because its leader repairs it."""
         if self.usable and key in self._led() and self.damages.found(key, segment.id, segment.base_offset, what):
             log.error("%s-%d, offsets %d to %d in the tier: %s", *key, segment.base_offset, segment.end_offset, what)
 
@@ -363,7 +372,7 @@ class TierService:
         return self.usable and not catalog.is_abandoned(self.fence.segment_tag)
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Runs the tier's background tasks, until the broker stops."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._topic.run())
             tasks.create_task(self._ages.run())

@@ -93,7 +93,10 @@ class BucketAudit:
     progress: Progress | None = None
 
     async def run(self) -> BucketReport:
-        """Raises `BadBackup`, `StoreError`."""
+        """Scans the bucket, and reports only the issues that a second scan confirms.
+
+        Raises `BadBackup`, `StoreError`.
+        """
         report = await self._scan(await self._first_backup(), None)
         if not report.findings:
             return report
@@ -124,7 +127,7 @@ class BucketAudit:
             await sleep(_POLL_SECONDS)
 
     async def _scan(self, backup: Backup, suspects: Collection[SegmentName] | None) -> BucketReport:
-        """With `suspects`, reads the content of only these segments."""
+        """Scans the bucket once. With `suspects`, it reads the content of only these segments."""
         store, is_sample = self.store, self.depth is AuditDepth.SAMPLE
         backup, objects = await list_backed(store, backup, named=suspects or (), seed=self.seed if is_sample else None)
         contents = await read_restorable(store, backup, objects, deep=self.depth is AuditDepth.FULL)

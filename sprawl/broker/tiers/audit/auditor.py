@@ -67,7 +67,10 @@ class BucketAuditor:
         led: Callable[[], Collection[TopicIdPartition]],
         repair: Callable[[TopicIdPartition, TierSegment, str], None],
     ) -> None:
-        """`repair` gets each damaged segment of a partition that this broker leads, with the cause."""
+        """Creates the auditor.
+
+        `repair` gets each damaged segment of a partition that this broker leads, with the cause.
+        """
         self._interval_ms = config.sprawl_tier_verify_interval_ms
         self._pace = Pace(lambda: config.sprawl_tier_verify_bytes_per_second)
         self._bucket = bucket
@@ -146,7 +149,10 @@ class BucketAuditor:
         return await store.in_thread(lambda: _risks_of(report.findings))
 
     async def _probe_again_after_versioning(self) -> None:
-        """Versioning breaks conditional writes on Ceph 16, and listings on SeaweedFS. Raises `StoreError`."""
+        """Probes the store again once versioning is enabled.
+
+        Versioning breaks conditional writes on Ceph 16, and listings on SeaweedFS. Raises `StoreError`.
+        """
         store = self._bucket.store
         if not self._probed_with_versioning and (await store.describe()).versioning:
             await self._bucket.confirm()
@@ -154,7 +160,10 @@ class BucketAuditor:
             self._probed_with_versioning = True
 
     async def _report_to_leaders(self, findings: Iterable[TierFinding]) -> None:
-        """A leader that does not respond gets its suspects again after the next audit."""
+        """Sends suspect segments to their leaders.
+
+        A leader that does not respond gets its suspects again after the next audit.
+        """
         names = [
             name
             async for finding in cooperatively(findings)

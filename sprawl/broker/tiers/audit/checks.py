@@ -27,7 +27,8 @@ from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 REPAIRABLE: Final = (Trouble.MISSING, Trouble.SIZE, Trouble.CHECKSUM)
-"""An archived segment is intact, and the lifecycle rule would archive a new upload as well."""
+"""Defects that a new upload fixes. An archived segment is intact, and the lifecycle rule would archive a new upload as
+well."""
 _READ_BYTES: Final = 8 * 1024 * 1024
 _MIN_NEW_PARTITION_MS: Final = 60_000
 
@@ -121,7 +122,10 @@ def _reporting_delay_ms(backup: Backup) -> int:
 
 
 def check_age(complete: Completeness | None, now_ms: int) -> list[TierFinding]:
-    """Finds an overdue backup. An unknown age is no finding, because older versions and second regions record none."""
+    """Finds an overdue backup.
+
+    An unknown age is not a finding, because older versions and second regions record none.
+    """
     if complete is None or not 0 <= OVERDUE_FACTOR * complete.target_ms < now_ms - complete.until_ms:
         return []
     cause = f"a restore may lose the last {duration_text((now_ms - complete.until_ms) / 1000)} of data"

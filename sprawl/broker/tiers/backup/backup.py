@@ -33,7 +33,7 @@ from sprawl.cluster.metadata.own_settings import OwnTopicSettings
 
 BACKUP: Final = "backup/"
 BEFORE_RECOVERY: Final = "before-"
-"""Begins the cluster id under which a recovery keeps the former backup."""
+"""Prefix of the cluster ID under which a recovery keeps the former backup."""
 FORMAT: Final = 2
 """Only sections that name pages have format 2, so that older versions read all others."""
 HAS_PAGES: Final = "has_pages"
@@ -69,7 +69,7 @@ def section_key(cluster_id: str, name: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """One object."""
+    """One object of the backup."""
 
     name: str
     cluster_id: str
@@ -102,7 +102,7 @@ class Section:
 
     @classmethod
     def parse(cls, raw: Content, where: str) -> Self:
-        """Raises `BadBackup`."""
+        """Parses a section and verifies its checksum. Raises `BadBackup`."""
         try:
             first, _, rest = raw.partition(b"\n")
             heading = json.loads(first)
@@ -187,7 +187,7 @@ class BackedTopic:
 @dataclass(frozen=True, slots=True)
 class ClusterBody:
     topics: tuple[BackedTopic, ...]
-    """With internal ones, because a restore needs their number of partitions."""
+    """All topics, including internal ones, because a restore needs their partition counts."""
     configs: Mapping[int, Mapping[str, Mapping[str, str]]]
     """Settings of brokers, groups and client metrics: by kind, by resource."""
     next_producer_id: int
@@ -215,7 +215,7 @@ class ClusterBody:
 
     @classmethod
     def from_json(cls, fields: Mapping[str, Any]) -> Self:
-        """Raises the exceptions of `MALFORMED_JSON`: so do those below."""
+        """Parses the body. Like the other `from_json` methods, it raises the exceptions of `MALFORMED_JSON`."""
         return cls(
             tuple(BackedTopic.from_json(each) for each in fields["topics"]),
             {
@@ -235,7 +235,7 @@ class ClusterBody:
 class BackedSegment:
     segment: TierSegment
     end_offset: int
-    """Exclusive; before the segment's own end if the log was cut there."""
+    """Exclusive; before the segment's own end if the log was truncated there."""
 
     def member(self, segment: TierSegment) -> BackedSegment:
         """Returns the entry of a segment in this page."""
@@ -310,7 +310,7 @@ class LogExtent:
 
 @dataclass(frozen=True, slots=True)
 class Completeness:
-    """The bucket has all records of some topics that their leader got before a time."""
+    """States that the bucket has all records of some topics that their leader received before a given time."""
 
     until_ms: int
     topics: frozenset[UUID]

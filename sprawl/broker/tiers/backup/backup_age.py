@@ -24,7 +24,8 @@ from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 _STEPS: Final = 8
-"""After an upload, an age is too high by at most this part of the age before. So a long outage needs few marks."""
+"""After an upload, the age is overestimated by at most the previous age divided by this number. A long outage therefore
+needs few samples."""
 _OWN_STATE: Final = "metadata and offsets"
 
 
@@ -42,7 +43,10 @@ class ArrivalTimes:
         self._marks = deque([_Mark(first_own_offset, since)])
 
     def observe(self, uploaded: int, log_end: int, now: float, *, exactly: bool = False) -> None:
-        """`exactly`: an upload will end at `log_end`."""
+        """Samples the log end offset, and drops the samples that uploads have passed.
+
+        `exactly` forces a sample, because an upload will end at `log_end`.
+        """
         marks = self._marks
         if marks[-1].offset >= log_end:
             marks[-1] = _Mark(marks[-1].offset, now)
@@ -70,10 +74,10 @@ class BackupAges:
         target_seconds: float | None,
         segment_tag: Callable[[], str],
     ) -> None:
-        """`interval`: seconds between two looks. `target_seconds`: the limit of the age, if it has one."""
+        """Measures the backup age every `interval` seconds. `target_seconds` is the age limit, if any."""
         self.target_seconds = target_seconds
         self.covered = frozenset[UUID]()
-        """The topics whose partitions the last look has measured."""
+        """The topics whose partitions the last poll has measured."""
         self._records = NodeBackup(0.0, _OWN_STATE, "the broker has just started", target_seconds, ())
         self._partitions = partitions
         self._catalogs = catalogs
@@ -81,13 +85,13 @@ class BackupAges:
         self._clock = clock
         self._interval = interval
         self._arrivals: dict[Partition, tuple[int, ArrivalTimes]] = {}
-        """With the leader epoch in which they were noted."""
+        """Arrival times by partition, with the leader epoch in which they were recorded."""
         self._checked_at = clock.monotonic()
         self.disputed: set[TopicIdPartition] = set()
-        """Partitions whose leader has other records than the tier, and so uploads nothing."""
+        """Partitions whose leader's log diverges from the tier, so that it uploads nothing."""
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Measures the ages periodically, until the broker stops."""
         while True:
             await self.poll()
             await sleep(self._interval)
@@ -100,7 +104,7 @@ class BackupAges:
                 continue
             end, now = partition.log.log_end_offset, self._clock.monotonic()
             if not partition.config.is_backed_up:
-                led[partition] = partition.leader_epoch, ArrivalTimes(end, now)  # for the day when it is
+                led[partition] = partition.leader_epoch, ArrivalTimes(end, now)  # in case its backup is enabled later
                 left_out.add(partition.topic)
                 continue
             led[partition] = _, arrivals = self._of(partition)
@@ -114,7 +118,10 @@ class BackupAges:
         self._records = NodeBackup(*oldest, unknown, self.target_seconds, tuple(sorted(left_out)))
 
     def of_node(self, state_age: float) -> NodeBackup:
-        """`state_age`: seconds since metadata, schemas and offsets were written; negative if they never were."""
+        """Returns the broker's backup age: that of its records or of its state, whichever is older.
+
+        `state_age` is the seconds since metadata, schemas and offsets were backed up, or negative if they never were.
+        """
         records = self._records
         age = records.age_seconds + self._clock.monotonic() - self._checked_at
         if state_age < 0:
@@ -124,12 +131,12 @@ class BackupAges:
         return replace(records, age_seconds=age)
 
     def record_upload(self, partition: Partition, end: int) -> None:
-        """Notes that an upload will take all present records, so that the age is exact afterwards."""
+        """Records that an upload will take all present records, so that the age is exact afterwards."""
         _, arrivals = self._of(partition)
         arrivals.observe(self._uploaded(partition), end, self._clock.monotonic(), exactly=True)
 
     def age(self, partition: Partition) -> float | None:
-        """Returns the seconds for a partition that this node leads; None if they are unknown."""
+        """Returns the backup age of a led partition in seconds, or None if it is unknown."""
         if partition.config.diskless_enable:
             return 0.0  # its records are in the bucket before they are acknowledged
         if (partition.topic_id, partition.index) in self.disputed:
@@ -138,7 +145,7 @@ class BackupAges:
         return arrivals.age(self._uploaded(partition), partition.log.log_end_offset, self._clock.monotonic())
 
     def _of(self, partition: Partition) -> tuple[int, ArrivalTimes]:
-        """A leader epoch that the last look did not see has begun since."""
+        """Returns a partition's arrival times. An unseen leader epoch must have begun after the last poll."""
         known, log = self._arrivals.get(partition), partition.log
         if known is not None and known[0] == partition.leader_epoch:
             return known

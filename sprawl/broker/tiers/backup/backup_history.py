@@ -42,7 +42,7 @@ class BackupObservation(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class SectionHistory:
     time_ms: int = 0
-    """Time of the last look."""
+    """Time of the last poll."""
     values: Mapping[str, str] = field(default_factory=dict)
     """The values at that time."""
     encoded: Mapping[str, str] = field(default_factory=dict)
@@ -50,7 +50,7 @@ class SectionHistory:
 
     @classmethod
     def stored_in(cls, section: Section) -> Self:
-        """Raises the exceptions of `MALFORMED_JSON`."""
+        """Reads the history from a section. Raises the exceptions of `MALFORMED_JSON`."""
         values = values_in(section.name, section.body)
         encoded = {key: text for key, text in section.body.get(HISTORY, {}).items() if _decode(text)}
         for key in sorted(values.keys() - encoded.keys()):
@@ -58,13 +58,13 @@ class SectionHistory:
         return cls(section.time_ms, values, encoded)
 
     def of(self, key: str) -> list[BackupObservation]:
-        """Returns the oldest first, and the last look at the end."""
+        """Returns the oldest first, and the last poll at the end."""
         earlier = _decode(self.encoded[key]) if key in self.encoded else []
         last = BackupObservation(self.time_ms, self.values.get(key))
         return earlier if earlier[-1:] == [last] else [*earlier, last]
 
     def then(self, time_ms: int, values: Mapping[str, str], is_needed: Callable[[str], bool]) -> SectionHistory:
-        """Returns the history after another look. `is_needed` decides on keys that have no value any more."""
+        """Returns the history after another poll. `is_needed` decides on keys that have no value any more."""
         encoded = {key: text for key, text in self.encoded.items() if key in values or is_needed(key)}
         for key in {**encoded, **values}:
             if values.get(key) != self.values.get(key):
@@ -81,7 +81,7 @@ def left_out_key(topic_id: UUID) -> str:
 
 
 def values_in(name: str, body: Mapping[str, Any]) -> dict[str, str]:
-    """Raises the exceptions of `MALFORMED_JSON`."""
+    """Extracts the values whose history a section tracks. Raises the exceptions of `MALFORMED_JSON`."""
     if name == CLUSTER:
         topics = list(map(BackedTopic.from_json, body["topics"]))
         left_out = {left_out_key(topic.id): "" for topic in topics if not topic.is_backed_up}
@@ -108,7 +108,7 @@ def _encode(observations: Sequence[BackupObservation]) -> str:
 
 
 def _decode(text: str) -> list[BackupObservation]:
-    """Raises `ValueError`."""
+    """Decodes the compressed history of one value. Raises `ValueError`."""
     try:
         raw = zlib.decompressobj().decompress(base64.b64decode(text), _MAX_BYTES)
         return msgspec.json.decode(raw, type=list[BackupObservation])

@@ -39,10 +39,11 @@ async def list_backed(
     seed: bytes | None = None,
     progress: Progress | None = None,
 ) -> tuple[Backup, dict[str, ListedObject]]:
-    """Returns the backup with its flawed pages opened, and the objects below `topics/`. Raises `StoreError`.
+    """Returns the backup with its defective pages expanded, and the objects below `topics/`. Raises `StoreError`.
 
-    The name of a sound page stands for the objects of its segments. Pages with the offset of a `named` segment are
-    opened in any case. A `seed` selects a sample of further pages, and the rest count as intact."""
+    The name of an intact page stands for the objects of its segments. Pages with the offset of a `named` segment are
+    always expanded. A `seed` selects a sample of further pages, and the rest count as intact.
+    """
     pages = await store.in_thread(lambda: {key: partition.pages for key, partition in backup.tier.items()})
     objects: dict[str, ListedObject] = {}
     async for outside in list_outside(store, lambda key: pages.get(key, ())):
@@ -88,7 +89,10 @@ def count_objects(backup: Backup, objects: Mapping[str, ListedObject]) -> int:
 async def compare_page(
     store: ObjectStore, key: TopicIdPartition, page: TierSegment, *, must_open: bool
 ) -> tuple[Sequence[TierSegment], dict[str, ListedObject]]:
-    """Returns the page or its segments; objects as `list_backed` does: none if it is lost. Raises `StoreError`."""
+    """Compares a page with the listing, and returns it or its segments, with objects as in `list_backed`.
+
+    A lost page has no objects. Raises `StoreError`.
+    """
     try:
         segments = await read_page(store, key, page)
     except LostPage:
@@ -148,7 +152,7 @@ async def _confirm_archived(store: ObjectStore, objects: dict[str, ListedObject]
 def _other_objects(
     key: TopicIdPartition, segments: Sequence[TierSegment], listed: Mapping[str, ListedObject]
 ) -> dict[str, ListedObject] | None:
-    """Returns None if a segment has a defect."""
+    """Returns the listed objects that are not part of the segments, or None if a segment has a defect."""
     if any(any(listed_defects(key, segment, listed)) for segment in segments):
         return None
     own = {name for segment in segments for name in objects_of(key, segment)}

@@ -61,7 +61,7 @@ class Backup:
     topics_ms: int = 0
     """Time at which the store got the list of topics, by the store's clock."""
     extents_ms: Mapping[TopicIdPartition, int] = field(default_factory=dict)
-    """Time of each extent. Records that were committed later may be behind its end, also before `time_ms`."""
+    """Time of each extent. Records that were committed later may be past its end, also before `time_ms`."""
     schemas: bytes | None = None
     """The batches of the topic `_schemas` in `cluster`. None if the backup has no section for that topic."""
     complete: Mapping[TopicIdPartition, Completeness | None] = field(default_factory=dict)
@@ -70,7 +70,7 @@ class Backup:
 
     @cached_property
     def histories(self) -> Mapping[str, SectionHistory]:
-        """By the names of the sections. Raises `BadBackup`."""
+        """Returns the histories by section name. Raises `BadBackup`."""
         return {name: history_of(section) for name, section in self.sections.items()}
 
     @property
@@ -167,7 +167,7 @@ def _joined(cluster_id: str, sections: Mapping[str, Section], names: Mapping[str
 
 
 async def backed_cluster(store: ObjectStore, cluster_id: str) -> ClusterBody | None:
-    """Returns None if the section is missing or unreadable. Raises `StoreError`."""
+    """Reads a backup's cluster section, or returns None if it is missing or unreadable. Raises `StoreError`."""
     try:
         return body_of(await _section(store, cluster_id, CLUSTER), ClusterBody.from_json)
     except BadBackup:
@@ -177,7 +177,8 @@ async def backed_cluster(store: ObjectStore, cluster_id: str) -> ClusterBody | N
 async def newest_backed_cluster(store: ObjectStore) -> str:
     """Returns the id of the cluster that owns a bucket without a marker; empty if the bucket has no backup.
 
-    Producer ids tell the order, whatever the clocks say, because each restore skips millions. Raises `StoreError`."""
+    Producer ids determine the order regardless of clocks, because each restore skips millions. Raises `StoreError`.
+    """
     next_producer_ids: dict[str, int] = {}
     async for listed in list_all(store, BACKUP):
         cluster_id = listed.key.split("/")[1]
@@ -222,7 +223,7 @@ async def _section(store: ObjectStore, cluster_id: str, name: str) -> Section:
 
 
 def body_of(section: Section, read: Callable[[Mapping[str, Any]], B]) -> B:
-    """Raises `BadBackup`."""
+    """Parses a section's body with `read`. Raises `BadBackup`."""
     try:
         return read(section.body)
     except MALFORMED_JSON as error:
@@ -230,5 +231,5 @@ def body_of(section: Section, read: Callable[[Mapping[str, Any]], B]) -> B:
 
 
 def history_of(section: Section) -> SectionHistory:
-    """Raises `BadBackup`."""
+    """Parses a section's history. Raises `BadBackup`."""
     return body_of(section, lambda _: SectionHistory.stored_in(section))

@@ -48,7 +48,10 @@ class BackupReferences:
         self._pages = CatalogReader(store)
 
     async def of(self, names: Sequence[SegmentName]) -> list[SegmentName]:
-        """Raises `StoreError`, and `ApiError` if the tier's topic is gone."""
+        """Returns those of the segments that the backup references.
+
+        Raises `StoreError`, and `ApiError` if the tier's topic is gone.
+        """
         referenced = []
         sections: dict[TopicIdPartition, _ReadSection] = {}
         async for name in cooperatively(names, _NAMES_PER_ITERATION):
@@ -73,7 +76,7 @@ class BackupReferences:
 
 
 def _pages_in(raw: Content, name: str) -> dict[TopicIdPartition, list[TierSegment]]:
-    """Raises `Corrupt`."""
+    """Returns the catalog pages that a backup section lists, by partition. Raises `Corrupt`."""
     try:
         body = body_of(Section.parse(raw, name), TierBody.from_json)
     except BadBackup as problem:

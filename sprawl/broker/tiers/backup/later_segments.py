@@ -33,15 +33,19 @@ _AT_ONCE: Final = 16
 @dataclass(frozen=True, slots=True)
 class LaterSegments:
     backup: Backup
-    """With the segments at the ends of their partitions."""
+    """The backup, with the later segments appended to their partitions."""
     origins: Sequence[Origin]
-    """From all manifests of the cluster that the backup does not name. They may know newer topics and partitions."""
+    """Origins from the cluster's manifests that the backup does not list. They may reveal newer topics and
+    partitions."""
     damages: Mapping[str, str]
     """Reasons, by the keys of the manifests."""
 
 
 async def find_later_segments(store: ObjectStore, backup: Backup, listed: Mapping[str, ListedObject]) -> LaterSegments:
-    """`listed`: all objects below `topics/`. Raises `StoreError`."""
+    """Finds the segments that were uploaded after the backup was written. Raises `StoreError`.
+
+    `listed` has all objects under `topics/`.
+    """
     damages: dict[str, str] = {}
     uploaded: dict[TopicIdPartition, list[Manifest]] = defaultdict(list)
     candidates = await store.in_thread(partial(_candidates, backup, listed))
@@ -78,7 +82,7 @@ def _candidates(backup: Backup, listed: Mapping[str, ListedObject]) -> list[str]
 
 
 async def _read(store: ObjectStore, key: str) -> Manifest | str | None:
-    """Returns the manifest, or what is wrong with it; None if its deletion was under way. Raises `StoreError`."""
+    """Returns the manifest, or what is wrong with it; None if its deletion was in progress. Raises `StoreError`."""
     try:
         raw = await store.get(key)
         manifest = Manifest.parse(raw)
@@ -98,9 +102,12 @@ def _is_behind_backup(backup: Backup, key: str) -> bool:
 
 
 def _extended(known: BackedPartition, manifests: Collection[Manifest], log_start: int) -> BackedPartition:
-    """Stops before a gap, because the upload between two others may not have been finished.
+    """Appends later segments to a partition's chain.
 
-    A segment may also begin with the last ones of the chain. It has replaced them, and the later ones are gone."""
+    It stops at a gap, because an upload between two others may not have finished.
+
+    A segment may also begin with the last ones of the chain. It has replaced them, and the later ones are gone.
+    """
     chain = list(known.segments)
     usable = [manifest for manifest in manifests if manifest.origin.leader_epoch >= known.leader_epoch]
     while True:

@@ -60,11 +60,14 @@ class TierBucket:
         self.references = BackupReferences(cluster_id, store, topic, runtime.clock, delete_grace_ms)
 
     async def write(self, kind: RecordKind, key: TopicIdPartition, leader_epoch: int, **fields: Any) -> str | None:
-        """Writes a record of this node. Returns and raises as `TierTopic.write`. `fields`: see `TierRecord.now`."""
+        """Writes a catalog record with `TierTopic.write`, and returns its result.
+
+        For `fields`, see `TierRecord.now`.
+        """
         return await self.topic.write(TierRecord.now(self.runtime, self.node_id, kind, key, leader_epoch, **fields))
 
     async def state_of(self, name: SegmentName) -> SegmentState | None:
-        """Returns None if neither the catalog nor a page of it has the segment. Raises `StoreError`."""
+        """Returns a segment's state, or None if neither the catalog nor its pages list it. Raises `StoreError`."""
         searched: set[str] = set()
         while (entry := self.catalogs[name.key].get(name.id)) is None:  # pages may change while one is read
             pages = self.catalogs[name.key].pages_over(name.base_offset)
@@ -101,7 +104,7 @@ class TierBucket:
             await self.trash.discard(name, reason, newest_record_ms)
 
     async def erase_segment(self, name: str) -> None:
-        """Deletes a segment for good, because a user has ordered that. Raises `StoreError`."""
+        """Permanently deletes a segment at a user's request. Raises `StoreError`."""
         if await self._give_up(name):
             await self.trash.erase(name)
 

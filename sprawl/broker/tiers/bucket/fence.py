@@ -60,7 +60,7 @@ _STAMP_SECONDS: Final = 5.0
 _BIND_SECONDS: Final = 10.0
 _RETRY_SECONDS: Final = 15.0
 _SHORT_RETRY_SECONDS: Final = 2.0
-"""After an outage, because producers of diskless topics are waiting."""
+"""Retry delay after an outage. It is short because producers of diskless topics are waiting."""
 _START_SECONDS: Final = 3.0
 _OTHER_HISTORY: Final = (
     "If the cluster has lost its disks, use `sprawl-admin cluster restore`, or choose another prefix (sprawl.tier.url)"
@@ -68,7 +68,10 @@ _OTHER_HISTORY: Final = (
 
 
 async def compare_stamp_at_start(store: ObjectStore, stamps: DirectoryStamps) -> None:
-    """Stops an old copy. If the store is unreachable, the broker starts, and compares before its first upload."""
+    """Stops a broker whose data directory is a stale copy.
+
+    If the store is unreachable, the broker starts, and compares before its first upload.
+    """
     try:
         async with asyncio.timeout(_START_SECONDS):
             stamp, _ = await _read_stamp(store, stamps.directory_id)
@@ -79,7 +82,7 @@ async def compare_stamp_at_start(store: ObjectStore, stamps: DirectoryStamps) ->
 
 
 async def _read_stamp(store: ObjectStore, directory_id: str) -> tuple[DirectoryStamp | None, str | None]:
-    """Also returns the etag. A damaged stamp proves nothing, and is replaced. Raises `StoreError`."""
+    """Returns the stored stamp and its ETag. A damaged stamp proves nothing, and is replaced. Raises `StoreError`."""
     key = STAMPS + directory_id
     try:
         etag = (await store.head(key)).etag
@@ -103,9 +106,12 @@ class BucketFence:
         runtime: Runtime,
         first: BucketFence | None = None,
     ) -> None:
-        """`stamps` is None if the directory cannot be older than the bucket, because one contains the other.
+        """Creates a fence that is closed until the store has been checked.
 
-        `first` is the fence of the first region, if this one guards the second."""
+        `stamps` is None if the directory cannot be older than the bucket, because one contains the other.
+
+        `first` is the fence of the first region, if this one guards the second.
+        """
         self.store = store
         self.region = Region.FIRST if first is None else Region.SECOND
         self.opened = asyncio.Event()
@@ -144,7 +150,10 @@ class BucketFence:
         return bucket_binding(self._quorum.image, self.region)
 
     async def run(self, work: Callable[[], Coroutine[object, object, None]]) -> None:
-        """Runs `work` whenever the store is usable, and cancels it when it no longer is. Ends with the node."""
+        """Runs `work` whenever the store is usable, and cancels it when it no longer is.
+
+        Runs until the broker stops.
+        """
         while True:
             await self._open()
             parts = (work(), self._lost.wait(), self._bind_later(), self._keep_verified())
@@ -312,7 +321,7 @@ class BucketFence:
     # -- checks -----------------------------------------------------------------------------------------------------
 
     async def _check_marker(self) -> None:
-        """Also writes a marker that is missing or outdated."""
+        """Validates the marker, and rewrites it if it is missing or outdated."""
         expected = self.expected()  # before the read, because an ID reaches the store before the metadata
         began = self._clock.monotonic()
         marker = await read_marker(self.store)
@@ -353,7 +362,7 @@ class BucketFence:
         if self._stamps is not None:
             try:
                 await self._compare_stamp(self._stamps)
-            except PreconditionFailed:  # a copy has written, or an own put has arrived late
+            except PreconditionFailed:  # a copy has written, or this broker's put arrived late
                 await self._compare_stamp(self._stamps)
         self._compared_at = self._clock.monotonic()
         self._has_confirmed = True
@@ -383,7 +392,7 @@ class BucketFence:
         if backed is None or image.offset - (backed.metadata_offset or 0) > QUORUM_OFFSETS_SKIPPED // 2:
             return  # `recover-quorum` has compared them
         is_only_voter = quorum.in_charge and len(quorum.voters) == 1
-        # The records of a start would hide a small distance. The backup cannot have them before a confirmation.
+        # Records written at startup would hide a small gap. The backup cannot have them before a confirmation.
         known_end = quorum.epoch_start if is_only_voter and not self._has_confirmed else image.offset + 1
         is_behind = (backed.metadata_offset or -1) >= known_end
         if is_behind and not is_only_voter:

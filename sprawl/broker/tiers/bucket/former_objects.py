@@ -54,20 +54,23 @@ def former_backup(recovery_id: str) -> str:
 async def mark_inherited(
     store: ObjectStore, recovery_id: str, ids: Iterable[str], pages: Mapping[TopicIdPartition, Sequence[TierSegment]]
 ) -> None:
-    """Raises `StoreError`."""
+    """Stores the IDs and catalog pages that a recovery has inherited. Raises `StoreError`."""
     if stored := [(key, of_partition) for key, of_partition in pages.items() if of_partition]:
         await store.put(_PAGES.format(recovery_id), msgspec.json.encode(stored))
     await store.put(_INHERITED.format(recovery_id), json.dumps(sorted(ids)).encode())
 
 
 async def release(store: ObjectStore, recovery_id: str) -> None:
-    """Raises `StoreError`."""
+    """Marks the objects that a recovery retained as released. Raises `StoreError`."""
     await store.put(_RELEASED.format(recovery_id), b"released\n")
 
 
 class FormerObjects:
     def __init__(self, store: ObjectStore, first: ObjectStore, recovery_id: Callable[[], str]) -> None:
-        """`first`: the store of the first region. `recovery_id` returns that of the last recovery, or an empty one."""
+        """Tracks the former objects in `store`.
+
+        `first` is the first region's store. `recovery_id` returns the ID of the last recovery, or an empty string.
+        """
         self.store = store
         self.first = first
         self._recovery_id = recovery_id
@@ -76,13 +79,13 @@ class FormerObjects:
         self._pages = CatalogReader(first)
         self._objects_listed = 0
         self._released = {""}
-        """Ids of recoveries."""
+        """IDs of the recoveries whose objects were released."""
         self.listed: list[KeptObjects] = []
         """The result of `watch`."""
 
     @classmethod
     def of_owner(cls, store: ObjectStore, marker: Marker) -> FormerObjects:
-        """For a command, which has only the bucket."""
+        """Creates an instance from the bucket alone, for commands."""
         return cls(store, store, lambda: marker.recovery)
 
     def recovery_id(self) -> str:
@@ -110,9 +113,12 @@ class FormerObjects:
         }
 
     async def summary(self, names: Mapping[UUID, str], is_used: IsUsed, *, whole: bool) -> list[KeptObjects]:
-        """Lists the bucket, and the offsets of inherited pages only if `whole`. `names`: of the known topics.
+        """Lists the bucket, and the offsets of inherited pages only if `whole`.
 
-        Raises `StoreError`."""
+        `names` has the names of the known topics.
+
+        Raises `StoreError`.
+        """
         self._objects_listed = 0
         if await self._is_released(self.recovery_id()):
             return []
@@ -130,7 +136,7 @@ class FormerObjects:
     async def watch(
         self, is_controller: Callable[[], bool], names: Callable[[], Mapping[UUID, str]], is_used: IsUsed
     ) -> None:
-        """Keeps `listed` up to date on the controller, for the doctor. Ends with the node."""
+        """Keeps `listed` up to date on the controller, for the doctor. Runs until the broker stops."""
         polls = 0
         while True:
             await sleep(_POLL_SECONDS)
@@ -144,7 +150,7 @@ class FormerObjects:
                 log.warning("cannot list the objects of the former cluster, retrying: %s", problem)
 
     async def _inherited_by(self, recovery_id: str) -> frozenset[str]:
-        """A recovery that could not read the bucket has taken over nothing."""
+        """Returns the IDs that a recovery inherited. There are none if it could not read the bucket."""
         if recovery_id not in self._inherited:
             key, ids = _INHERITED.format(recovery_id), frozenset[str]()
             try:

@@ -29,7 +29,7 @@ class BackupTrace:
     owner: str = ""
     """The cluster with the newest backup; empty if there is none."""
     metadata_offset: int = -1
-    """Of this cluster's backup; -1 if there is none."""
+    """The metadata offset of this cluster's backup, or -1 if there is none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +38,7 @@ class ExpectedBucket:
 
     region: Region
     own: Marker
-    """Without a bucket ID."""
+    """This cluster's marker, without a bucket ID."""
     binding: BucketBinding | None
     was_used: bool
     """True if the cluster has written to a bucket of this region, even if it is not bound yet."""

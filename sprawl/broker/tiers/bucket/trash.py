@@ -2,14 +2,14 @@
 
     topics/<topic id>/<partition>/<offset>-<id>.log        stays in place
     topics/<topic id>/<partition>/<offset>-<id>.manifest   is deleted first, so that no restore uses the segment
-    trash/<topic id>/<partition>/<offset>-<id>.json        the note: what the segment was, why and when it expires
+    trash/<topic id>/<partition>/<offset>-<id>.json        the marker: what the segment was, why and when it expires
 
 A segment that retention deletes also stays as long as the earlier ones of its partition, or else a mistyped
 `retention.ms` would destroy the newest records within minutes. The segments of a former cluster have no expiry, and
 keep their manifests, so that this cluster can still be restored (`former_objects.py`).
 
-A note is written first and deleted last, and needs no other state. `cleanup/trash_keeper.py` deletes expired segments,
-and `restore/trash_reading.py` reads their records.
+A marker is written first and deleted last, and needs no other state. `cleanup/trash_keeper.py` deletes expired
+segments, and `restore/trash_reading.py` reads their records.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ _NEVER_MS: Final = 253_402_214_400_000
 
 
 class TrashMarker(msgspec.Struct, frozen=True):
-    """The fields with defaults come from the manifest. An upload that was cut short has none."""
+    """Describes a trashed segment. Fields with defaults come from the manifest, which an interrupted upload lacks."""
 
     topic_id: UUID
     partition: int
@@ -80,13 +80,13 @@ def _in_trash(name: str) -> str:
 
 
 async def trashed_names(store: ObjectStore, prefix: str = ROOT) -> list[str]:
-    """Returns the names of the segments that have a note. Raises `StoreError`."""
+    """Returns the names of the segments that have a marker. Raises `StoreError`."""
     keys = [listed.key async for listed in list_all(store, _in_trash(prefix)) if listed.key.endswith(_MARKER)]
     return [ROOT + key.removeprefix(TRASH).removesuffix(_MARKER) for key in keys]
 
 
 async def read_trash_markers(store: ObjectStore, names: Sequence[str]) -> list[TrashMarker]:
-    """Leaves out notes that are gone or damaged. Raises `StoreError`."""
+    """Reads trash markers, skipping missing and corrupt ones. Raises `StoreError`."""
     notes: list[TrashMarker] = []
 
     async def read(name: str) -> None:
@@ -116,9 +116,9 @@ class SegmentTrash:
         self._node_id = node_id
         self.longest_ms = longest_ms
         self.notes: dict[str, TrashMarker] = {}
-        """The notes that this node has written or read, by the names of their segments."""
+        """The markers that this node has written or read, by the names of their segments."""
         self._last_expired: dict[TopicIdPartition, TrashMarker] = {}
-        """For each partition, the note of retention that stays longest."""
+        """For each partition, the marker with the latest expiry among the segments that retention deleted."""
 
     def remember(self, note: TrashMarker) -> None:
         self.notes[note.name] = note
@@ -131,9 +131,10 @@ class SegmentTrash:
             del self._last_expired[note.key]
 
     async def discard(self, name: str, reason: TrashReason, newest_record_ms: int = -1) -> None:
-        """Moves a segment to the trash. A repetition keeps the first note. Raises `StoreError`.
+        """Moves a segment to the trash. A repetition keeps the first marker. Raises `StoreError`.
 
-        Pass `newest_record_ms` if the segment may have the last copy of records, so that their age counts too."""
+        Pass `newest_record_ms` if the segment may have the last copy of records, so that their age counts too.
+        """
         note = await self._marker_of(name, reason, newest_record_ms) if self.longest_ms() else None
         if note is None:
             await self.erase(name)
@@ -152,7 +153,7 @@ class SegmentTrash:
         await self.delete_note(name)
 
     async def delete_note(self, name: str) -> None:
-        """Raises `StoreError`."""
+        """Deletes a segment's trash marker. Raises `StoreError`."""
         await delete_objects(self._store, [_in_trash(name) + _MARKER], self._confirm)
         self.forget(name)
 
@@ -163,7 +164,7 @@ class SegmentTrash:
             self.remember(note)
 
     async def _marker_of(self, name: str, reason: TrashReason, newest_record_ms: int) -> TrashMarker | None:
-        """Returns None if the bucket has no records of the segment."""
+        """Builds a segment's trash marker, or returns None if the bucket has none of its records."""
         try:
             stored = await self._store.head(name + LOG)
         except (NotFound, Corrupt):

@@ -35,7 +35,7 @@ from sprawl.broker.tiers.catalog.segments import TierSegment
 
 
 class SegmentState(Enum):
-    """KIP-405's."""
+    """The lifecycle states of a remote segment (KIP-405)."""
 
     COPY_STARTED = "copy-started"
     COPY_FINISHED = "copy-finished"
@@ -50,7 +50,7 @@ class Entry:
     """Epoch of the leader that wrote the last record about it."""
     since_ms: int
     end_offset: int
-    """Exclusive; lower than the segment's own end if the log was cut there."""
+    """Exclusive; lower than the segment's own end if the log was truncated there."""
 
     def member(self, segment: TierSegment) -> Entry:
         """Returns the entry of a segment in this page."""
@@ -59,7 +59,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class JournalTail:
-    """The place of a diskless partition's newest records, and facts about its log that its segments may not tell."""
+    """The location of a diskless partition's newest records, and log state that its segments may not show."""
 
     section: str = ""
     """The section of a diskless journal that holds all records after the tier's end. Empty: it never had one."""
@@ -167,12 +167,12 @@ class Catalog:
 
     @property
     def start_offset(self) -> int:
-        """-1 if the chain is empty."""
+        """The chain's first offset, or -1 if it is empty."""
         return self._chain[0].segment.base_offset if self._chain else -1
 
     @property
     def end_offset(self) -> int:
-        """Exclusive; -1 if the chain is empty."""
+        """The chain's end offset (exclusive), or -1 if it is empty."""
         return self._chain[-1].end_offset if self._chain else -1
 
     @property
@@ -208,7 +208,7 @@ class Catalog:
         return entry if entry is not None and entry.segment.paged and entry.segment.base_offset <= offset else None
 
     def pages_over(self, offset: int) -> list[Entry]:
-        """The same, with pages that are being deleted."""
+        """Returns the pages that contain the offset, including those that are being deleted."""
         pages = (entry for entry in (self.page_at(offset), *self._open.values()) if entry and entry.segment.paged)
         return [page for page in pages if page.segment.base_offset <= offset < page.end_offset]
 
@@ -232,7 +232,7 @@ class Catalog:
         return [entry for entry in self._entries.values() if entry.state is state]
 
     def apply(self, record: TierRecord) -> str | None:
-        """Returns None if the record takes effect, or did so before; else the reason why it is void."""
+        """Applies a record. Returns None if it takes effect or already has, and otherwise the reason why it is void."""
         if record.kind is RecordKind.JOURNAL_LEFT:
             if record.section == self.tail.section:
                 self.tail = replace(self.tail, until=record.offset)
@@ -295,7 +295,7 @@ class Catalog:
         return None
 
     def _exchange(self, former: Sequence[Entry], segments: Sequence[TierSegment], record: TierRecord) -> None:
-        """Lists the same segments in another way. Nothing is deleted."""
+        """Exchanges segments for a page or the reverse, without deleting anything."""
         entries = [
             Entry(segment, SegmentState.COPY_FINISHED, record.leader_epoch, record.time_ms, segment.end_offset)
             for segment in segments
@@ -321,7 +321,7 @@ class Catalog:
             )
 
     def _journal(self, record: TierRecord) -> str | None:
-        """The same leader may name a section after it gave up waiting for the answer about another one."""
+        """Applies a journal record. A leader may record a section after its write of another one has timed out."""
         if record.section == self.tail.section:
             return None
         if record.replaces != self.tail.section:
@@ -336,7 +336,7 @@ class Catalog:
         known = self._entries.get(segment.id)
         if known is not None:
             return None if known.state is SegmentState.COPY_STARTED else f"the segment is {known.state.value}"
-        if self.page_at(segment.base_offset) is not None:  # or a late repetition would have its segment deleted
+        if self.page_at(segment.base_offset) is not None:  # otherwise a late retry would delete its segment
             return "a page already covers its offsets"
         self._entries[segment.id] = self._open[segment.id] = Entry(
             segment, SegmentState.COPY_STARTED, record.leader_epoch, record.time_ms, segment.end_offset

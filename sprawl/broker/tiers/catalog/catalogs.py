@@ -44,7 +44,7 @@ class Catalogs:
         self._listeners.append(listener)
 
     def apply(self, record: TierRecord) -> None:
-        """Forgets the catalog of a deleted topic with its last segment."""
+        """Applies a record. A deleted topic's catalog is dropped with its last segment."""
         key = (record.topic_id, record.partition)
         catalog = self._catalogs[key] = self[key]
         refusal = catalog.apply(record)

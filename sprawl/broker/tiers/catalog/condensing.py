@@ -24,7 +24,8 @@ log = logging.getLogger("sprawl.tiers.condensing")
 MIN_RECORDS: Final = 2000
 """A partition with fewer records is short enough."""
 _FOR_EACH: Final = 3
-"""Further records for each entry, which needs two. A snapshot is also due once most of its entries are in pages."""
+"""Additional records allowed per entry, which itself needs two. A snapshot is also due once most of its entries are in
+pages."""
 _TIMEOUT: Final = 60.0
 
 
@@ -38,7 +39,7 @@ class Condensing:
         runtime: Runtime,
         interval: float,
     ) -> None:
-        """`records`: access to the topic for its leader. `interval`: seconds between two looks."""
+        """Checks the topic every `interval` seconds, and writes to it as its leader through `records`."""
         self._owned_partitions = owned_partitions
         self._topic = topic
         self._catalogs = catalogs
@@ -47,7 +48,7 @@ class Condensing:
         self._interval = interval
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Writes snapshots when they are due, until the broker stops."""
         while True:
             await sleep(self._interval * (0.5 + self._runtime.rng.random()))
             for owned in self._owned_partitions.now():
@@ -68,11 +69,11 @@ class Condensing:
         return self._topic.length(owned.index) > MIN_RECORDS + _FOR_EACH * count
 
     async def _condense(self, owned: OwnedPartition) -> None:
-        """Raises `ApiError` if another leads by now."""
+        """Replaces a partition's records with a snapshot. Raises `ApiError` if the leadership has moved."""
         as_of, length = self._topic.position(owned.index), self._topic.length(owned.index)
         # `owned.keys` lacks partitions that got their first record during the last snapshot.
         keys = [key for key in self._catalogs.keys() if self._topic.index_of(*key) == owned.index]  # noqa: SIM118
-        parts = self._catalogs.parts_of(keys)  # in the same turn of the event loop, so that it fits the position
+        parts = self._catalogs.parts_of(keys)  # in the same event loop iteration, so that it matches the position
         token = self._runtime.token_bytes(16).hex()
         packed = await self._runtime.in_thread(lambda: [(KEY, each.pack()) for each in split(token, as_of, parts)])
         await self._records.append(owned.index, packed, owned.leader_epoch)

@@ -19,7 +19,7 @@ class TierCounters:
     fetch_requests: int = 0
     fetch_errors: int = 0
     damaged_chunks: int = 0
-    """Answers with a wrong checksum, which were not served."""
+    """Responses with a wrong checksum, which were not served."""
     scrubbed_bytes: int = 0
     """Bytes that the auditor's full reads have checked."""
     repaired_segments: int = 0

@@ -48,7 +48,7 @@ class Chunk:
     position: int
     """Position of the first batch that begins in the chunk; -1 if none does."""
     offset: int
-    """The base offset of that batch; -1."""
+    """The base offset of that batch, or -1 if there is none."""
     max_timestamp: int
     """Largest timestamp of the batches that begin in the chunk; -1 if none does."""
 
@@ -108,7 +108,7 @@ class Manifest:
 
     @classmethod
     def parse(cls, raw: Content) -> Self:
-        """Raises `BadSegment`."""
+        """Parses a manifest. Raises `BadSegment`."""
         try:
             fields = json.loads(raw)
             if fields["format"] != _FORMAT:
@@ -142,13 +142,14 @@ class Manifest:
         return [each for each in self.aborted if each.first_offset < end and each.last_offset >= start]
 
     def chunk_of(self, offset: int) -> int:
-        """The number of a chunk at or before the batch that holds `offset`, from whose first batch on it is found."""
+        """Returns the number of the chunk from whose first batch a forward scan finds `offset`."""
         begun = [number for number, chunk in enumerate(self.chunks) if chunk.position >= 0]
         at = bisect_right(begun, offset, key=lambda number: self.chunks[number].offset) - 1
         return begun[max(at, 0)]
 
     def chunk_with_time(self, timestamp: int, behind: int = 0) -> int | None:
-        """The first chunk, from number `behind` on, in which a batch begins that has a record as new as that."""
+        """Returns the first chunk, from number `behind` on, that starts a batch with a record at or after the
+        timestamp."""
         for number in range(behind, len(self.chunks)):
             if self.chunks[number].max_timestamp >= timestamp:
                 return number
@@ -156,7 +157,7 @@ class Manifest:
 
 
 class ManifestBuilder:
-    """Fed with a segment's bytes in pieces of `chunk_bytes`, the last one excepted."""
+    """Builds a manifest from a segment's bytes. All pieces except the last must have `chunk_bytes`."""
 
     def __init__(
         self,
@@ -166,10 +167,13 @@ class ManifestBuilder:
         epochs: Iterable[tuple[int, int]] = (),
         aborted: AbortedBatches | None = None,
     ) -> None:
-        """`epochs`: those that the batches must bear, as far as they are known. `aborted`: all that may be among the
-        batches; known at the latest when a batch is fed."""
+        """Starts the manifest of a segment.
+
+        `epochs` has the expected leader epochs of the batches, where known. `aborted` must contain a batch's aborted
+        transaction by the time that the batch is fed.
+        """
         self._due = base_offset
-        """The next batch ends behind this offset."""
+        """The next batch ends past this offset."""
         self._end = end_offset
         self._chunk_bytes = chunk_bytes
         self._epochs = LeaderEpochs(epochs)
@@ -183,7 +187,7 @@ class ManifestBuilder:
         self.max_timestamp = -1
 
     def feed(self, piece: Buffer) -> None:
-        """Raises `BadSegment`."""
+        """Validates and indexes the segment's next chunk. Raises `BadSegment`."""
         assert self.size == len(self._chunks) * self._chunk_bytes, "only the last piece is shorter"
         begin = self.size - len(self._left)
         data = memoryview(self._left + bytes(piece)) if self._left else memoryview(piece)
@@ -206,7 +210,7 @@ class ManifestBuilder:
         self.size += len(piece)
 
     def finish(self, origin: Origin, segment: TierSegment, producers: bytes | None) -> Manifest:
-        """Raises `BadSegment`."""
+        """Checks the end of the segment, and returns its manifest. Raises `BadSegment`."""
         if self._left:
             raise BadSegment(f"the segment ends within a batch, at byte {self.size}")
         if self._due > self._end:
@@ -243,7 +247,7 @@ class ManifestBuilder:
                 self._aborted_here.add(transaction)
 
     def _add_to_last(self, place: tuple[int, int], timestamp: int) -> None:
-        """A batch that began in the piece before, or in one before that."""
+        """Indexes a batch that began in an earlier chunk."""
         number = place[0] // self._chunk_bytes
         chunk = self._chunks[number]
         position, offset = (chunk.position, chunk.offset) if chunk.position >= 0 else place

@@ -47,7 +47,7 @@ _AT_ONCE: Final = 8
 _REMEMBERED: Final = 2
 _MAX_LISTED: Final = 1000
 _LISTED_BESIDE: Final = 40
-"""Room in a list for objects that a page does not name."""
+"""Extra capacity in a listing for objects that the page does not reference."""
 _REBUILD_STEPS: Final = 100_000
 
 
@@ -56,7 +56,10 @@ class LostPage(Corrupt):
 
 
 def pack_page(segments: Iterable[TierSegment]) -> bytes:
-    """The bytes must never change for the same segments, because a rebuilt page must have its former checksum."""
+    """Serializes a page.
+
+    The bytes must never change for the same segments, because a rebuilt page must have its former checksum.
+    """
     rows = [
         (part.id, part.base_offset, part.end_offset, part.size, part.max_timestamp, part.epochs, part.manifest_crc32c)
         for part in segments
@@ -65,7 +68,7 @@ def pack_page(segments: Iterable[TierSegment]) -> bytes:
 
 
 def parse_page(raw: Content) -> tuple[TierSegment, ...]:
-    """Raises `BadSegment`."""
+    """Returns the segments of a serialized catalog page. Raises `BadSegment`."""
     try:
         return tuple(
             TierSegment(id_, base, end, size, newest, tuple((epoch, start) for epoch, start in epochs), checksum)
@@ -98,7 +101,10 @@ def holding(segments: Sequence[TierSegment], offset: int) -> TierSegment | None:
 
 
 async def read_page(store: ObjectStore, key: TopicIdPartition, page: TierSegment) -> tuple[TierSegment, ...]:
-    """Raises `LostPage`, and other `StoreError`s."""
+    """Downloads a catalog page, or rebuilds it from manifests if it is missing or corrupt.
+
+    Raises `LostPage`, and other `StoreError`s.
+    """
     name = page_name(*key, page)
     try:
         return await store.in_thread(partial(parse_page, await store.get(name, crc32c=page.manifest_crc32c)))
@@ -220,7 +226,7 @@ async def list_within(store: ObjectStore, key: TopicIdPartition, page: TierSegme
 async def list_outside(
     store: ObjectStore, pages_of: Callable[[TopicIdPartition], Sequence[TierSegment]], prefix: str = ROOT
 ) -> AsyncIterator[list[ListedObject]]:
-    """Yields the objects of each request, and jumps over the offsets of these pages. Raises `StoreError`."""
+    """Yields the objects of each list request, skipping the offsets of these pages. Raises `StoreError`."""
     after: str | None = None
     skipped_until = ""
     while True:

@@ -32,9 +32,9 @@ class RecordKind(Enum):
     COMPACTED = "compacted"
     """Up to `offset` segments have only the newest record of each key; up to `dated` tombstones have a horizon, too."""
     CUT = "cut"
-    """After an unclean election the log has other records from `offset` on than the tier."""
+    """After an unclean election, the log diverges from the tier at `offset`."""
     JOURNAL = "journal"
-    """The records of a diskless partition behind the tier's end are in `section` of a journal."""
+    """The records of a diskless partition past the tier's end are in `section` of a journal."""
     JOURNAL_RESTORED = "journal-restored"
     """The same after a restore from the bucket. The section ends before the journal's object `offset`."""
     JOURNAL_LEFT = "journal-left"
@@ -57,7 +57,7 @@ class TierRecord:
     node: int
     time_ms: int
     token: str
-    """Random, by which the writer recognises its record."""
+    """A random value by which the writer recognizes its record."""
     segment: TierSegment | None = None
     """Present when a copy is started or finished."""
     segment_id: str = ""
@@ -74,7 +74,7 @@ class TierRecord:
     def now(
         cls, runtime: Runtime, node: int, kind: RecordKind, key: TopicIdPartition, leader_epoch: int, **fields: Any
     ) -> Self:
-        """Adds the present time and a new token. `fields`: those with a default."""
+        """Creates a record with the current time and a new token. `fields` sets the optional fields."""
         token = runtime.token_bytes(16).hex()
         return cls(kind, *key, leader_epoch, node, runtime.clock.agreed_ms(), token, **fields)
 
@@ -116,7 +116,7 @@ class TierRecord:
 
     @classmethod
     def parse(cls, raw: bytes) -> Self:
-        """Raises `ValueError`."""
+        """Parses a record of `__sprawl_tier`. Raises `ValueError`."""
         try:
             fields = json.loads(raw)
             if fields["version"] != 1:

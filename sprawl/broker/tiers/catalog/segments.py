@@ -36,7 +36,7 @@ class TierSegment:
     manifest_crc32c: int = -1
     """Known when the upload is finished."""
     paged: int = 0
-    """Above 0, this is a page of so many segments (`pages.py`), and has no batches or manifest of its own."""
+    """If positive, the number of segments in this page (`pages.py`). A page has no batches or manifest of its own."""
 
     @property
     def count(self) -> int:
@@ -56,7 +56,7 @@ class TierSegment:
 
     @classmethod
     def from_json(cls, fields: dict[str, Any]) -> Self:
-        """Raises the exceptions of `MALFORMED_JSON`."""
+        """Builds a segment from its JSON fields. Raises the exceptions of `MALFORMED_JSON`."""
         return cls(
             str(fields["id"]),
             int(fields["base_offset"]),
@@ -78,7 +78,7 @@ def epochs_of(segments: Iterable[TierSegment]) -> tuple[tuple[int, int], ...]:
 
 
 def is_due(segment_id: str, since_ms: int, now_ms: int, interval_ms: int) -> bool:
-    """Returns True if the segment's own moment in each interval lies after `since_ms` and not after `now_ms`."""
+    """Returns True if the segment's recurring time slot is after `since_ms`, and at or before `now_ms`."""
     moment = crc32c(segment_id.encode()) % interval_ms
     return (now_ms - moment) // interval_ms > (since_ms - moment) // interval_ms
 
@@ -100,7 +100,7 @@ def page_name(topic_id: UUID, partition: int, page: TierSegment) -> str:
 
 
 def object_name(topic_id: UUID, partition: int, segment: TierSegment) -> str:
-    """Returns the name without its ending. Names sort in the order of offsets."""
+    """Returns the name without its suffix. Names sort in the order of offsets."""
     assert not segment.paged, "`CatalogReader.walk` yields the segments of a page"
     return f"{offset_prefix(topic_id, partition, segment.base_offset)}-{segment.id}"
 
@@ -114,7 +114,7 @@ def objects_of(key: tuple[UUID, int], segment: TierSegment) -> tuple[str, ...]:
 
 
 def parse_object_name(key: str) -> tuple[UUID, int, str] | None:
-    """Returns the topic, partition and segment id of an object; None if it is no segment's."""
+    """Returns the topic, partition and segment id of an object; None if it does not belong to a segment."""
     parts = key.removeprefix(ROOT).split("/")
     if not key.startswith(ROOT) or len(parts) != 3:
         return None
@@ -141,7 +141,7 @@ class SegmentName(NamedTuple):
 
     @classmethod
     def parse(cls, object_key: str) -> Self | None:
-        """Returns None if the object is no segment's."""
+        """Parses an object key, or returns None if it does not belong to a segment."""
         parsed = parse_object_name(object_key)
         if parsed is None:
             return None
@@ -149,6 +149,6 @@ class SegmentName(NamedTuple):
 
     @classmethod
     def of_page(cls, object_key: str) -> Self | None:
-        """Returns None if the object is no page."""
+        """Parses a page's object key, or returns None for any other key."""
         is_page = object_key.startswith(PAGES) and object_key.endswith(_PAGE)
         return cls.parse(ROOT + object_key.removeprefix(PAGES).removesuffix(_PAGE) + LOG) if is_page else None

@@ -21,7 +21,7 @@ from sprawl.cluster.metadata.image import TopicIdPartition
 KEY: Final = b"snapshot"
 _FORMAT: Final = 1
 _ENTRIES: Final = 400
-"""The most entries in one part, which make some hundred kilobytes."""
+"""Maximum entries per part, which amounts to a few hundred kilobytes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +88,7 @@ class SnapshotPart:
 
     @classmethod
     def parse(cls, raw: bytes) -> Self:
-        """Raises `ValueError`."""
+        """Parses one part of a snapshot. Raises `ValueError`."""
         try:
             fields = json.loads(raw)
             if fields["version"] != _FORMAT:
@@ -110,7 +110,7 @@ def entries_in(raw: bytes) -> int:
 
 
 def split(token: str, as_of: int, catalogs: Iterable[CatalogPart]) -> list[SnapshotPart]:
-    """Returns at least one part, also without catalogs."""
+    """Splits a snapshot into parts. There is at least one, even without catalogs."""
     parts: list[tuple[CatalogPart, ...]] = [()]
     size = 0
     for each in _pieces(catalogs):
@@ -123,7 +123,7 @@ def split(token: str, as_of: int, catalogs: Iterable[CatalogPart]) -> list[Snaps
 
 
 def join(parts: Iterable[SnapshotPart]) -> dict[TopicIdPartition, Catalog]:
-    """`parts`: all parts of one snapshot, in order."""
+    """Builds the catalogs from all parts of one snapshot, which must be in order."""
     entries: dict[TopicIdPartition, list[Entry]] = {}
     states: dict[TopicIdPartition, CatalogPart] = {}
     for part in parts:

@@ -57,12 +57,15 @@ class TierTopic:
     """Seconds in which a healthy cluster reads the topic to its end once more."""
 
     def __init__(self, dependencies: TopicDependencies, catalogs: Catalogs, holds_lease: Callable[[], bool]) -> None:
-        """`holds_lease`: see `Replica`. A leader that was replaced without noticing reads its own outdated log to
-        its end. It would take all newer segments and journals for orphans, and delete them."""
+        """Creates the topic's reader and writer.
+
+        `holds_lease` (see `Replica`) guards against a deposed leader, which would read its own stale log to the end,
+        treat all newer segments and journals as orphans, and delete them.
+        """
         self._holds_lease = holds_lease
         self._dependencies = dependencies
         self._writer = TopicClient(NodeChannel(dependencies, "tier writing", _TIMEOUT), TIER_TOPIC)
-        """Has a connection of its own, because a write would wait for the answer to a fetch."""
+        """Has a connection of its own, because a write would wait for the response to a fetch."""
         self._quorum = dependencies.quorum
         self._clock = dependencies.clock
         self._catalogs = catalogs
@@ -71,7 +74,7 @@ class TierTopic:
         self._read_to_end: dict[int, float] = {}
         """Monotonic time at which the end was last reached, by partition of the topic."""
         self._established: dict[int, int] = {}
-        """Leader epoch in which the leader is known to know the high watermark, by partition of the topic."""
+        """The leader epoch whose high watermark is confirmed to be current, by partition of the topic."""
         self._starts: dict[int, int] = {}
         """First offset, by partition of the topic."""
         self._snapshot_entries: dict[int, dict[int, int]] = {}
@@ -87,7 +90,7 @@ class TierTopic:
     # -- writing --------------------------------------------------------------------------------------------
 
     async def write(self, record: TierRecord) -> str | None:
-        """Returns when this node has read the record back: None if it took effect, else the reason why it is void.
+        """Writes a record, and waits until it is read back. Returns None if it took effect, or else why it is void.
 
         Raises `ApiError`, `ClientError`, `TimeoutError`: then the record may still take effect.
         """
@@ -127,8 +130,10 @@ class TierTopic:
 
     @property
     def is_loading(self) -> bool:
-        """Returns True while this node reads the records from before its start. Waiting helps no partition without a
-        leader, so these do not count."""
+        """Returns True while this broker is still reading records from before its startup.
+
+        Offline partitions do not count, because waiting would not help.
+        """
         return any(partition.leader >= 0 and partition.index not in self._loaded for partition in self._partitions())
 
     def up_to_date(self, topic_id: UUID, partition: int, since: float) -> bool:
@@ -138,7 +143,7 @@ class TierTopic:
         return topic is not None and self.read_since(partition_of(topic, topic_id, partition), since)
 
     def read_since(self, index: int, since: float) -> bool:
-        """The same for a partition of the topic itself."""
+        """Like `up_to_date`, for a partition of `__sprawl_tier` itself."""
         return self._read_to_end.get(index, -1.0) > since
 
     def position(self, index: int) -> int:
@@ -157,12 +162,12 @@ class TierTopic:
         return partition_of(topic, topic_id, partition)
 
     def led_here(self, topic_id: UUID, partition: int) -> bool:
-        """Returns True if this node surely leads the topic's partition that has the records about that partition."""
+        """Returns True if this broker is the confirmed leader of the `__sprawl_tier` partition that covers this one."""
         topic = self._quorum.image.topics.get(TIER_TOPIC)
         return topic is not None and self.leads(partition_of(topic, topic_id, partition))
 
     def leads(self, index: int) -> bool:
-        """The same for a partition of the topic itself."""
+        """Like `led_here`, for a partition of `__sprawl_tier` itself."""
         topic = self._quorum.image.topics.get(TIER_TOPIC)
         return topic is not None and topic.partitions[index].leader == self._quorum.node_id and self._holds_lease()
 
@@ -170,7 +175,7 @@ class TierTopic:
         self._changed.set()
 
     async def run(self) -> None:
-        """Reads the topic. Ends with the node."""
+        """Reads the topic. Runs until the broker stops."""
         readers: dict[int, tuple[list[int], asyncio.Task[None]]] = {}
         channels: dict[int, str] = {}
         try:
@@ -183,7 +188,7 @@ class TierTopic:
                     before, reader = readers.get(leader, ([], None))
                     if reader is None or reader.done() or before != led:
                         if reader is not None:
-                            # Its fetch may wait for seconds, without the new partitions. So does its connection.
+                            # Its fetch lacks the new partitions, and may block its connection for seconds.
                             reader.cancel()
                         channel = channels[leader] = (
                             _READING if channels.get(leader) == _READING_AGAIN else _READING_AGAIN
@@ -224,8 +229,11 @@ class TierTopic:
                 await sleep(_PAUSE)
 
     async def _ask_for_ends(self, client: TopicClient, led: list[int]) -> None:
-        """Finds out which leaders know the high watermark. That of a new leader may be far behind its predecessor's for
-        as long as replicas are missing, and a fetch does not tell; ListOffsets does (KIP-207)."""
+        """Determines which leaders have a current high watermark.
+
+        A new leader's may lag far behind its predecessor's while replicas are missing. ListOffsets reveals that
+        (KIP-207), but Fetch does not.
+        """
         for index in led:
             epoch = client.leaders[index].epoch
             if self._established.get(index) != epoch:
@@ -234,14 +242,15 @@ class TierTopic:
                     self._established[index] = epoch
 
     def _taken(self, data: PartitionData, leader_epoch: int) -> bool:
-        """Returns False if the partition must be fetched again. The others go on meanwhile."""
+        """Applies one fetched partition. Returns False if it must be fetched again, which does not block the others."""
         index = data.partition_index
         try:
             self._take(data, leader_epoch)
         except (ApiError, ProtocolError) as problem:
             retriable = isinstance(problem, ApiError) and problem.code.retriable  # as while the leader changes
             if not retriable or data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
-                self._loaded.add(index)  # or damage would make all nodes unavailable, also for other topics
+                # Otherwise corruption would make all brokers unavailable, even for other topics.
+                self._loaded.add(index)
             known = self._problems.get(index) == str(problem)
             log.log(logging.DEBUG if retriable or known else logging.ERROR, "%s; retrying", problem)
             self._problems[index] = str(problem)
@@ -250,7 +259,7 @@ class TierTopic:
         return True
 
     def _take(self, data: PartitionData, leader_epoch: int) -> None:
-        """Raises `ApiError`, `ProtocolError`."""
+        """Applies one partition of a Fetch response to the catalogs. Raises `ApiError`, `ProtocolError`."""
         index, error = data.partition_index, ErrorCode(data.error_code)
         if error is ErrorCode.OFFSET_OUT_OF_RANGE and data.log_start_offset > self.position(index):
             self._next[index] = data.log_start_offset
@@ -317,7 +326,7 @@ def partition_of(topic: TopicImage, topic_id: UUID, partition: int) -> int:
 
 
 def home_of(topic_id: UUID, partition: int, partitions: int = PARTITIONS) -> int:
-    """The same, before the topic exists."""
+    """Like `partition_of`, before the topic exists."""
     return crc32c(topic_id.bytes + partition.to_bytes(4, "big")) % partitions
 
 
@@ -353,7 +362,7 @@ class Caught:
 
 
 class CatchingUp:
-    """Begins to read a partition of `__sprawl_tier` behind its first records, which are deleted.
+    """Begins to read a partition of `__sprawl_tier` after its first records, which are deleted.
 
     Waits for a snapshot that covers all missed records. Then takes its catalogs, and the records since:
 
@@ -362,7 +371,7 @@ class CatchingUp:
     """
 
     def __init__(self, start: int) -> None:
-        """`start`: the partition's first offset."""
+        """Starts collecting records at `start`, the partition's log start offset."""
         self._start = start
         self._records: list[tuple[int, TierRecord]] = []
         self._parts: dict[str, dict[int, SnapshotPart]] = {}

@@ -30,7 +30,7 @@ log = logging.getLogger("sprawl.tiers.deleted_topics")
 
 _ERRORS: Final = (StoreError, ApiError, ClientError, TimeoutError)
 _POLLS: Final = 8
-"""Number of looks at the catalogs in a grace time. The store is listed once in that time."""
+"""Catalog scans per grace period. The store is listed once per period."""
 
 
 class DeletedTopics:
@@ -45,7 +45,7 @@ class DeletedTopics:
         """Topics with segments that are not in the image; monotonic times."""
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Cleans up deleted topics and orphaned objects, until the broker stops."""
         polls = 0
         while True:
             await sleep(self._grace_ms / 1000 / _POLLS)
@@ -60,7 +60,10 @@ class DeletedTopics:
     # -- topics that are gone -------------------------------------------------------------------------------
 
     async def _collect_topics(self) -> None:
-        """A partition that cannot be deleted keeps no other from being deleted. Raises `StoreUnavailable`."""
+        """Deletes the segments of deleted topics.
+
+        One partition's failure does not block the others. Raises `StoreUnavailable`.
+        """
         keys = self._catalogs.keys()
         topics = {topic_id for topic_id, _ in keys}
         self._missing_since = {topic: since for topic, since in self._missing_since.items() if topic in topics}
@@ -76,7 +79,7 @@ class DeletedTopics:
                     )
 
     def _is_gone(self, topic_id: UUID) -> bool:
-        """Returns True if the topic was missing for the whole grace time. Only a node with a current image may tell."""
+        """Returns True if the topic was missing for the whole grace time. This requires a current metadata image."""
         image, now = self._image(), self._clock.monotonic()
         me = image.brokers.get(self._bucket.node_id)
         if is_live_or_kept(image, topic_id) or me is None or not me.active:

@@ -60,7 +60,10 @@ class OrphanedObjects:
         ]
 
     async def clean_up(self) -> None:
-        """Raises `StoreError`, `ApiError`."""
+        """Removes orphaned segments, uploads, probes and pages once their grace period has passed.
+
+        Raises `StoreError`, `ApiError`.
+        """
         began_ms = self._clock.agreed_ms()
         trashed = {name + LOG async for name in cooperatively(await trashed_names(self._store))}
         async for objects in list_outside(self._store, self.resting_pages):
@@ -85,7 +88,7 @@ class OrphanedObjects:
         await self._sweep_pages(limit)
 
     async def _delete_unknown(self, keys: list[str], listed: float) -> None:
-        """Waits first until this node has read every record that existed when the objects were listed."""
+        """Moves orphans to the trash, once this broker has read every record that existed when they were listed."""
         await sleep(self._bucket.topic.longest_wait)
         deletable = [key for key in keys if await self._is_orphan(SegmentName.parse(key), listed)]
         if deletable:

@@ -33,7 +33,8 @@ _MAX_SECONDS: Final = 10.0
 def must_be_erased(config: TopicConfig | None, catalog: Catalog, end_offset: int) -> bool:
     """Returns True if a deadline of docs/erasure.md forbids a stay in the trash. Pure.
 
-    Only an order counts: a trim, or a limit for compaction. The log's start does not, because a bug may have moved it.
+    Only explicit requests count: a trim, or a compaction deadline. The log's start does not, because a bug may have
+    moved it.
     """
     erases_keys = config is not None and config.compacts and config.max_compaction_lag_ms != FOREVER
     return erases_keys or end_offset <= catalog.tail.log_start
@@ -47,7 +48,7 @@ class TrashKeeper:
         partitions: Callable[[], Iterable[Partition]],
         listing_seconds: float,
     ) -> None:
-        """`listing_seconds`: time between two searches for the notes of other nodes."""
+        """Creates the keeper, which lists the trash markers of other brokers every `listing_seconds`."""
         self._bucket = bucket
         self._trash = bucket.trash
         self._clock = bucket.runtime.clock
@@ -58,10 +59,10 @@ class TrashKeeper:
         self._listed_for: set[tuple[TopicIdPartition, int]] = set()
         """The partitions that this node led at the last listing, with their leader epochs."""
         self.bytes_by_topic: Mapping[UUID, int] | None = None
-        """As of the last look; None if that has failed."""
+        """As of the last poll; None if that has failed."""
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Scans the trash periodically, until the broker stops."""
         while True:
             try:
                 await self._scan()
@@ -122,7 +123,10 @@ class TrashKeeper:
         return must_be_erased(config, self._bucket.catalogs[note.key], note.end_offset or note.base_offset + 1)
 
     async def _is_used(self, note: TrashMarker) -> bool:
-        """A recovery may have taken the segment into use before its manifest was gone."""
+        """Returns whether a trashed segment is in use.
+
+        A recovery may have adopted it before its manifest was deleted.
+        """
         name = SegmentName(note.key, note.base_offset, note.segment_id)
         is_readable = await self._bucket.state_of(name) is SegmentState.COPY_FINISHED
         return is_readable or bool(await self._bucket.references.of([name]))

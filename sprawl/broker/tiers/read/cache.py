@@ -28,14 +28,14 @@ _IN_MEMORY: Final = 16 * 1024 * 1024
 _MAX_PENDING_WRITES: Final = 16
 """Further chunks skip the disk, because downloads can outpace it, and each waiting chunk holds its memory."""
 _UNREAD_SECONDS: Final = 1800.0
-"""Time between two looks for chunks that were not read since the look before."""
+"""Interval between scans for chunks that were not read since the previous scan."""
 
 
 class ChunkCache:
     def __init__(
         self, runtime: Runtime, volume: Volume, directory: str, budget: int, in_memory: int = _IN_MEMORY
     ) -> None:
-        """`budget`: bytes on the disk. The cache removes all other files from its directory."""
+        """Creates a cache of `budget` bytes on disk. It removes all other files from its directory."""
         self._runtime = runtime
         self._files = runtime.files
         self._volume = volume
@@ -56,7 +56,7 @@ class ChunkCache:
         """Allows one change of the directory at a time, so that a file is written before it is removed."""
 
     async def start(self) -> None:
-        """Raises `OSError`."""
+        """Creates or empties the cache directory. Raises `OSError`."""
 
         def clear() -> None:
             with contextlib.suppress(FileNotFoundError):
@@ -66,7 +66,7 @@ class ChunkCache:
         await self._runtime.in_thread(clear)
 
     async def run(self) -> None:
-        """Removes chunks without readers. Ends with the node."""
+        """Removes chunks without readers. Runs until the broker stops."""
         while True:
             self._unread = {*self._memory, *self._disk}
             await sleep(_UNREAD_SECONDS)
@@ -157,9 +157,10 @@ class ChunkCache:
                 await file.sync()
 
     async def put_aside(self, buffers: Sequence[Buffer]) -> FilePart | None:
-        """Writes records that a client may read slowly to a file without a name, which goes with the returned part.
+        """Spools records for a slow client to an unlinked file, which lives as long as the returned part.
 
-        Returns None if the disk has too little room beside the cache."""
+        Returns None if the disk has too little room beside the cache.
+        """
         self._asides += 1
         path = f"{self._directory}/aside.{self._asides}"
 
@@ -184,7 +185,7 @@ class ChunkCache:
                 await self._runtime.in_thread(lambda: self._remove([name]))
 
     async def drop_topic(self, topic_id: UUID) -> None:
-        """Also drops the chunks that only the memory has, because their topic is unknown."""
+        """Drops a topic's chunks, and all memory-only chunks, because their topic is unknown."""
         for name in [*self._memory, *self._disk]:
             if self._topics.get(name) in (topic_id, None):
                 await self.drop(name)

@@ -48,7 +48,10 @@ class TierFetching:
         counters: TierCounters,
         found_damaged: Callable[[TopicIdPartition, TierSegment, str], None] = lambda *_: None,
     ) -> None:
-        """`found_damaged` is called with a segment that is missing or damaged in the store, and the reason."""
+        """Reads from `store` through `cache`.
+
+        `found_damaged` is called with a segment that is missing or damaged in the store, and the reason.
+        """
         self._store = store
         self._cache = cache
         self._runtime = runtime
@@ -78,12 +81,12 @@ class TierFetching:
     # -- pages ----------------------------------------------------------------------------------------------
 
     def page_now(self, key: TopicIdPartition, page: TierSegment) -> Sequence[TierSegment] | None:
-        """Returns None, and begins to fetch the page, if it is not in memory."""
+        """Returns a cached page, or starts downloading it and returns None."""
         loading = self._load_page(key, page)
         return loading.result() if loading.done() else None
 
     async def page(self, key: TopicIdPartition, page: TierSegment) -> Sequence[TierSegment]:
-        """Raises `StoreError`."""
+        """Returns the segments of a catalog page. Raises `StoreError`."""
         return await asyncio.shield(self._load_page(key, page))
 
     def _load_page(self, key: TopicIdPartition, page: TierSegment) -> asyncio.Task[tuple[TierSegment, ...]]:
@@ -103,7 +106,7 @@ class TierFetching:
     # -- manifests ------------------------------------------------------------------------------------------
 
     def manifest_now(self, key: TopicIdPartition, segment: TierSegment) -> Manifest | None:
-        """Returns None, and begins to fetch the manifest, if it is not in memory."""
+        """Returns a cached manifest, or starts downloading it and returns None."""
         found = self._manifests.get(segment.id)
         if found is None:
             self._load(key, segment)
@@ -112,7 +115,7 @@ class TierFetching:
         return found
 
     async def manifest(self, key: TopicIdPartition, segment: TierSegment) -> Manifest:
-        """Raises `StoreError`, `BadSegment`."""
+        """Returns a segment's manifest, downloading it unless it is cached. Raises `StoreError`, `BadSegment`."""
         found = self.manifest_now(key, segment)
         return found if found is not None else await asyncio.shield(self._load(key, segment))
 
@@ -157,7 +160,7 @@ class TierFetching:
         return held
 
     async def chunk(self, key: TopicIdPartition, manifest: Manifest, number: int, ahead: int = 0) -> Content:
-        """If the chunk must be fetched, `ahead` more come with it in the same request. Raises `StoreError`."""
+        """Returns a chunk. A download also prefetches `ahead` more in the same request. Raises `StoreError`."""
         name = (manifest.segment.id, number)
         coming = self._coming.get(name)
         if coming is not None:
@@ -178,7 +181,7 @@ class TierFetching:
 
     @property
     def busy(self) -> bool:
-        """As many requests are under way as are allowed."""
+        """True if the maximum number of requests is in flight."""
         return self._slots.locked()
 
     async def bring(self, key: TopicIdPartition, manifest: Manifest, number: int) -> None:
@@ -228,7 +231,7 @@ class TierFetching:
                 self._coming.pop(name, None)
 
     async def _range(self, key: TopicIdPartition, manifest: Manifest, numbers: Sequence[int]) -> list[Content]:
-        """Raises `StoreError`."""
+        """Downloads consecutive chunks, and retries on a checksum mismatch. Raises `StoreError`."""
         name, size = object_name(*key, manifest.segment) + LOG, manifest.chunk_bytes
         start = numbers[0] * size
         end = min(start + len(numbers) * size, manifest.segment.size)

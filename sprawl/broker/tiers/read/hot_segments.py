@@ -28,7 +28,7 @@ HOT: Final = 1.5
 COOL: Final = 0.5
 """A segment below this heat is released."""
 _HOTTER: Final = 2.0
-"""A segment must be so many times as hot as another to take its place."""
+"""Minimum heat ratio at which one segment displaces another."""
 _HALF_LIFE: Final = 600.0
 _WATCHED: Final = 4096
 
@@ -51,7 +51,7 @@ class HotSegmentChanges:
 
 class HotSegments:
     def __init__(self, budget: int) -> None:
-        """`budget`: bytes of all segments that are kept here."""
+        """Limits the total size of the locally stored segments to `budget` bytes."""
         self._budget = budget
         self._heats: OrderedDict[str, _Heat] = OrderedDict()
         """Segments that were read lately, the latest last."""
@@ -66,7 +66,7 @@ class HotSegments:
         return sum(self._placed.values())
 
     def read(self, segment: str, size: int, taken: int, now: float) -> None:
-        """`taken` bytes of a segment of `size` bytes were read."""
+        """Records a read of `taken` bytes from a segment of `size` bytes."""
         heat = self._heats.get(segment)
         if heat is None:
             heat = self._heats[segment] = _Heat(size, 0.0, now)
@@ -81,12 +81,12 @@ class HotSegments:
         return 0.0 if heat is None else self._now(heat, now)
 
     def gone(self, segment: str) -> None:
-        """The segment could not be fetched, or has left the tier."""
+        """Drops a segment that could not be fetched, or has left the tier."""
         self._heats.pop(segment, None)
         self._placed.pop(segment, None)
 
     def decide(self, now: float) -> HotSegmentChanges:
-        """Counts the segments to fetch as kept from now on."""
+        """Returns the segments to fetch and to release. Those to fetch count against the budget immediately."""
         release = [segment for segment in self._placed if self.heat(segment, now) < COOL]
         for segment in release:
             del self._placed[segment]
@@ -169,7 +169,10 @@ class HotSegmentCache:
             self._where.popitem(last=False)
 
     async def run(self) -> None:
-        """Ends with the node. Sleeps while nothing is read from the tier and nothing is pinned."""
+        """Updates the pinned segments until the broker stops.
+
+        Sleeps while nothing is read from the tier and nothing is pinned.
+        """
         while True:
             if not self._hot_segments.placed:
                 self._something_read.clear()

@@ -39,14 +39,14 @@ log = logging.getLogger("sprawl.tiers.reading")
 R = TypeVar("R")
 
 _READERS: Final = 1024
-"""Number of places that are remembered at which a read ended."""
+"""Number of read end positions that are tracked."""
 _AHEAD: Final = 4
-"""Chunks that one request fetches for a consumer that reads on."""
+"""Chunks per request for a sequential consumer."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReadTimeouts:
-    """Seconds."""
+    """Read timeouts, in seconds."""
 
     read: float = 0.5
     search: float = 30.0
@@ -156,21 +156,24 @@ class TieredRecords:
         return entry
 
     def _segment_now(self, entry: Entry | None, offset: int) -> Entry | None:
-        """Looks into a page. Returns None, and begins to fetch the page, if it is not in memory."""
+        """Resolves a page entry to its segment. If the page is not cached, starts downloading it and returns None."""
         if entry is None or not entry.segment.paged:
             return entry
         segments = self._fetching.page_now(self._key, entry.segment)
         return None if segments is None else entry.member(holding(segments, offset) or segments[0])
 
     async def _segment(self, entry: Entry, offset: int) -> Entry:
-        """Raises `StoreError`."""
+        """Resolves a page entry to its segment for `offset`, and returns other entries unchanged.
+
+        Raises `StoreError`.
+        """
         if not entry.segment.paged:
             return entry
         segments = await self._fetching.page(self._key, entry.segment)
         return entry.member(holding(segments, offset) or segments[0])
 
     async def _members(self, entry: Entry) -> list[Entry]:
-        """Raises `StoreError`."""
+        """Returns the entries in a page, or the entry itself if it is not a page. Raises `StoreError`."""
         if not entry.segment.paged:
             return [entry]
         return list(map(entry.member, await self._fetching.page(self._key, entry.segment)))
@@ -206,7 +209,7 @@ class TieredRecords:
                 self._fetching.ahead(self._key, manifest, number, count)
 
     def _fetch_ahead(self, manifest: Manifest, offset: int) -> None:
-        """Keeps the chunks behind the last read on their way."""
+        """Prefetches the chunks after the last read."""
         here = manifest.chunk_of(offset)
         last = len(manifest.chunks) - 1
         nearest = next(
@@ -296,7 +299,7 @@ class TieredRecords:
         return Beginning(last.end_offset, tuple(catalog.epochs()), producers)
 
     async def beginning(self) -> Beginning:
-        """Returns the end of the tier's records, which must have some. Raises `StoreError`, `ValueError`."""
+        """Returns the end of the tiered records. The tier must not be empty. Raises `StoreError`, `ValueError`."""
         while (found := self.beginning_now()) is None:
             try:
                 last = await self._segment(self._catalogs[self._key].chain[-1], self.end_offset - 1)
@@ -324,7 +327,7 @@ class TieredRecords:
 
 
 def _batches_from(batches: memoryview, timestamp: int, from_offset: int) -> list[tuple[int, BatchHeader]]:
-    """Returns batches that have a record as new as `timestamp`, at or behind `from_offset`."""
+    """Returns batches that have a record as new as `timestamp`, at or past `from_offset`."""
     return [
         (position, header)
         for position, header in headers(batches)

@@ -78,7 +78,7 @@ def _was_paged_otherwise(named: Sequence[Entry], entry: Entry) -> bool:
 class _Partition:
     there: set[str] = field(default_factory=set)
     known: bool = False
-    """The bucket was listed."""
+    """True once the bucket has been listed."""
     version: int = 0
     stale: bool = True
     """The catalog has changed since `due` was made."""
@@ -100,7 +100,7 @@ class Mirror:
         catalogs.when_changed(self._record_change)
 
     def answer_for(self, keys: Iterable[TopicIdPartition]) -> None:
-        """From now on this node owns these partitions, and no others."""
+        """Replaces the set of partitions that this broker owns."""
         before = self._partitions
         self._partitions = {key: before.get(key) or _Partition() for key in keys}
 
@@ -116,7 +116,7 @@ class Mirror:
         return partition is not None and partition.known
 
     def found(self, key: TopicIdPartition, there: Iterable[str]) -> None:
-        """These segments, and no others, are in the second bucket."""
+        """Records the complete set of a partition's segments in the second bucket."""
         if key in self._partitions:
             self._partitions[key] = _Partition(set(there), known=True, version=next(self._changes))
 
@@ -126,7 +126,7 @@ class Mirror:
         return min((due for due in ready if due is not None), key=lambda due: due.entry.since_ms, default=None)
 
     def copied(self, due: DueCopy) -> None:
-        """The segment is in the second bucket now."""
+        """Records that a segment has reached the second bucket."""
         partition = self._partitions.get(due.key)
         if partition is not None and partition.due.pop(due.entry.segment.id, None) is not None:
             partition.there.add(due.entry.segment.id)
@@ -135,7 +135,7 @@ class Mirror:
             partition.version = next(self._changes)
 
     def lost(self, key: TopicIdPartition, segment_ids: Iterable[str]) -> None:
-        """These segments were in the second bucket, and are missing now."""
+        """Records that these segments have disappeared from the second bucket."""
         partition = self._partitions.get(key)
         if partition is not None:
             gone = set(segment_ids)
@@ -171,7 +171,7 @@ class Mirror:
         return named
 
     def behind(self, now_ms: int) -> Behind:
-        """Returns the sum over all partitions that this node owns."""
+        """Returns the total replication lag of the partitions that this broker owns."""
         partitions = [self._fresh(key) for key in self._partitions]
         waiting = [partition for partition in partitions if partition.due]
         oldest = min((next(iter(partition.due.values())).entry.since_ms for partition in waiting), default=now_ms)

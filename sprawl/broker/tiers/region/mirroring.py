@@ -45,7 +45,7 @@ _MAX_PAUSE: Final = 60.0
 
 class Mirroring:
     def __init__(self, first: ObjectStore, bucket: TierBucket, mirror: Mirror, bytes_per_second: int) -> None:
-        """`bucket`: that of the second region."""
+        """Copies from the store `first` to `bucket`, which is in the second region."""
         self._first = first
         self._second = bucket.store
         self._bucket = bucket
@@ -55,7 +55,7 @@ class Mirroring:
         self._turn = asyncio.Lock()
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Finds and copies missing segments, until the broker stops."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._scan())
             for _ in range(_AT_ONCE):
@@ -98,7 +98,9 @@ class Mirroring:
     async def _listed(self, key: TopicIdPartition) -> set[str]:
         """Returns the segments and pages whose objects are in the second bucket's list.
 
-        Puts pages that lack nothing else, or a new owner's backup would end before such a page."""
+        It uploads any missing page whose segments are all present, because a new owner's backup would otherwise end
+        before that page.
+        """
         catalog = self._bucket.catalogs[key]
         chain, pages = catalog.chain, catalog.pages
         objects = {each.key: each async for each in list_all(self._second, pages_prefix(*key))} if pages else {}
@@ -178,7 +180,10 @@ class Mirroring:
         )
 
     async def _copy(self, key: TopicIdPartition, segment: TierSegment) -> None:
-        """Raises `StoreError`, `BadSegment`."""
+        """Copies a segment with its manifest, or a page with its segments, to the second region.
+
+        Raises `StoreError`, `BadSegment`.
+        """
         if segment.paged:
             for member in await self._unlisted(key, segment):
                 await self._copy(key, member)

@@ -49,7 +49,7 @@ class SecondRegion:
         second: TierBucket,
         backups: Callable[[TierBucket, Mirror], Backups],
     ) -> None:
-        """Call it before `run`. Raises `ConfigError` if both stores are the same."""
+        """Sets up the second region. Call it before `run`. Raises `ConfigError` if both stores are the same."""
         config = self._config
         self._second = second.store
         self.fence = second.fence
@@ -72,11 +72,14 @@ class SecondRegion:
 
     @property
     def behind(self) -> Behind:
-        """For the partitions that this node owns; all of their segments until the second bucket was listed."""
+        """Returns the replication lag of this broker's partitions.
+
+        All segments count until the second bucket is listed.
+        """
         return self._mirror.behind(self._runtime.clock.wall_ms())
 
     async def run(self) -> None:
-        """Ends with the first region's work."""
+        """Runs until the first region's work stops."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._follow_ownership())
             await self.fence.run(self._work)

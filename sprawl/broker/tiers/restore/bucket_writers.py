@@ -63,7 +63,7 @@ async def find_writer(store: ObjectStore, runtime: Runtime, cluster_id: str, ign
 
 
 async def _renewal_ms(store: ObjectStore, key: str, now_ms: int) -> int:
-    """Returns 0 if the section's broker has stopped, or has never run."""
+    """Returns a section's renewal period, or 0 if its broker has stopped or has never run."""
     try:
         section = await store.in_thread(partial(Section.parse, await store.get(key), key))
         stated_ms = (await store.in_thread(partial(body_of, section, NodeBody.from_json))).renewal_ms

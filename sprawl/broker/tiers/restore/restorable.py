@@ -48,7 +48,8 @@ class Restorable:
     new_topics: tuple[str, ...]
     """Topics with records in the bucket that are too new for the backup."""
     grown_topics: tuple[str, ...]
-    """Topics that got partitions after the backup was written. They have all of which the bucket knows."""
+    """Topics that got partitions after the backup was written. They are restored with all partitions found in the
+    bucket."""
     has_journals: bool
     """False in a second region: only the first one has the newest records of diskless topics."""
     left: Mapping[TopicIdPartition, Sequence[LeftRecords]]
@@ -58,7 +59,10 @@ class Restorable:
 async def read_restorable(
     store: ObjectStore, backup: Backup, segments: Mapping[str, ListedObject], *, deep: bool = True
 ) -> Restorable:
-    """`segments`: the objects from `list_backed`. `deep`: reads all records of journals. Raises `StoreError`."""
+    """Determines what a restore would recover and lose. Raises `StoreError`.
+
+    `segments` comes from `list_backed`. With `deep`, all journal records are read.
+    """
     left, unreadable = await find_left_records(store, deep=deep)
     later = await find_later_segments(store, backup, segments)
     last_partitions = [(origin.topic_id, origin.partitions - 1) for origin in later.origins]
@@ -116,7 +120,7 @@ async def open_damaged_pages(store: ObjectStore, plan: RestorePlan, damages: Seq
 
 
 def _grown_topics(backup: Backup, partitions: Iterable[TopicIdPartition]) -> dict[UUID, BackedTopic]:
-    """Returns the topics of the backup that lack some of these partitions, with all partitions up to these."""
+    """Returns the backup's topics that lack some of these partitions, extended to include them."""
     known = {topic.id: topic for topic in backup.cluster.topics if topic.name not in _OWN_TOPICS}
     grown: dict[UUID, BackedTopic] = {}
     for topic_id, index in partitions:
@@ -129,7 +133,10 @@ def _grown_topics(backup: Backup, partitions: Iterable[TopicIdPartition]) -> dic
 def _new_topics(
     backup: Backup, left: Mapping[TopicIdPartition, Sequence[LeftRecords]], origins: Iterable[Origin]
 ) -> tuple[str, ...]:
-    """A journal has records of deleted topics, too. Those are older than the backup's list of topics."""
+    """Returns the topics that are newer than the backup.
+
+    Journal records that predate the backup's topic list belong to deleted topics.
+    """
     known = {topic.id for topic in backup.cluster.topics}
     in_journals = {
         section.topic

@@ -78,7 +78,7 @@ class RestoredPartition:
     losses: tuple[Loss, ...]
     damages: tuple[Damage, ...]
     left: LeftRecords | None = None
-    """The records behind the segments, if they are in a journal."""
+    """The records past the segments, if they are in a journal."""
     batches: bytes = b""
     """All records, if they are in the backup itself."""
 
@@ -116,7 +116,10 @@ def plan_restore(
     objects: Mapping[str, ListedObject],
     left: Mapping[TopicIdPartition, Sequence[LeftRecords]] | None = None,
 ) -> RestorePlan:
-    """`objects`: from `list_backed`. `left`: what journals have of diskless topics."""
+    """Plans the restore of all topics except internal ones.
+
+    `objects` comes from `list_backed`. `left` has the records of diskless topics that remain in journals.
+    """
     topics = [topic for topic in backup.cluster.topics if topic.name not in INTERNAL_TOPICS]
     topics.sort(key=lambda topic: topic.name)
     return RestorePlan(backup, tuple(_topic(backup, topic, objects, left or {}) for topic in topics))
@@ -133,7 +136,7 @@ def leave_out(plan: RestorePlan, damages: Iterable[Damage]) -> RestorePlan:
 
 
 def _without(whole: RestoredPartition, reasons: Mapping[str, str]) -> RestoredPartition:
-    """`reasons`: by the ids of damaged segments."""
+    """Replaces a partition's damaged segments with losses. `reasons` is keyed by segment ID."""
     kept = tuple(backed for backed in whole.segments if backed.segment.id not in reasons)
     gone = [backed for backed in whole.segments if backed.segment.id in reasons]
     if not gone:
@@ -210,7 +213,7 @@ def without_open_transactions(batches: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class _Traces:
-    """All that the backup and the journals say about one partition. Each of them may say nothing."""
+    """The evidence about one partition in the backup and the journals. Any part may be absent."""
 
     key: TopicIdPartition
     diskless: bool
@@ -242,7 +245,7 @@ class _Traces:
 
 
 def _partition(traces: _Traces, leader_epoch: int, objects: Mapping[str, ListedObject]) -> RestoredPartition:
-    """Continues the log behind its journal section, or else behind its segments, or else leaves it empty."""
+    """Continues the log after its journal section, or else after its segments, or else leaves it empty."""
     kept, losses = _kept_segments(traces, objects)
     tier_end = _tier_end(traces, kept)
     left = traces.left if traces.left is not None and traces.left.end_offset > tier_end else None
@@ -310,7 +313,7 @@ def _lost_in_journal(left: LeftRecords, tier_end: int, start: int) -> Iterable[L
 
 
 def _lost_behind(traces: _Traces, end: int) -> Iterable[Loss]:
-    """Names the records behind the restored end. The newest segment of a log with a disk is never in the tier."""
+    """Names the records past the restored end. The newest segment of a log with a disk is never in the tier."""
     if end < traces.committed:
         why = "is in no journal" if traces.diskless else "was not uploaded yet"
         yield Loss(end, traces.committed, why, expected=not traces.diskless)
@@ -360,7 +363,7 @@ def tier_records(
         )
 
     records: list[TierRecord] = []
-    if not partition.segments and partition.start:  # the disk does not tell where a diskless log was
+    if not partition.segments and partition.start:  # the disk does not store a diskless log's position
         records.append(record(RecordKind.START, offset=partition.start))
     for backed in partition.segments:
         records += [record(RecordKind.COPY_STARTED, backed.segment), record(RecordKind.COPY_FINISHED, backed.segment)]

@@ -56,7 +56,10 @@ async def adopt(
     recovery_id: str,
     now_ms: int,
 ) -> None:
-    """Raises `StoreError`; `BadBackup` if another restore was first."""
+    """Writes the restored cluster's backup, and makes that cluster the bucket's owner.
+
+    Raises `StoreError`, or `BadBackup` if a concurrent restore won.
+    """
     await uncover_journals(
         store, (partition.left for topic in plan.topics for partition in topic.partitions if partition.left)
     )
@@ -115,8 +118,11 @@ async def inherit(
     ends: Mapping[TopicIdPartition, int],
     deleted: Collection[str] = (),
 ) -> None:
-    """Notes the objects that the new cluster may delete in time: the segments that it has `used`, those that the former
-    cluster was about to delete, and journals without a record behind the `ends`. Raises `StoreError`."""
+    """Records the objects that the new cluster may delete in time: the segments that it has `used`, those that the
+    former cluster was about to delete, and journals without a record past the `ends`.
+
+    Raises `StoreError`.
+    """
     needless = {*deleted, *await list_journals(store)}.difference(map(journal_in, contents.unreadable))
     for key, sections in contents.left.items():
         needless -= {left.section.rpartition("/")[0] for left in sections if left.end_offset > ends.get(key, -1)}
@@ -128,8 +134,10 @@ async def inherit(
 
 
 async def uncover_journals(store: ObjectStore, sections: Iterable[LeftRecords]) -> None:
-    """Lets the first leaders read also the objects that the former owner was about to delete. Their segments may be
-    younger than the backup. Raises `StoreError`."""
+    """Makes the first leaders also read the objects that the former owner was about to delete.
+
+    Their segments may be younger than the backup. Raises `StoreError`.
+    """
     journals = {left.section.rpartition("/")[0]: left.first for left in sections}
     for journal, first in journals.items():
         await store.put(start_key(journal), b"%d" % first)

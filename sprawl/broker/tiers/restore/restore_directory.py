@@ -54,9 +54,9 @@ from sprawl_protocol.records import Record, build_batch, headers
 
 _SYNCED: Final = replace(TopicConfig(), retention_ms=-1, retention_bytes=-1, sprawl_durability=Durability.FSYNC)
 _REPLICAS: Final = 3
-"""Replication factor of internal topics, if there are so many nodes."""
+"""Replication factor of internal topics, if there are enough brokers."""
 _OPEN_AT_ONCE: Final = 500
-"""Number of logs, because each needs some open files."""
+"""Maximum number of open logs, because each needs several file descriptors."""
 _BATCH: Final = 500
 """Records in one batch."""
 _EPOCH: Final = 1
@@ -76,7 +76,7 @@ class Restored:
     groups: Mapping[int, Sequence[tuple[bytes, bytes]]]
     """Records of `__consumer_offsets`, by its partition."""
     metadata: Sequence[MetadataRecord]
-    """Feature levels, users, ACLs, quotas, and the note of the restore."""
+    """Feature levels, users, ACLs, quotas, and the record of the restore."""
 
 
 class _Homes:
@@ -95,7 +95,7 @@ class _Homes:
 
 
 async def build_directory(runtime: Runtime, directory: str, plan: RestorePlan, restored: Restored) -> Identity:
-    """The directory must be missing or empty. Raises `OSError`, `ApiError`, `ConfigError`."""
+    """Writes the data directory, which must be missing or empty. Raises `OSError`, `ApiError`, `ConfigError`."""
     runtime.files.make_dirs(directory)
     identity = _identify(runtime, directory, restored)
     image = _image(runtime, plan, restored, identity)
@@ -150,7 +150,7 @@ def _image(runtime: Runtime, plan: RestorePlan, restored: Restored, identity: Id
 
 
 def restored_settings(plan: RestorePlan) -> TopicAdmission:
-    """Returns the records of all settings, and what the gate of topics reports about them."""
+    """Returns the records of all settings, and the adjustments that `admit` reports for topics."""
     cluster = plan.backup.cluster
     records = [
         record

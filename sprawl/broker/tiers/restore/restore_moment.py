@@ -40,13 +40,16 @@ _CLOCKS_DIFFER_MS: Final = 1000
 @dataclass(frozen=True, slots=True, order=True)
 class RestoreMoment:
     time_ms: int
-    """0 if the backup does not tell."""
+    """The point in time, or 0 if the backup does not record it."""
     partition: str
-    """The one that is complete for the shortest time."""
+    """The partition whose complete data ends earliest."""
 
 
 def find_moment(plan: RestorePlan, *, has_journals: bool) -> RestoreMoment | None:
-    """Returns None if no backed-up topic can lack a record. Pure."""
+    """Returns the latest time at which all topics are complete, or None if no backed-up topic can lack a record.
+
+    Pure.
+    """
     backup = plan.backup
     margin_ms = _CLOCKS_DIFFER_MS * (sum(name.startswith(NODE) for name in backup.histories) > 1)
     moments = (
@@ -58,9 +61,10 @@ def find_moment(plan: RestorePlan, *, has_journals: bool) -> RestoreMoment | Non
 
 
 def topics_without_backup(plan: RestorePlan) -> list[str]:
-    """Includes topics that got their backup later, and whose first upload is unfinished.
+    """Returns the topics without a backup, including those whose first upload since enabling it is unfinished.
 
-    They were last complete when they were empty. That moment would make all groups repeat all their work."""
+    The latter were last complete when they were empty. That moment would make all groups repeat all their work.
+    """
     backup = plan.backup
     names = set(backup.left_out)
     for topic, partition in _partitions(plan, names):

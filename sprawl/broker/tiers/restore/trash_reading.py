@@ -25,7 +25,10 @@ from sprawl_protocol.records import HEADER_SIZE, BatchHeader, headers
 
 
 async def read_trash(store: ObjectStore) -> list[TrashMarker]:
-    """Raises `StoreError`, and `NoCluster`, because a mistyped prefix must not look like an empty trash."""
+    """Returns all trash markers, sorted by name.
+
+    Raises `StoreError`, and `NoCluster`, because a mistyped prefix must not look like an empty trash.
+    """
     notes = await read_trash_markers(store, await trashed_names(store))
     if not notes:
         await owner_of(store)

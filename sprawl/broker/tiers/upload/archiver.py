@@ -74,17 +74,17 @@ _COMPACTION_STEPS_PER_ROUND: Final = 4
 _DELETING_AT_ONCE: Final = 4
 """Partitions at a time, so that uploads have most of the store's request slots."""
 _DELETED_PER_ITERATION: Final = 100
-"""Segments, after which other partitions get their turn."""
+"""Segments to delete before yielding to other partitions."""
 _PART_OF_AGE: Final = 0.9
-"""Part of `sprawl.tier.backup.age.ms` after which an upload begins. The rest is for the upload itself."""
+"""Fraction of `sprawl.tier.backup.age.ms` after which an upload begins. The rest is for the upload itself."""
 _STOP_UPLOAD_SECONDS: Final = 5.0
 _STOP_RECORD_SECONDS: Final = 1.0
-"""Times of a stopping node: for its last uploads, and for their records in the tier's topic."""
+"""Timeouts at shutdown: for the last uploads, and for their catalog records."""
 _AT_ONCE_AT_STOP: Final = 64
 """Partitions at a time. Fewer of them upload, the others sync or wait."""
 _STABLE_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 0.02
-"""A stopping node waits for open transactions and for replicas, and looks that often."""
+"""Poll interval while a stopping broker waits for open transactions and replicas."""
 
 
 class Superseded(Exception):
@@ -92,7 +92,7 @@ class Superseded(Exception):
 
 
 class Disputed(Exception):
-    """The tier has committed records that the leader lacks. Only an operator may give them up."""
+    """The tier has committed records that the leader lacks. Only an operator may discard them."""
 
     def __init__(self, partition: Partition, split: int, end: int) -> None:
         if partition.log.damaged is not None:
@@ -191,20 +191,20 @@ class Archiver:
         )
 
     async def round(self) -> None:
-        """Raises nothing, except when it is cancelled."""
+        """Runs one round of tiering. Expected errors are logged and cause a backoff instead of being raised."""
         try:
             await self._round()
             self._failures = 0
         except Superseded:
             self._claimed = -1
         except ROUND_ERRORS as problem:
-            self._claimed = -1  # a record without an answer may have taken effect: the next claim is read behind it
+            self._claimed = -1  # An unacknowledged record may have taken effect. The next claim is read back after it.
             self._failures += 1
             pause = pause_after(self._failures, _MIN_PAUSE, _MAX_PAUSE, self._bucket.runtime.rng)
             self._not_before = self._clock.monotonic() + pause
             self._bucket.counters.copy_errors += 1
             retriable = self._failures == 1 and isinstance(problem, ApiError) and problem.code.retriable
-            level = logging.INFO if retriable else logging.WARNING  # as of leaders that are just being chosen
+            level = logging.INFO if retriable else logging.WARNING  # for example, during a leader election
             log.log(
                 level,
                 "%s: tiering failed; retrying in %.1f s: %s",
@@ -250,7 +250,10 @@ class Archiver:
         return self.partition.leading and self.partition.leader_epoch == epoch
 
     async def _write(self, epoch: int, kind: RecordKind, **fields: Any) -> None:
-        """Raises `Superseded`, and as `TierTopic.write`."""
+        """Writes a catalog record.
+
+        Raises `Superseded` if it is fenced or ignored, and the errors of `TierTopic.write`.
+        """
         if not self._leads(epoch):
             raise Superseded
         refusal = await self._bucket.write(kind, self._key, epoch, **fields)
@@ -259,7 +262,7 @@ class Archiver:
             raise Superseded
 
     async def _reconcile(self, epoch: int) -> None:
-        """Call it after the claim, when all segments of former leaders are known."""
+        """Reconciles the tier with the log. Call it after the claim, when all segments of former leaders are known."""
         catalog, here = self._catalog, self.partition.log
         if catalog.is_abandoned(self._bucket.fence.segment_tag):
             log.warning("%s: uploading again from offset %d to the new bucket", self.partition, here.local_start_offset)
@@ -296,7 +299,7 @@ class Archiver:
                 return
             async with self._dependencies.paging:
                 await self._paging.step(epoch)
-            self._next_retention = 0.0  # retention takes a page only as a whole
+            self._next_retention = 0.0  # retention deletes only whole pages
 
     def _may_compact(self) -> bool:
         if not self.partition.config.compacts or self._catalog.pages or self._has_gaps:
@@ -310,7 +313,7 @@ class Archiver:
             await self._write(epoch, RecordKind.COMPACTED, offset=done.until, dated=done.dated_until)
 
     def _may_join(self) -> bool:
-        """A run of compaction goes from one end of a segment to the next, so these ends must stay meanwhile."""
+        """Returns whether segments may be merged. Their boundaries must not change during a compaction run."""
         dependencies = self._dependencies
         is_free = not dependencies.joining.locked() and not dependencies.compaction.is_running(self._key)
         return is_free and not self._paging.due and self._joining.due(self._catalog) and not self._has_gaps
@@ -347,7 +350,7 @@ class Archiver:
 
     @property
     def _is_given_up(self) -> bool:
-        """The topic is not tiered any more, and its segments are to be deleted."""
+        """True if the topic is no longer tiered, and its segments must be deleted."""
         config = self.partition.config
         return not config.remote_storage_enable and config.remote_log_delete_on_disable
 
@@ -370,7 +373,7 @@ class Archiver:
 
     @property
     def _has_unnoted_trim(self) -> bool:
-        """The catalog notes the trims of uploaded records, because these skip the trash."""
+        """True if the catalog lacks a trim of uploaded records, which it needs because these skip the trash."""
         tail = self._catalog.tail
         return tail.log_start < min(self.partition.trimmed_until, tail.tiered)
 
@@ -390,7 +393,7 @@ class Archiver:
         return any(self._is_due(entry, now_ms) for entry in self._catalog.unfinished)
 
     async def delete_objects(self) -> None:
-        """Runs concurrently with the rounds. Raises nothing, except when it is cancelled."""
+        """Deletes due objects, concurrently with the rounds. Expected errors are logged instead of raised."""
         epoch = self._claimed
         try:
             async with self._dependencies.deleting:
@@ -474,7 +477,10 @@ class Archiver:
         return age is None or age > _PART_OF_AGE * ages.target_seconds
 
     async def _record_active_end(self) -> None:
-        """Syncs the log, or a power failure could leave the tier with records that the leader lacks."""
+        """Sets the end of the next upload from the active segment.
+
+        It syncs the log, because a power failure could otherwise leave the tier with records that the leader lacks.
+        """
         here = self.partition.log
         end = here.reader.active_end()
         self._dependencies.ages.record_upload(self.partition, here.log_end_offset)
@@ -493,7 +499,7 @@ class Archiver:
         return self._is_stable(end) and end.position > 0 and start < end.offset
 
     async def _next_part(self, uploaded: int) -> ClosedPart | None:
-        """Returns the part behind that offset: the rest of a closed segment, or else of the active one."""
+        """Returns the part past that offset: the rest of a closed segment, or else of the active one."""
         reader, start = self.partition.log.reader, max(uploaded, self.partition.log.log_start_offset)
         if not self._has_part(uploaded):
             return None
@@ -518,7 +524,7 @@ class Archiver:
 
     @property
     def waiting_bytes(self) -> int:
-        """Returns about the bytes that a stopping node should upload; 0 if there are none."""
+        """Estimates the bytes that a stopping node should upload; 0 if there are none."""
         if not self._uploads_active_segment or self._dependencies.ages.age(self.partition) == 0:
             return 0
         return max(untiered_bytes(self.partition.log.segments.all, self._catalog.chain), 1)
@@ -572,8 +578,10 @@ def is_ripe(segment: Segment, segments: Sequence[Segment], config: TopicConfig, 
 
 
 def untiered_bytes(segments: Sequence[Segment], chain: Sequence[Entry]) -> int:
-    """Returns the bytes of a log behind the tier's end, which may be within a segment. They may be too few if a
-    segment of the tier begins before that one."""
+    """Returns the bytes of a log past the tier's end, which may be within a segment.
+
+    They may be too few if a segment of the tier begins before that one.
+    """
     end = chain[-1].end_offset if chain else -1
     behind = [segment for segment in segments if segment.next_offset > end]
     if not behind:
@@ -600,8 +608,8 @@ def start_after_retention(
 ) -> int:
     """Returns the new start of the log; `log_start` if nothing is past retention.
 
-    `untiered`: size of the log behind the tier's end. It counts for the log's size, but is not deleted here.
-    `lacking`: the first offset that the topic's table lacks.
+    `untiered`: size of the log past the tier's end. It counts for the log's size, but is not deleted here. `lacking`:
+    the first offset that the topic's table lacks.
     """
     if not config.deletes or not chain:
         return log_start
@@ -637,7 +645,7 @@ Entries = Sequence[tuple[int, int]]
 
 
 def divergence(tier: Entries, tier_end: int, here: Entries, here_start: int, here_end: int) -> int | None:
-    """Returns the first offset from which on the tier has other records than the leader; None if there is none.
+    """Returns the first offset at which the tier diverges from the leader's log, or None.
 
     Only an unclean election causes this. Compares leader epochs (KIP-101).
     Does not compare records below `here_start`, which the leader has no longer.
@@ -675,7 +683,7 @@ class Archivers:
     def __init__(
         self, partitions: Callable[[], Iterable[Partition]], dependencies: ArchiverDependencies, interval: float
     ) -> None:
-        """`interval`: seconds between two looks."""
+        """Checks the partitions every `interval` seconds."""
         self._partitions = partitions
         self._dependencies = dependencies
         self._interval = interval
@@ -685,7 +693,7 @@ class Archivers:
         self._is_stopping = False
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Polls the archivers for work, until the broker stops."""
         try:
             while True:
                 self.poll()
@@ -742,7 +750,7 @@ async def _each_within(
     stored: Mapping[Archiver, list[TierSegment]],
     step: Callable[[Archiver, list[TierSegment]], Awaitable[None]],
 ) -> None:
-    """Takes one step of a stop for each partition. A partition that fails keeps no other from it."""
+    """Runs one shutdown step for each partition. One partition's failure does not block the others."""
 
     async def take(archiver: Archiver) -> None:
         try:

@@ -83,9 +83,9 @@ GroupRecords = Callable[[], Iterable[tuple[int, int, tuple[object, ...], Callabl
 _SOON_SECONDS: Final = 1.0
 """Time until new topics, added partitions and changed settings are in the backup."""
 _SOON_AGAIN_SECONDS: Final = 3.0
-"""Time after which further changes follow, because a list of many topics takes long to write."""
+"""Delay before further changes are backed up, because a long topic list is slow to write."""
 _STATEMENT_MS: Final = 60_000
-"""An idle node renews its `Completeness` that often."""
+"""Interval at which an idle broker renews its `Completeness`."""
 _READ_BYTES: Final = 256 * 1024
 _SCHEMAS_NOW_SECONDS: Final = 3.0
 """Longest time for which a registration waits for the backup."""
@@ -180,7 +180,7 @@ def cluster_body(image: MetadataImage) -> ClusterBody:
 
 
 async def _committed_batches(partition: Partition, end: int) -> list[bytes] | None:
-    """Returns None if some are still on their way from the cloud tier. Raises `ApiError`."""
+    """Reads the committed batches, or returns None if some are still downloading from the tier. Raises `ApiError`."""
     offset, pieces = partition.log.log_start_offset, list[bytes]()
     while offset < end:
         read = await partition.read(offset, _READ_BYTES, end, minimum_one=True)
@@ -205,8 +205,10 @@ class Backups:
         holds_lease: Callable[[], bool],
         ages: BackupAges | None,
     ) -> None:
-        """`interval`: seconds between two rounds. `holds_lease`: see `Replica`. `ages` is None for a second
-        region, which gets segments later."""
+        """Writes backups every `interval` seconds.
+
+        For `holds_lease`, see `Replica`. `ages` is None for a second region, which receives segments later.
+        """
         self._ages = ages
         target = None if ages is None else ages.target_seconds
         self._statement_ms = _STATEMENT_MS if target is None else min(_STATEMENT_MS, round(target * 1000) // 4)
@@ -232,13 +234,13 @@ class Backups:
         """Time of the last round in which no successor could have committed records without this node."""
         self._put: dict[str, _Put] = {}
         self._seen: MetadataImage | None = None
-        """The last image without news for the backup."""
+        """The last image that required no change to the backup."""
         self._writing_schemas = asyncio.Lock()
         self._schemas_are_quick = True
         """False while the section of the schemas is large, or cannot be written."""
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Runs backup rounds, until the broker stops."""
         left = min(_SOON_SECONDS, self._interval)  # the backup's age is unknown until the first round
         while True:
             pause = _SOON_SECONDS
@@ -277,7 +279,7 @@ class Backups:
             there = await self._list_existing()
             try:
                 await self._write_schemas()
-            except BadBackup as problem:  # keeps no other section from being written
+            except BadBackup as problem:  # does not block the other sections
                 self._record_error(problem)
             await self._write_all(there, topics_only=topics_only)
             self._seen = image
@@ -291,8 +293,10 @@ class Backups:
         log.warning("cannot update the backup in the bucket, retrying: %s", problem)
 
     async def _write_all(self, there: Container[str], *, topics_only: bool) -> None:
-        """Writes one by one, so that the event loop never waits for all of them. A section that cannot be replaced, for
-        example because a newer version wrote it, keeps no other from being written. Raises `StoreError`, `BadBackup`.
+        """Writes the sections one by one, so that the event loop never waits for all of them.
+
+        A section that cannot be replaced, for example because a newer version wrote it, does not block the others.
+        Raises `StoreError`, `BadBackup`.
         """
         failed: StoreError | BadBackup | None = None
         for due in self._due(there):
@@ -358,7 +362,7 @@ class Backups:
         for index, epoch, state, get_records in self._groups():
             due = _Due(f"{GROUPS}{index}", epoch, dict, (topic_id.int, *state), topic_id=topic_id)
             if due.name in self._put and due.is_as(self._put[due.name]):
-                yield due  # its history notes the look
+                yield due  # its history records the poll
             elif (records := get_records()) or section_key(self._cluster_id, due.name) in there:  # most have no group
                 yield replace(due, body=GroupsBody(tuple(records)).to_json)
 
@@ -369,7 +373,7 @@ class Backups:
         await self.round()
 
     def _renew_own_section(self) -> None:
-        """Lets this node's section be written also without a change, because its time shows that no record came."""
+        """Forces a rewrite of this broker's section, because its timestamp shows that no records have arrived."""
         if (last := self._put.get(self._own_section)) is not None:
             self._put[self._own_section] = replace(last, crc32c=None)
 
@@ -396,7 +400,10 @@ class Backups:
         return BackedPartition(key, self._bucket.catalogs[key].leader_epoch, segments)
 
     def _node(self) -> NodeBody:
-        """A leader in doubt repeats what it knew last, because it may have no successor."""
+        """Builds this broker's section.
+
+        An unconfirmed leader repeats its last values, because it may have no successor.
+        """
         last, self._extents = self._extents, {}
         for partition in self._partitions():
             key, start = (partition.topic_id, partition.index), partition.log.log_start_offset
@@ -408,7 +415,8 @@ class Backups:
         return NodeBody(tuple(self._extents.values()), self._completeness(), renewal_ms)
 
     def _completeness(self) -> Completeness | None:
-        """Repeats the last statement while the new one says little more, so that an idle node writes seldom."""
+        """Returns the `Completeness`, reusing the last one until it is outdated, so that an idle broker
+        rarely writes."""
         if self._ages is None:
             return None
         clock = self._runtime.clock
@@ -425,7 +433,7 @@ class Backups:
     # -- writing ----------------------------------------------------------------------------------------------
 
     async def _write_schemas(self) -> None:
-        """Raises `StoreError`, `BadBackup`."""
+        """Backs up the schemas topic if it has unsaved records. Raises `StoreError`, `BadBackup`."""
         async with self._writing_schemas:
             image, partition = self._quorum.image, self._unsaved_schemas()
             if partition is None or partition.topic_id not in image.topics_by_id:
@@ -446,7 +454,7 @@ class Backups:
             self._schemas_are_quick = sum(map(len, pieces)) <= _SCHEMAS_NOW_BYTES
 
     async def _write(self, due: _Due) -> None:
-        """Raises `StoreError`, `BadBackup`."""
+        """Uploads a section with a conditional write, unless it is unchanged. Raises `StoreError`, `BadBackup`."""
         key, last = section_key(self._cluster_id, due.name), self._put.get(due.name)
         time_ms = self._runtime.clock.agreed_ms() if due.time_ms is None else due.time_ms
         if last is not None and due.is_as(last):
@@ -473,7 +481,7 @@ class Backups:
     def _pack(
         self, due: _Due, time_ms: int, history: SectionHistory, image: MetadataImage
     ) -> tuple[bytes, SectionHistory]:
-        """Runs in a thread. A node remembers the logs that it has led, as long as their topics exist."""
+        """Serializes a section, in a thread. The history keeps formerly led logs for as long as their topics exist."""
         body = due.body()
         topic_ids = set(map(str, image.topics_by_id)) if due.name in (self._own_section, CLUSTER) else ()
         history = history.then(time_ms, values_in(due.name, body), lambda key: key.partition("/")[0] in topic_ids)
@@ -511,7 +519,7 @@ class BucketContents(Protocol):
         ...
 
     def version(self, key: TopicIdPartition) -> int:
-        """Rises above those of all partitions whenever the result of `in_bucket` may have changed."""
+        """Returns a version that exceeds those of all partitions after any possible change to `in_bucket`."""
         ...
 
     def in_bucket(self, key: TopicIdPartition) -> list[Entry]:

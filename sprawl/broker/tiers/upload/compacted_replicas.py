@@ -37,7 +37,10 @@ class CompactedReplicas:
         """By led partition and its leader epoch."""
 
     def until(self, partition: Partition) -> int:
-        """Nodes up to version 0.5.0 do not answer, and tell only where their disks begin."""
+        """Returns the offset below which all replicas are compacted.
+
+        Brokers up to 0.5.0 report only their local log start offsets.
+        """
         return max(self._until.get((partition, partition.leader_epoch), 0), partition.replica.lowest_local_start)
 
     async def answer(self, query: CompactedQuery) -> list[int]:
@@ -48,13 +51,16 @@ class CompactedReplicas:
         return offsets
 
     async def run(self, pause: Callable[[], float]) -> None:
-        """Ends with the node."""
+        """Polls the replicas periodically, until the broker stops."""
         while True:
             await sleep(min(max(pause(), _MIN_PAUSE), _LONGEST_PAUSE))
             await self._scan()
 
     async def _scan(self) -> None:
-        """Reads the leader's offset first. A follower that loses its disk after its answer then copies a clean log."""
+        """Reads the leader's offset first.
+
+        A follower that loses its disk after its response then copies a clean log.
+        """
         own = {
             (partition, partition.leader_epoch): _compacted_until(partition)
             async for partition in cooperatively(self._partitions())

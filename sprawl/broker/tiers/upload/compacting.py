@@ -54,7 +54,7 @@ from sprawl_protocol.records import HEADER_SIZE, BatchHeader, check_crc, read_he
 log = logging.getLogger("sprawl.tiers.compacting")
 
 _STEP: Final = 32 * 1024
-"""Work between two turns of other tasks, as `cost_of` counts it."""
+"""Work to do before yielding to other tasks, in the units of `cost_of`."""
 _ABANDONED: Final = 600.0
 """Seconds without a step after which a run has ended, as when its partition's uploads keep failing."""
 
@@ -105,7 +105,7 @@ class TierCompaction:
         unwritten: Callable[[Log], int | None],
         compacted_on_disks: Callable[[Partition], int],
     ) -> None:
-        """`unwritten`: see `RetentionLimits`."""
+        """Starts with no compaction in progress. For `unwritten`, see `RetentionLimits`."""
         self._compacted_on_disks = compacted_on_disks
         self._waiting: dict[TopicIdPartition, WaitingTombstones] = {}
         self._unwritten = unwritten
@@ -124,7 +124,7 @@ class TierCompaction:
         if not self._settings().enabled or not config.compacts or not config.remote_storage_enable:
             return False
         if self._runtime.clock.in_doubt:
-            return False  # tombstones go by their age
+            return False  # tombstones expire by age
         key = (partition.topic_id, partition.index)
         if self._run is not None and now - self._run.stepped < _ABANDONED:
             return self._run.key == key
@@ -158,7 +158,7 @@ class TierCompaction:
         self._waiting = {key: waiting for key, waiting in self._waiting.items() if key in led}
 
     async def step(self, partition: Partition, catalog: Catalog, leader_epoch: int) -> Compacted | None:
-        """Returns None until the run has ended. Raises as `Uploads.publish`."""
+        """Runs one step of compaction. Returns None until the run is complete. Raises as `Uploads.publish`."""
         run = self._run
         if run is not None and run.key != (partition.topic_id, partition.index):
             return None  # this partition's run was dropped while it waited for a slot
@@ -192,7 +192,7 @@ class TierCompaction:
         return Compacted(run.until, min(run.dated_until, run.until))
 
     async def _learn(self, run: _CompactionRun, entry: Entry) -> None:
-        """Stops the run's range where memory ends."""
+        """Records each key's latest offset. If memory runs out, the run's range ends there."""
         run.at = entry.end_offset
         if entry.end_offset <= run.start:
             return
@@ -211,7 +211,7 @@ class TierCompaction:
         run.at = entry.end_offset
         if entry.end_offset != entry.segment.end_offset:
             run.newest.left_some = True
-            return  # the log was cut within the segment
+            return  # the log was truncated within the segment
         sources: list[tuple[Entry, Manifest]] = []
         for neighbour in neighbours(catalog, entry, run.until, partition.config.max_segment_bytes):
             manifest = await self._manifest(run.key, neighbour)
@@ -262,7 +262,7 @@ class TierCompaction:
     async def _would_change(
         self, run: _CompactionRun, part: _MergedSegments, rules: Rules, unfinished: set[int]
     ) -> bool:
-        """Reads up to the first record that would go, so that no segment is uploaded without a change."""
+        """Returns whether compaction would remove a record, so that no unchanged segment is uploaded."""
         async with aclosing(self._compacted(run, part, rules, unfinished)) as batches:
             async for _, changed in batches:
                 if changed:

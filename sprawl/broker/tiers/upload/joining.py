@@ -33,14 +33,15 @@ log = logging.getLogger("sprawl.tiers.joining")
 
 _FEWEST: Final = 8
 _MAXIMUM: Final = 128
-"""Segments that become one. Uploads of the partition wait while they are read, and later while they are deleted."""
+"""Minimum and maximum number of segments per merge. Uploads of the partition wait while they are read, and later while
+they are deleted."""
 _GROWTH: Final = 4
-"""A joined segment is so many times as large as its largest source, so that a record is copied a few times only."""
+"""Minimum size ratio of a merged segment to its largest source, so that each record is copied only a few times."""
 _MAX_BYTES: Final = 256 * 1024 * 1024
 _MAX_MS: Final = 7 * 86_400_000
 _PARTS_OF_RETENTION: Final = 50
 _SET_ASIDE: Final = 600.0
-"""Seconds until a partition is tried again whose join failed."""
+"""Retry delay in seconds after a failed merge."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,9 +65,9 @@ class JoinLimits:
 def segments_to_join(
     chain: Sequence[Entry], limits: JoinLimits, compacted_until: int = 0, left_out: Container[str] = ()
 ) -> Sequence[Entry]:
-    """Returns the oldest neighbours that should become one segment, or nothing. Pure.
+    """Returns the oldest adjacent segments that should become one segment, or nothing. Pure.
 
-    The times of a segment begin with the newest one of its predecessor. So the chain's first segment stays as it is.
+    A segment's time span starts at its predecessor's max timestamp. So the chain's first segment stays as it is.
     Compacted segments are not joined with others, because compaction counts their bytes. `left_out`: ids of segments.
     """
     for first in range(1, len(chain) - _FEWEST + 1):
@@ -90,8 +91,10 @@ def segments_to_join(
 
 
 def _is_joinable(entry: Entry, limits: JoinLimits) -> bool:
-    """Returns False for a page, a large segment, or a cut one. Also for one without timestamps, because its
-    retention counts from its upload."""
+    """Returns False for a page, a large segment, or a truncated one.
+
+    Also for one without timestamps, because its retention counts from its upload.
+    """
     segment = entry.segment
     is_small = not segment.paged and segment.size * _FEWEST < limits.size
     return is_small and entry.end_offset == segment.end_offset and segment.max_timestamp > 0
@@ -159,7 +162,7 @@ class SegmentJoining:
             )
 
     async def _manifest(self, segment: TierSegment) -> Manifest:
-        """Raises `_Unjoinable`, `StoreError`."""
+        """Downloads the manifest of a segment to merge. Raises `_Unjoinable`, `StoreError`."""
         name = object_name(*self._key, segment) + MANIFEST
         try:
             packed = await self._bucket.store.get(name, crc32c=segment.manifest_crc32c)
@@ -171,7 +174,10 @@ class SegmentJoining:
         return manifest
 
     async def _bytes_of(self, manifests: Sequence[Manifest]) -> AsyncIterator[Content]:
-        """Raises as `_manifest`, at the latest behind a segment's last byte. So no upload with damage is completed."""
+        """Streams the segments, and raises the same errors as `_manifest`.
+
+        Corruption is detected by the end of its segment, so an upload of corrupt data never completes.
+        """
         for manifest in manifests:
             name = object_name(*self._key, manifest.segment) + LOG
             try:

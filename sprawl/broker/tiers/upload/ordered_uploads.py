@@ -22,15 +22,15 @@ Turn = Callable[[], Awaitable[None]]
 class OrderedUploads:
     def __init__(self) -> None:
         self._under_way: deque[asyncio.Task[None]] = deque()
-        """In order; with those that failed."""
+        """Uploads in offset order, including failed ones."""
 
     @property
     def broken(self) -> bool:
-        """An upload has failed, so another one would be cancelled at once."""
+        """True if an upload has failed, so that a new one would be cancelled immediately."""
         return any(_failed(each) for each in self._under_way)
 
     def send(self, work: Callable[[Turn], Awaitable[None]], then: Callable[[], None]) -> None:
-        """Calls `then` when the upload has ended, also if it failed."""
+        """Starts an upload, and calls `then` when it ends, even if it failed."""
         before = self._under_way[-1] if self._under_way else None
 
         async def one() -> None:

@@ -63,9 +63,10 @@ async def turn_pages_on(quorum: MetadataQuorum, catalogs: Catalogs, size: int, i
 
 
 def entries_to_page(chain: Sequence[Entry], size: int, damaged: Collection[int] = ()) -> Sequence[Entry]:
-    """Returns the oldest neighbours that should become a page of up to `size` segments, or nothing. Pure.
+    """Returns the oldest adjacent segments that should become a page of up to `size` segments, or nothing. Pure.
 
-    The first of them may be a page with room left. `damaged`: base offsets of segments that await their repair."""
+    The first of them may be a page with room left. `damaged`: base offsets of segments that await their repair.
+    """
     kept, step = (max(min(maximum, size // 2), 1) for maximum in (_KEPT, _STEP))
     first = next((at for at, entry in enumerate(chain[:kept]) if entry.segment.paged), kept)
     run: list[Entry] = []
@@ -98,7 +99,10 @@ class CatalogPaging:
         page_segments: Callable[[], int],
         damaged: Callable[[], Collection[int]],
     ) -> None:
-        """`write` takes a leader epoch, a kind of record and its fields. `page_segments` returns 0 for no new pages."""
+        """Manages the catalog pages of one partition.
+
+        `write` takes a leader epoch, a kind of record and its fields. `page_segments` returns 0 for no new pages.
+        """
         self._partition = partition
         self._bucket = bucket
         self._write = write

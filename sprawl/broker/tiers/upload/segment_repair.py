@@ -50,11 +50,11 @@ _REPAIR_ERRORS: Final = (
     BadSegment,
 )
 _EMPTY_READS: Final = 20
-"""The tier may answer so often in a row that the records are being fetched."""
+"""Maximum consecutive empty reads while the tier is downloading the records."""
 
 
 class WriteEvent(Protocol):
-    """As `EventLog.note`."""
+    """The signature of `EventLog.record`."""
 
     def __call__(self, kind: str, subject: str, reason: str, **more: object) -> None: ...
 
@@ -161,7 +161,7 @@ class TierSegmentRepair:
     # -- sources --------------------------------------------------------------------------------------------
 
     async def _from_replicas(self, partition: Partition, entry: Entry) -> AsyncGenerator[Buffer, None]:
-        """Raises `ApiError` if no replica has them."""
+        """Streams a segment's batches from the replicas, in chunks. Raises `ApiError` if no replica has them."""
         offset, size = entry.segment.base_offset, self._uploads.chunk_bytes
         waiting = bytearray()
         while offset < entry.end_offset:
@@ -211,10 +211,10 @@ def _below(buffer: Buffer, end: int) -> Buffer:
 
 
 class TransactionOutcomes:
-    """Finds the aborted transactions of a segment whose manifest is lost, by the markers in it and behind it."""
+    """Finds the aborted transactions of a segment whose manifest is lost, by the markers in it and after it."""
 
     def __init__(self, end_offset: int) -> None:
-        """`end_offset`: the segment's, exclusive."""
+        """Tracks the transactions of a segment that ends at `end_offset` (exclusive)."""
         self._end = end_offset
         self._open: dict[int, int] = {}
         """First offsets in the segment, by producer id."""
@@ -222,11 +222,11 @@ class TransactionOutcomes:
 
     @property
     def decided(self) -> bool:
-        """Every transaction with a batch in the segment has a marker, as far as batches have come."""
+        """True if the batches so far include a marker for every transaction in the segment."""
         return not self._open
 
     def take(self, batches: Buffer) -> None:
-        """Raises `ProtocolError`."""
+        """Updates the open and aborted transactions from the next batches. Raises `ProtocolError`."""
         for position, header in headers(batches):
             if header.is_control:
                 first = self._open.pop(header.producer_id, None)
@@ -264,7 +264,7 @@ class DamagedSegments:
         return sum(map(len, self._known.values()))
 
     def found(self, key: TopicIdPartition, segment_id: str, base_offset: int, what: str) -> bool:
-        """Returns True if the damage was not known."""
+        """Records a damaged segment. Returns True if it is new."""
         known = self._known.setdefault(key, {})
         if segment_id in known:
             return False
@@ -282,12 +282,12 @@ class DamagedSegments:
         return [each for each in self._known.get(key, {}).values() if each.not_before <= now]
 
     def remains(self, damage: DamagedSegment, now: float) -> None:
-        """The repair failed. The next one is due later, because another replica may be back then."""
+        """Schedules a retry of a failed repair, because another replica may be online by then."""
         damage.not_before = now + pause_after(damage.tries, _MIN_PAUSE, _MAX_PAUSE)
         damage.tries += 1
 
     def over(self, key: TopicIdPartition, segment_id: str) -> None:
-        """The segment is repaired, or not needed any more."""
+        """Removes a segment that is repaired or no longer needed."""
         known = self._known.get(key, {})
         known.pop(segment_id, None)
         if not known:

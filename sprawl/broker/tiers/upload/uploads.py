@@ -42,7 +42,7 @@ class Uploads:
         described: Callable[[UUID], tuple[int, Mapping[str, str]]],
         chunk_bytes: int = CHUNK_BYTES,
     ) -> None:
-        """`described`: returns the number of a topic's partitions, and its settings."""
+        """Uploads to `bucket`. `described` returns a topic's partition count and settings."""
         self._bucket = bucket
         self._runtime = bucket.runtime
         self._described = described
@@ -92,12 +92,14 @@ class Uploads:
         dated: int = -1,
         turn: Turn | None = None,
     ) -> bool:
-        """`pieces` have `chunk_bytes` each, or a multiple of that, the last one excepted; `aborted`: knows the batches
-        of a piece when the piece comes; `replaces`: the segment whose place it takes; `dated`: as in the record;
-        `turn`: waited for once all is in the store, before it counts.
+        """Uploads a segment and adds it to the catalog. Returns False if the leadership has moved.
 
-        Returns False if another node leads by now. Raises `StoreError`, `ApiError`, `ClientError`, `TimeoutError`,
-        `OSError`, `ValueError`, `BadSegment`: the caller may try again, with another id.
+        The size of each piece except the last is a multiple of `chunk_bytes`. `aborted` must cover a piece's batches
+        when the piece arrives. `replaces` identifies the segment to replace, and `dated` is as in `TierRecord`. `turn`
+        is awaited after the upload and before the segment becomes visible.
+
+        Raises `StoreError`, `ApiError`, `ClientError`, `TimeoutError`, `OSError`, `ValueError`, `BadSegment`. The
+        caller may then retry with a new segment ID.
         """
         key = (partition.topic_id, partition.index)
         if await self._void(RecordKind.COPY_STARTED, key, leader_epoch, segment=segment):
