@@ -29,15 +29,15 @@ _MAX_CLIENTS: Final = 10_000
 
 @dataclass(frozen=True, slots=True)
 class TransactionFilter:
-    """Empty collections and None let every transaction through."""
+    """The filters of ListTransactions. Empty collections and None match every transaction."""
 
     producer_ids: Collection[int] = ()
     states: Collection[str] = ()
     """Names of states, as in Kafka's responses."""
     open_for_ms: int | None = None
-    """Lets transactions through that began longer ago."""
+    """Matches transactions that began more than this long ago."""
     matches: Callable[[str], bool] | None = None
-    """Decides on transactional ids."""
+    """A predicate on transactional IDs."""
 
 
 class TransactionCoordinator:
@@ -49,14 +49,14 @@ class TransactionCoordinator:
     ) -> None:
         self._led = led
         self.clients: dict[str, str] = {}
-        """The client that has lately begun with each transactional id here, for people."""
+        """The client that most recently initialized each transactional ID here, for display."""
         self._settings = settings
         self._now_ms = now_ms
 
     async def init_producer_id(
         self, transactional_id: str, timeout_ms: int, claimed: ProducerIdentity | None
     ) -> ProducerIdentity:
-        """`claimed` is the identity that the producer had before, if it sends one. Raises `ApiError`."""
+        """Handles InitProducerId. `claimed` is the producer's previous ID and epoch, if sent. Raises `ApiError`."""
         _check_id(transactional_id)
         longest = self._settings.max_timeout_ms
         if not 0 < timeout_ms <= longest:
@@ -104,7 +104,7 @@ class TransactionCoordinator:
     # Administration
 
     def describe(self, transactional_id: str) -> TransactionMetadata:
-        """Raises `ApiError`."""
+        """Returns the metadata of a transactional ID. Raises `ApiError`."""
         _check_id(transactional_id)
         description = self._led.shard_of(transactional_id).describe(transactional_id)
         if description is None:
@@ -152,7 +152,7 @@ class TransactionCoordinator:
 
 
 def unknown_states(names: Collection[str]) -> list[str]:
-    """Returns the names that are no states of a transaction."""
+    """Returns the names that are not transaction states."""
     known = {status.label for status in TransactionStatus}
     return [name for name in names if name not in known]
 
@@ -187,7 +187,7 @@ class TransactionSettings:
     timeout_check_interval_ms: int
     expiration_check_interval_ms: int
     topic: CoordinatorTopicSettings
-    """`__transaction_state` as Kafka creates it. The journal compacts the topic, not the log cleaner."""
+    """`__transaction_state` as Kafka creates it. The coordinator's writer compacts the topic, not the log cleaner."""
     marker_retry_ms: int = 50
     """Pause before a marker is sent again. It doubles with each attempt, up to a second."""
 

@@ -45,7 +45,7 @@ _ENDED: Final = frozenset(
         ErrorCode.INVALID_PRODUCER_EPOCH,
     }
 )
-"""Answers after which a partition needs no marker. All others are answered by another attempt."""
+"""Results after which a partition needs no marker. All others cause a retry."""
 
 
 @dataclass(eq=False, slots=True)
@@ -62,7 +62,7 @@ class PendingMarkers:
     all_written: Callable[[], None]
     """Is called once no partition remains, unless the markers are cancelled."""
     owe: Callable[[UUID], None] | None = None
-    """Is called with a deleted topic that can come back. None: its markers wait for the topic."""
+    """Called with a deleted topic that can be restored. If None, the markers wait for the topic."""
     attempts: int = 0
     """Number of times that markers had to be sent again."""
     settled: bool = False
@@ -87,11 +87,11 @@ class PendingMarkers:
         )
 
     def cancel(self) -> None:
-        """This node no longer coordinates the transaction. The next coordinator sends all markers again."""
+        """Stops sending, because this broker is no longer the coordinator. Its successor resends all markers."""
         self.settled = True
 
     def written(self, partitions: Iterable[TransactionPartition]) -> None:
-        """These partitions need no marker any more."""
+        """Marks these partitions as no longer needing a marker."""
         self.remaining.difference_update(partitions)
         if not self.remaining and not self.settled:
             self.settled = True
@@ -122,14 +122,17 @@ def _on_wire(
 
 
 class MarkerFence:
-    """Recognizes requests for markers that their sender may have given up."""
+    """Detects marker requests that their sender may have abandoned."""
 
     def __init__(self) -> None:
         self._newest: dict[int, int] = {}
         """The highest sender epoch of each node."""
 
     def check(self, node_id: int, sender_epoch: int) -> None:
-        """Raises `ApiError` for such a request. Nodes of earlier releases send the epoch -1, and always pass."""
+        """Rejects markers with a stale sender epoch. Raises `ApiError`.
+
+        Brokers of earlier releases send the epoch -1, which always passes.
+        """
         if 0 <= sender_epoch < self._newest.get(node_id, -1):
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"broker {node_id} has sent newer transaction markers: retry")
         self._newest[node_id] = max(sender_epoch, self._newest.get(node_id, -1))
@@ -138,7 +141,7 @@ class MarkerFence:
 def answers_of(
     batch: Sequence[LeaderMarkers], response: WriteTxnMarkersResponse, wire_name: WireName
 ) -> Iterator[tuple[PendingMarkers, dict[TransactionPartition, ErrorCode]]]:
-    """Yields the answer for each partition. A partition that the response leaves out has UNKNOWN_SERVER_ERROR."""
+    """Yields the result for each partition. A partition that the response leaves out has UNKNOWN_SERVER_ERROR."""
     for (markers, partitions), result in zip_longest(batch, response.markers[: len(batch)]):
         codes = {
             (topic.name, partition.partition_index): ErrorCode(partition.error_code)
@@ -164,7 +167,7 @@ log: Final = logging.getLogger("sprawl.transactions.markers")
 _TRANSACTIONS_PER_REQUEST: Final = 100
 _LONGEST_PAUSE_MS: Final = 1000
 _WARN_EVERY: Final = 20
-"""Attempts, which are a second apart by then."""
+"""Attempts between warnings. By then, attempts are one second apart."""
 _EPOCHS_PER_OFFSET: Final = 1 << 24
 """Sender epochs begin at the metadata offset times this, so that they also grow when the sending node restarts."""
 
@@ -210,7 +213,7 @@ class MarkerSender:
         return with_namesakes(self._image(), partitions)
 
     def send(self, markers: PendingMarkers) -> None:
-        """Returns at once. `markers` reports when all are written."""
+        """Starts sending, and returns immediately. `markers` reports when all are written."""
         self._route(markers, tuple(markers.remaining))
 
     def _route(self, markers: PendingMarkers, partitions: Iterable[TransactionPartition]) -> None:

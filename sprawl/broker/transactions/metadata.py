@@ -71,7 +71,7 @@ class TransactionProtocol(IntEnum):
     V1 = 0
     """The epoch stays the same from one transaction to the next (KIP-98)."""
     V2 = 2
-    """Every end of a transaction raises the epoch (KIP-890)."""
+    """Every end of a transaction bumps the epoch (KIP-890)."""
 
 
 class TransactionPartition(NamedTuple):
@@ -116,7 +116,7 @@ class TransactionMetadata:
     next_producer_id: int = NO_PRODUCER_ID
     """Replaces `producer_id` when the markers are written, because the epochs of that id are used up."""
     previous_epoch: int = NO_EPOCH
-    """The epoch of a producer that may repeat its last request, because the answer may be lost. Not in the log."""
+    """The epoch of a producer that may repeat its last request, because the response may be lost. Not in the log."""
     is_fence: bool = False
     """True if `epoch` only fences a producer, so that no producer may get it. Not in the log."""
 

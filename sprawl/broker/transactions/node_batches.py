@@ -15,15 +15,15 @@ from sprawl.base.runtime.tasks import cancel_all
 ItemT = TypeVar("ItemT")
 
 _CHANNELS: Final = 4
-"""Batches on their way to one node. One that waits for slow replicas must not delay all others."""
+"""Maximum batches in flight per broker. One that waits for slow replicas must not delay all others."""
 
 SendBatch = Callable[[int, str, list[ItemT]], Awaitable[None]]
-"""Takes the node, the channel and the items. Answers to requests in one channel come in order. Must not raise."""
+"""Takes the node, the channel and the items. Responses to requests in one channel come in order. Must not raise."""
 
 
 class NodeBatches(Generic[ItemT]):
     def __init__(self, name: str, send: SendBatch[ItemT], maximum: int) -> None:
-        """`maximum` limits the items of a batch."""
+        """Sends batches of at most `maximum` items through `send`."""
         self._name = name
         self._send = send
         self._maximum = maximum

@@ -72,7 +72,7 @@ class OwedMarkers:
         return bool(self._decisions) and (transactional_id, partition.topic_id) in self._decisions
 
     def check_none_for(self, transactional_id: str, partitions: Collection[TransactionPartition]) -> None:
-        """Raises `ApiError` if one of the partitions still waits for the marker of an earlier transaction."""
+        """Checks that none of the partitions still awaits an earlier transaction's marker. Raises `ApiError`."""
         for partition in partitions:
             if self.covers(transactional_id, partition):
                 raise ApiError(

@@ -86,7 +86,7 @@ def encode(record: TransactionRecord) -> tuple[bytes, bytes | None]:
 
 
 def decode(key: bytes, value: bytes | None) -> TransactionRecord | None:
-    """Returns None for unknown kinds of records. Raises `ProtocolError` for damaged records of known kinds."""
+    """Parses a record, or returns None if its type is unknown. Raises `ProtocolError` if it is corrupt."""
     kind = StoredRecord.version_of(key)
     if kind == _KEY_VERSION:
         tombstone = TransactionRecord(TransactionLogKey.restore(key).transactional_id, None)
@@ -154,7 +154,10 @@ def _metadata_of(value: TransactionLogValue) -> TransactionMetadata:
 
 
 def _previous_epoch(value: TransactionLogValue, status: TransactionStatus, protocol: TransactionProtocol) -> int:
-    """Each end of a transaction in V2 raised the epoch by one. So a repeated EndTxn is recognized after a load."""
+    """Derives the previous epoch, so that a retried EndTxn is recognized after loading.
+
+    In V2, each completed transaction bumps the epoch by one.
+    """
     if protocol is TransactionProtocol.V1 or status in (TransactionStatus.EMPTY, TransactionStatus.ONGOING):
         return NO_EPOCH
     if value.producer_epoch > 0:

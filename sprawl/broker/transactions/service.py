@@ -32,7 +32,7 @@ class TransactionService:
         take_producer_id: TakeProducerId,
         ask_leader: AskLeader,
     ) -> None:
-        """`ask_leader` sends markers to the leaders of partitions."""
+        """Builds the transaction coordinator. `ask_leader` sends markers to partition leaders."""
         self._sender = MarkerSender(node.image, ask_leader, settings.marker_retry_ms)
 
         def make_shard(writer: CoordinatorWriter) -> TransactionShard:
@@ -60,7 +60,7 @@ class TransactionService:
 
 def sweeps_of(settings: TransactionSettings) -> list[Sweep[TransactionShard]]:
     return [
-        # Consumers wait for the end of each transaction, whatever the time is.
+        # Runs even if the clock is in doubt, because open transactions block consumers.
         Sweep(
             "timeouts of transactions",
             settings.timeout_check_interval_ms,
@@ -88,7 +88,10 @@ class ProducerIds:
         highest: Callable[[], int] = int,
         lowest: Callable[[], int] = int,
     ) -> None:
-        """`highest` returns the end of the cluster's latest block, `lowest` the first id since its last recovery."""
+        """Starts without a block of producer IDs.
+
+        `highest` returns the end of the cluster's latest block, and `lowest` the first ID since its last recovery.
+        """
         self._lowest = lowest
         self._highest = highest
         self._allocate_block = allocate_block

@@ -41,8 +41,8 @@ TakeProducerId = Callable[[], Awaitable[int]]
 """Returns a producer id that no producer has. Raises `ApiError`."""
 
 _MARKERS_SECONDS: Final = 0.05
-"""Time that the next transaction waits for the markers of the last one. Clients pause for 20 ms after a refusal, while
-markers take a few milliseconds."""
+"""Time that the next transaction waits for the markers of the last one. Clients pause for 20 ms after a rejection,
+while markers take a few milliseconds."""
 _SCANNED_AT_ONCE: Final = 1000
 """Number of transactional ids that a periodic check handles before it pauses for other requests."""
 _WRITTEN_AT_ONCE: Final = 100
@@ -156,7 +156,7 @@ class TransactionShard:
         *,
         may_wait: bool,
     ) -> None:
-        """Raises `ApiError` if the partitions do not belong to the transaction afterwards."""
+        """Adds partitions to the transaction, unless they are already part of it. Raises `ApiError`."""
         self._writer.check_room()
         if may_wait:
             await self._until_complete(transactional_id)
@@ -190,8 +190,10 @@ class TransactionShard:
     # Views
 
     def describe(self, transactional_id: str) -> TransactionMetadata | None:
-        """Returns None if the transactional id is unknown. A decided transaction has the partitions that still need
-        their markers."""
+        """Returns the state of a transactional ID, or None if it is unknown.
+
+        A decided transaction has the partitions that still need their markers.
+        """
         machine, markers = self._machines.get(transactional_id), self._markers.get(transactional_id)
         metadata = None if machine is None else machine.metadata
         if metadata is None or markers is None:
@@ -234,7 +236,7 @@ class TransactionShard:
         await asyncio.gather(*writes)
 
     async def expire(self, expiration_ms: int) -> None:
-        """Forgets the transactional ids that were not used for so long. Raises `ApiError`."""
+        """Expires the transactional IDs that have been unused for the given time. Raises `ApiError`."""
         writes: list[asyncio.Future[None]] = []
         for number, (transactional_id, machine) in enumerate(tuple(self._machines.items())):
             if number % _SCANNED_AT_ONCE == 0:
@@ -251,7 +253,7 @@ class TransactionShard:
     def _write(
         self, transactional_id: str, machine: TransactionStateMachine, metadata: TransactionMetadata | None
     ) -> asyncio.Future[None]:
-        """The write goes on if the caller is cancelled."""
+        """Writes a state. The write continues even if the caller is cancelled."""
         written: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         def done(error: ApiError | None) -> None:
@@ -268,7 +270,7 @@ class TransactionShard:
         return written
 
     def _follow_up(self, transactional_id: str, metadata: TransactionMetadata | None) -> None:
-        """The log holds this state now."""
+        """Acts on a state that is now in the log."""
         if metadata is not None and metadata.status is TransactionStatus.ONGOING:
             self._open.add(transactional_id)
             return
@@ -301,7 +303,7 @@ class TransactionShard:
         await asyncio.wait({completion}, timeout=_MARKERS_SECONDS)
 
     def _complete(self, transactional_id: str) -> None:
-        """All markers of the transaction are written."""
+        """Completes a transaction whose markers are all written."""
         if self._ended:
             return
         self._markers.pop(transactional_id, None)

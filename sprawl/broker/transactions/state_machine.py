@@ -31,7 +31,7 @@ _VERB: Final = {True: "committed", False: "aborted"}
 
 class TransactionStateMachine:
     def __init__(self, metadata: TransactionMetadata | None = None, first_valid_id: int = 0) -> None:
-        """`metadata` is the latest state in the log; None if the transactional id is new."""
+        """Starts from `metadata`, the latest state in the log, which is None for a new transactional ID."""
         self._first_valid_id = first_valid_id
         self._written = metadata
         self._proposed = metadata
@@ -62,7 +62,7 @@ class TransactionStateMachine:
     # Writes
 
     def written(self, metadata: TransactionMetadata | None) -> None:
-        """`metadata` is in the log now. None is a tombstone."""
+        """Records that `metadata` was written to the log. None is a tombstone."""
         self._written = metadata
         self._writes -= 1
 
@@ -84,9 +84,10 @@ class TransactionStateMachine:
     def init_producer_id(
         self, timeout_ms: int, claimed: ProducerIdentity | None, fresh_id: int | None, now_ms: int
     ) -> TransactionMetadata:
-        """`claimed` is the identity that the producer had before, if it sends one.
+        """Proposes the state after InitProducerId.
 
-        With an open transaction, the result has the state PrepareAbort. The producer must then ask again.
+        `claimed` is the producer's previous ID and epoch, if it sent them. If a transaction is open, the result has the
+        state PrepareAbort, and the producer must retry.
         """
         current = self._written
         if self._writes:
@@ -133,7 +134,7 @@ class TransactionStateMachine:
         protocol: TransactionProtocol,
         now_ms: int,
     ) -> TransactionMetadata | None:
-        """Several additions may be written at once, because leaders of several partitions may ask at the same time."""
+        """Adds partitions. Several additions may be in flight, because partition leaders send them concurrently."""
         latest = self._proposed
         if self._writes and (latest is None or latest.status is not TransactionStatus.ONGOING):
             raise _busy("another request for this transactional ID is in progress")
@@ -181,7 +182,7 @@ class TransactionStateMachine:
         fresh_id: int | None,
         now_ms: int,
     ) -> TransactionMetadata | None:
-        """Commits or aborts. None: this was done before."""
+        """Commits or aborts the transaction. Returns None for a retry, if that is already done."""
         current = self._written
         if current is None:
             raise _unknown(identity)
@@ -223,7 +224,7 @@ class TransactionStateMachine:
         return self._propose(_raised(begun, commit=False, fresh_id=fresh_id, now_ms=now_ms))
 
     def complete(self, now_ms: int) -> TransactionMetadata:
-        """All partitions have their markers."""
+        """Completes the transaction once all partitions have their markers."""
         current = self._written
         assert current is not None and current.is_decided, f"no decided transaction: {current}"
         following = current.next_identity
@@ -253,9 +254,10 @@ class TransactionStateMachine:
         )
 
     def abort_overdue(self, fresh_id: int | None, now_ms: int) -> TransactionMetadata | None:
-        """Raises the epoch, so that the producer cannot go on writing. None if the transaction has ended meanwhile.
+        """Aborts a timed-out transaction, and bumps the epoch so that the producer cannot continue to write.
 
-        The producer gets the raised epoch when it recovers: by InitProducerId, or with V2 when it aborts.
+        Returns None if the transaction has ended meanwhile. The producer receives the new epoch when it recovers,
+        through InitProducerId or, with transactions V2, through its abort.
         """
         current = self._written
         if current is None or not self.is_overdue(now_ms):
@@ -300,7 +302,7 @@ def _raised(current: TransactionMetadata, *, commit: bool, fresh_id: int | None,
 
 
 def _is_previous(current: TransactionMetadata, identity: ProducerIdentity) -> bool:
-    """True if the producer had this identity until its last request, whose answer may be lost."""
+    """True if the producer had this identity until its last request, whose response may be lost."""
     if identity.epoch == NO_EPOCH or identity.epoch != current.previous_epoch:
         return False
     if current.epoch == 0 and identity.epoch == LAST_EPOCH:

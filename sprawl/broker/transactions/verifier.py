@@ -44,7 +44,7 @@ class CoordinatorClient:
     def __init__(
         self, coordinator_of: Callable[[str], int | None], ask: AskCoordinator, image: Callable[[], MetadataImage]
     ) -> None:
-        """`coordinator_of` returns the node that coordinates a transactional id, if there is one."""
+        """Creates the verifier. `coordinator_of` returns the coordinator of a transactional ID, if any."""
         self._coordinator_of = coordinator_of
         self._ask = ask
         self._image = image
