@@ -80,7 +80,7 @@ def refusal_envelope(code: ErrorCode, message: str) -> EnvelopeResponse:
 
 
 def opened_answer(call: NodeCall[Q, A], envelope: EnvelopeResponse) -> A:
-    """Returns the answer in an envelope. Raises `ApiError` for a refusal, or an answer of another type."""
+    """Returns the response in an envelope. Raises `ApiError` for an error or an unexpected response type."""
     if envelope.error_code:
         code = ErrorCode(envelope.error_code)
         raise ApiError(code, _ENVELOPE_REFUSALS.get(code, "The other broker has rejected this request."))

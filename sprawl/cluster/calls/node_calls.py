@@ -53,7 +53,7 @@ class NodeCalls:
         self.served: dict[str, NodeCall[Any, Any]] = {}
 
     def serve(self, call: NodeCall[Q, A], method: Callable[[Requester, Q], Awaitable[A]]) -> None:
-        """Registers the method that answers a call. The method checks access, and raises `ApiError`, `ClientError`."""
+        """Registers the method that serves a call. The method checks access, and raises `ApiError`, `ClientError`."""
         assert call.full_name not in self.served, f"two features serve the call {call.full_name!r}"
         self.served[call.full_name] = call
         self._methods[call.full_name] = method
@@ -90,7 +90,7 @@ class NodeCalls:
     ) -> NodeAnswers[A]:
         """Asks the given nodes, or all that are not fenced.
 
-        Raises `ApiError` if a node denies the user access, or this node refuses the call.
+        Raises `ApiError` if a node denies the user access, or this node rejects the call.
         """
         if nodes is None:
             nodes = sorted(broker.id for broker in self._quorum.image.brokers.values() if not broker.fenced)
