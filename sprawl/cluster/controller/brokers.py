@@ -30,8 +30,8 @@ from sprawl.cluster.metadata.snapshots import broker_record
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 PARTITIONS_AT_ONCE: Final = 256
-"""Partitions that change with the state of a broker in one batch. It holds the event loop of each node for 5 ms.
-`rest` has the others."""
+"""Maximum partition changes per batch when a broker's state changes. A batch blocks each broker's event loop for 5 ms.
+`rest` returns the remaining changes."""
 WEIGHT: Final = "sprawl.weight"
 FULL: Final = 100
 """The percentage of its weight that a node has after its ramp."""
@@ -52,7 +52,7 @@ class BrokerRegistration:
 
 
 def register(image: MetadataImage, request: BrokerRegistration, rules_of: RulesOf) -> list[MetadataRecord]:
-    """Begins a life: the broker is fenced, and loses its leaderships and its places in ISRs.
+    """Registers a new incarnation of a broker, which is fenced and loses its leaderships and ISR memberships.
 
     The broker's epoch is the offset of the first record. Raises `ApiError`.
     """
@@ -75,7 +75,7 @@ def register(image: MetadataImage, request: BrokerRegistration, rules_of: RulesO
         and present.incarnation == request.incarnation
         and present.directories == request.directories
     ):
-        return []  # asked twice: the first answer was lost
+        return []  # asked twice: the first response was lost
     if present is not None and present.active and not _same_disk(present, request):
         raise ApiError(
             ErrorCode.DUPLICATE_BROKER_REGISTRATION,
@@ -105,7 +105,7 @@ def register(image: MetadataImage, request: BrokerRegistration, rules_of: RulesO
 
 
 def _first_step(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
-    """A node that is new among others that hold something is given its share in steps, not all at once."""
+    """Starts the weight ramp of a broker that joins a cluster with data, so that it gets its share in steps."""
     if not image.topics:
         return []
     return [own_setting(broker_id, RAMP, str(RAMP_STEP_PERCENT))]
@@ -126,7 +126,7 @@ def unfence(image: MetadataImage, broker_id: int, epoch: int, rules_of: RulesOf)
 
 
 def fence(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
-    """Fences a silent broker: other replicas lead its partitions, and it leaves all in-sync sets."""
+    """Fences a silent broker: other replicas lead its partitions, and it leaves all ISRs."""
     broker = image.brokers.get(broker_id)
     if broker is None or broker.fenced:
         return []
@@ -144,8 +144,7 @@ def begin_shutdown(image: MetadataImage, broker_id: int, epoch: int, rules_of: R
 
 
 def rest(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
-    """Continues a change of many partitions that a broker's return or end has begun. Returns nothing once all have
-    changed."""
+    """Returns the next batch of partition changes after a broker's state has changed, or nothing once all are done."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         return []
@@ -155,7 +154,7 @@ def rest(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[Metada
 
 
 def unregister(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
-    """Also ends a drain, so that a later broker with this id gets replicas. Raises `ApiError`."""
+    """Removes a broker, and ends any drain so that a later broker with this ID gets replicas. Raises `ApiError`."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker {broker_id} is not registered.")
@@ -166,7 +165,7 @@ def unregister(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[
 
 
 def current(image: MetadataImage, broker_id: int, epoch: int) -> BrokerImage:
-    """Raises `ApiError` if the broker is not registered with that epoch."""
+    """Returns a broker's registration. Raises `ApiError` unless it is registered with that epoch."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker {broker_id} is not registered.")
@@ -179,7 +178,7 @@ def current(image: MetadataImage, broker_id: int, epoch: int) -> BrokerImage:
 
 
 def _same_disk(present: BrokerImage, request: BrokerRegistration) -> bool:
-    """The same directories mean the same broker started again: no two processes can have a directory open."""
+    """Compares directory IDs. A match means a restart, because two processes cannot open the same directory."""
     return bool(present.directories) and present.directories == request.directories
 
 

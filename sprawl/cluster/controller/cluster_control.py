@@ -26,7 +26,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger("sprawl.quorum.cluster_control")
 _SLACK: Final = 0.5
-"""Seconds that an answer to a heartbeat may take before the lease runs out."""
+"""Seconds that a heartbeat response may take before the lease runs out."""
 _LEASE_OF_SESSION: Final = 0.8
 _DEATH_OF_LEASE: Final = 1.25
 
@@ -101,11 +101,12 @@ class ClusterControl:
         self.heartbeats.forget(broker_id)
 
     async def heartbeat(self, beat: Heartbeat) -> HeartbeatOutcome:
-        """Notes that a broker is alive. Unfences it, or lets it leave. Raises `ApiError`.
+        """Records that a broker is alive. Unfences it, or lets it leave. Raises `ApiError`.
 
         A broker that may leave is fenced at once, so that clients are not sent to it while it stops.
 
-        The broker counts on the answer: a controller that slept has to notice first that it may have a successor.
+        The broker relies on the response, so a controller that was paused must first detect that it may have a
+        successor.
         """
         outcome = self.record_heartbeat(beat)
         if outcome is not None:
@@ -126,7 +127,7 @@ class ClusterControl:
         return self._outcome(beat, broker)
 
     async def change_rest(self, broker_id: int) -> MetadataImage:
-        """Changes the partitions that the last change of a broker has left. Returns the image with all of them.
+        """Applies the remaining partition changes of a broker's last state change, and returns the resulting image.
 
         Raises `ApiError`.
         """
@@ -135,8 +136,10 @@ class ClusterControl:
         return await self._quorum.propose([])
 
     def record_heartbeat(self, beat: Heartbeat) -> HeartbeatOutcome | None:
-        """Notes that a broker is alive. Returns None if the broker must be unfenced, or wants to leave: `heartbeat`
-        does the rest. Raises `ApiError`."""
+        """Records that a broker is alive.
+
+        Returns None if the broker must be unfenced, or wants to leave: `heartbeat` does the rest. Raises `ApiError`.
+        """
         self._quorum.check_controller_lease()
         broker = brokers.current(self._quorum.proposed, beat.broker_id, beat.broker_epoch)
         self.heartbeats.touch(broker.id, self._clock.monotonic())
@@ -157,14 +160,14 @@ class ClusterControl:
     # -- other signs of life and death ------------------------------------------------------------------------------
 
     def record_hang_up(self, broker_id: int) -> None:
-        """Notes that a broker closed its heartbeat connection, so that the controller probes the broker."""
+        """Records that a broker closed its heartbeat connection, so that the controller probes the broker."""
         self.heartbeats.hung_up.add(broker_id)
         self.on_hang_up()
 
     # -- sessions -----------------------------------------------------------------------------------------------------
 
     def mark_awake(self) -> None:
-        """Notes that this process runs. Time in which it did not run counts for no session."""
+        """Records that this process runs. Time in which it did not run counts for no session."""
         self.heartbeats.awake(self._clock.monotonic())
 
     async def fence_stale(self) -> None:
@@ -189,7 +192,7 @@ class ClusterControl:
             self.heartbeats.begin(alive, self._clock.monotonic(), image.offset)
 
     def _mark_deposed(self, step: Step) -> None:
-        """Notes the brokers that must learn of a lost leadership before they may count on their heartbeats again."""
+        """Records the brokers that must apply a lost leadership before heartbeats renew their lease again."""
         if not self._quorum.in_charge:
             return
         for record in step.batch.records:
@@ -204,19 +207,19 @@ class ClusterControl:
 
 @dataclass(frozen=True, slots=True)
 class HeartbeatTimes:
-    """Seconds. Brokers and controllers derive them from the same two settings."""
+    """Heartbeat timing in seconds. Brokers and controllers derive it from the same two settings."""
 
     interval: float
     session: float
 
     @property
     def lease(self) -> float:
-        """A broker counts on its leadership for so long after it sent a heartbeat that was accepted."""
+        """How long a broker may rely on its leadership after it sent a heartbeat that was accepted."""
         return min(self.interval + min(self.interval, _SLACK), _LEASE_OF_SESSION * self.session)
 
     @property
     def death(self) -> float:
-        """The controller leaves a broker its leadership for at least so long after it got a heartbeat."""
+        """Minimum time after a heartbeat before the controller may move a broker's leadership."""
         return _DEATH_OF_LEASE * self.lease
 
 
@@ -224,7 +227,7 @@ class HeartbeatTimes:
 class _Contact:
     at: float
     slept: float
-    """Total time that the controller had slept by then, in seconds."""
+    """Total time that the controller had been paused by then, in seconds."""
 
 
 class Heartbeats:
@@ -242,8 +245,11 @@ class Heartbeats:
     """
 
     def __init__(self, times: HeartbeatTimes, me: int, poll_interval: float) -> None:
-        """`me` is the controller's own broker, which counts as alive. `poll_interval` is the time between calls of
-        `awake` while the controller runs."""
+        """Starts with no broker sessions.
+
+        `me` is the controller's own broker, which counts as alive. `poll_interval` is the time between calls of `awake`
+        while the controller runs.
+        """
         self.times: Final = times
         self._me = me
         self._longest_gap = 2 * poll_interval
@@ -256,10 +262,10 @@ class Heartbeats:
         self._deposed: dict[int, int] = {}
         """For each broker, the metadata offset at which it lost leaderships. The broker must reach this offset."""
         self._withheld: Counter[int] = Counter()
-        """Number of hand-overs that are under way, by broker."""
+        """Number of hand-overs that are in progress, by broker."""
 
     def begin(self, brokers: Iterable[int], now: float, offset: int) -> None:
-        """This controller begins to lead: `brokers` are those that are not fenced as of this metadata offset."""
+        """Starts a controller term. `brokers` are the unfenced brokers as of this metadata offset."""
         self._awake_at = now
         self._contacts = {broker: _Contact(now, self._slept) for broker in brokers}
         self._deposed = dict.fromkeys(self._contacts, offset)
@@ -267,7 +273,7 @@ class Heartbeats:
         self.hung_up.clear()
 
     def awake(self, now: float) -> None:
-        """The controller runs. If it did not for a while, all sessions are longer by that time."""
+        """Records that the controller is running. After a pause, all sessions are extended by its duration."""
         if self._awake_at is not None and now - self._awake_at > self._longest_gap:
             self._slept += now - self._awake_at
         self._awake_at = now
@@ -278,11 +284,11 @@ class Heartbeats:
         self.lives(broker)
 
     def deposed(self, broker: int, offset: int) -> None:
-        """Notes the metadata offset at which a broker lost its leaderships, or returned."""
+        """Records the metadata offset at which a broker lost its leaderships, or returned."""
         self._deposed[broker] = max(offset, self._deposed.get(broker, -1))
 
     def withhold_lease(self, broker: int) -> None:
-        """Renews a broker's lease no more, because it is about to lose leaderships."""
+        """Stops renewing a broker's lease, because it is about to lose leaderships."""
         self._withheld[broker] += 1
 
     def allow_lease(self, broker: int, offset: int) -> None:
@@ -299,12 +305,12 @@ class Heartbeats:
         return offset >= self._deposed.get(broker, -1) and not self._withheld[broker]
 
     def died(self, broker: int) -> None:
-        """Notes that a broker's process is proven dead. The broker is then fenced before its session ends."""
+        """Records that a broker's process is proven dead. The broker is then fenced before its session ends."""
         if broker in self._contacts:
             self._dead.add(broker)
 
     def lives(self, broker: int) -> None:
-        """Notes a sign of life other than a heartbeat."""
+        """Records a sign of life other than a heartbeat."""
         self._dead.discard(broker)
         self.hung_up.discard(broker)
 

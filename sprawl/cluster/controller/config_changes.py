@@ -234,7 +234,7 @@ def _check_broker(image: MetadataImage, inherited: BrokerConfig, name: str, want
 
 
 def _check_lets_clients_in(after: BrokerConfig, wanted: Mapping[str, str]) -> None:
-    """Otherwise no client could connect to take the change back."""
+    """Rejects settings that would lock out all clients, because none could then revert the change."""
     limits = [after.max_connections, *(limit.max_connections for limit in after.listener_limits.values())]
     if 0 in limits and any(key.endswith("max.connections") for key in wanted):
         raise ApiError(ErrorCode.INVALID_CONFIG, "max.connections must be at least 1, or no client could connect.")
@@ -246,7 +246,7 @@ def _check_lets_clients_in(after: BrokerConfig, wanted: Mapping[str, str]) -> No
 
 
 def _check_wins(after: BrokerConfig, changed: Set[str]) -> None:
-    """Refuses a setting that has no effect because another one with the same meaning has a finer unit."""
+    """Rejects a setting that has no effect because a synonym with a finer unit takes precedence."""
     for definition in TOPIC_DEFINITIONS.values():
         given = [synonym.name for synonym in definition.synonyms if synonym.name in after.given]
         overruled = changed & set(given[1:])

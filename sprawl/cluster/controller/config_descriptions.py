@@ -37,7 +37,7 @@ from sprawl.cluster.metadata.settings import ClusterSettings
 
 
 class ConfigSource(IntEnum):
-    """The numbers are those of DescribeConfigs answers."""
+    """The numbers are those of DescribeConfigs responses."""
 
     TOPIC = 1
     DYNAMIC_BROKER = 2
@@ -51,7 +51,7 @@ class ConfigSource(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class ConfigOrigin:
-    """A place that gives the key a value, under this name there."""
+    """One source of a setting's value, with the setting's name in that source."""
 
     name: str
     value: str | None
@@ -159,7 +159,7 @@ def describe_all_brokers(settings: ClusterSettings, image: MetadataImage) -> lis
 
 
 def describe_former_replicas(image: MetadataImage, topic: str) -> list[ConfigEntry]:
-    """Returns an entry while the topic waits for replicas. It is no setting, so requests must name it."""
+    """Returns an entry while the topic waits for replicas. It is not a real setting, so requests must name it."""
     count = former_replicas_of(image, image.topics[topic].id)
     text = "Number of replicas before the cluster was recovered or restored."
     entry = ConfigEntry(FORMER_REPLICAS, str(count), ConfigSource.DEFAULT, ConfigType.INT, text, True, False, ())
@@ -247,7 +247,7 @@ def _places(settings: ClusterSettings, image: MetadataImage) -> _Places:
 
 
 def _custom_definitions(places: _Places) -> dict[str, Definition]:
-    """Describes dynamic keys that are no known settings. Kafka marks them as read-only, though they can change."""
+    """Describes dynamic keys that are not known settings. Kafka marks them as read-only, though they can change."""
     names = {name for values, source in places if source is not ConfigSource.STATIC_BROKER for name in values}
     unknown = names - BROKER_DEFINITIONS.keys() - inert_definitions().keys()
     found = {name: custom_definition(name) for name in sorted(unknown)}
@@ -263,7 +263,7 @@ def _listener_definitions(broker: BrokerConfig) -> dict[str, Definition]:
 
 
 def _broker_origins(places: _Places, keys: Sequence[str]) -> list[ConfigOrigin]:
-    """The values of `keys`, which mean the same, by place."""
+    """Returns the values of the synonymous `keys`, by source."""
     found = [ConfigOrigin(key, values[key], source) for values, source in places for key in keys if key in values]
     for key in keys:
         definition = BROKER_DEFINITIONS.get(key) or inert_definitions().get(key)

@@ -69,7 +69,7 @@ W = TypeVar("W")
 R = TypeVar("R")
 
 Charge = Callable[[int], None]
-"""Gets the number of new partitions of a topic that could be made. Raises `ApiError` to refuse it."""
+"""Charges the partition count of a valid topic request. Raises `ApiError` to reject it."""
 
 
 class Controller:
@@ -101,7 +101,7 @@ class Controller:
     async def create_topics(
         self, requests: Sequence[WantedTopic], *, validate_only: bool = False, charge: Charge = lambda _: None
     ) -> list[TopicImage | ApiError]:
-        """Returns the results in the order of `requests`."""
+        """Creates topics, and returns the results in request order."""
 
         def decide(image: MetadataImage, request: WantedTopic) -> list[MetadataRecord]:
             topic_id = new_uuid(self._runtime.token_bytes, image.topics_by_id)
@@ -136,15 +136,18 @@ class Controller:
     # Replicas and leaders of partitions
 
     async def reassign(self, requests: Sequence[Reassignment]) -> list[ApiError | None]:
-        """Starts moves and returns in the order of `requests`. `reassignments.under_way` tells what still moves."""
+        """Starts reassignments, and returns the results in request order.
+
+        `reassignments.under_way` lists ongoing ones.
+        """
         return await self._after_handover(requests, elections.reassign)
 
     async def elect_leaders(self, requests: Sequence[Election]) -> list[ApiError | None]:
-        """Returns the results in the order of `requests`."""
+        """Elects leaders, and returns the results in request order."""
         return await self._after_handover(requests, elections.elect, only_drained=True)
 
     async def relieve_slow_disks(self) -> None:
-        """Takes leaderships and places in in-sync sets from brokers that have stepped aside. Raises `ApiError`."""
+        """Removes brokers that were demoted for a slow disk from leaderships and ISRs. Raises `ApiError`."""
 
         async def plan() -> list[MetadataRecord]:
             return elections.relieve(self._quorum.proposed, stepped_aside(self._quorum.proposed))
@@ -173,7 +176,7 @@ class Controller:
         async def plan() -> list[MetadataRecord]:
             records: list[MetadataRecord] = []
             async for request in cooperatively(requests, _DECISIONS_PER_ITERATION):
-                with suppress(ApiError):  # `_each` tells the client
+                with suppress(ApiError):  # `_each` reports the error to the client
                     records += decide(self._quorum.proposed, request)
             return records
 
@@ -201,7 +204,7 @@ class Controller:
         return await self._each(requests, decide, lambda _, __, request: request[0], validate_only)
 
     async def set_config(self, kind: ConfigKind, resource: str, name: str, value: str | None) -> None:
-        """None restores the default. Raises `ApiError`."""
+        """Sets one setting, or restores its default if the value is None. Raises `ApiError`."""
         operation = ConfigOperation.DELETE if value is None else ConfigOperation.SET
         target, change = ConfigTarget(kind, resource), ConfigChange(name, operation, value)
         (outcome,) = await self.incremental_alter_configs([(target, [change])])
@@ -211,7 +214,7 @@ class Controller:
     async def alter_configs(
         self, requests: Sequence[tuple[ConfigTarget, Mapping[str, str]]], *, validate_only: bool = False
     ) -> list[ConfigTarget | ApiError]:
-        """Settings that are not named go back to their defaults."""
+        """Replaces the settings of resources. Omitted settings revert to their defaults."""
 
         def decide(image: MetadataImage, request: tuple[ConfigTarget, Mapping[str, str]]) -> list[MetadataRecord]:
             return self._with_leaders(image, config_changes.replace_all(image, self._inherited(request[0]), *request))
@@ -233,22 +236,22 @@ class Controller:
     # Users
 
     async def alter_scram_credentials(self, requests: Sequence[ScramChange]) -> list[ApiError | None]:
-        """Returns the results in the order of `requests`."""
+        """Changes SCRAM credentials, and returns the results in request order."""
         return await self._each(requests, security_changes.alter_scram, lambda _, __, ___: None)
 
     async def store_token(self, token: DelegationToken) -> None:
-        """A new delegation token, or one with another lifetime. Raises `ApiError`."""
+        """Stores a new delegation token, or a changed expiry time. Raises `ApiError`."""
         self._quorum.check_in_charge()
         require(self._quorum.proposed, Capability.SECURITY_RECORDS)
         await self._quorum.propose([token_record(token)])
 
     async def remove_token(self, token_id: str) -> None:
-        """Raises `ApiError`."""
+        """Removes a delegation token if it exists. Raises `ApiError`."""
         if token_id in self._quorum.proposed.security.tokens:
             await self._quorum.propose([RemoveDelegationTokenRecord(token_id=token_id)])
 
     async def remove_expired_tokens(self, interval: float) -> None:
-        """Checks every `interval` seconds until the node stops. Logins do not depend on it: they look at the time."""
+        """Removes expired tokens every `interval` seconds. Authentication checks the expiry independently."""
         while True:
             await sleep(interval)
             try:
@@ -271,7 +274,7 @@ class Controller:
             await self._quorum.propose(records)
 
     async def alter_quotas(self, requests: Sequence[QuotaChange], *, validate_only: bool) -> list[ApiError | None]:
-        """Returns the results in the order of `requests`."""
+        """Changes quotas, and returns the results in request order."""
         return await self._each(requests, alter_quotas, lambda _, __, ___: None, validate_only)
 
     # Requests of brokers
@@ -279,8 +282,7 @@ class Controller:
     async def alter_partitions(
         self, broker_id: int, broker_epoch: int, requests: Sequence[IsrChange]
     ) -> list[PartitionImage | ApiError]:
-        """Another in-sync set for each. In the order of `requests`. Raises `ApiError` if nothing of it is
-        considered."""
+        """Changes ISRs, and returns the results in request order. Raises `ApiError` if the whole request fails."""
         self._quorum.check_in_charge()
         brokers.current(self._quorum.proposed, broker_id, broker_epoch)
 
@@ -382,7 +384,7 @@ def _new_partitions(records: Sequence[MetadataRecord]) -> int:
 
 
 class PeriodicTasks:
-    """The active controller's work that no request asks for.
+    """The active controller's background work.
 
     It fences silent brokers, keeps enough voters, lets preferred leaders lead again, and brings partitions in line with
     this node's settings. Nothing runs while another node is the active controller.
@@ -419,7 +421,7 @@ class PeriodicTasks:
             await self._keep_order()
 
     async def _keep_awake(self) -> None:
-        """Notices whenever this process did not run, also while `_keep_order` waits for the quorum."""
+        """Detects pauses of this process, including while `_keep_order` waits for the quorum."""
         while True:
             await self._in_charge.wait()
             self._brokers.mark_awake()
@@ -434,7 +436,10 @@ class PeriodicTasks:
             await sleep(self._brokers.check_interval)
 
     async def _place_leaders(self) -> None:
-        """Runs beside `_keep_order`, because it waits for the present leaders, which may be silent."""
+        """Moves leaders.
+
+        It runs separately from `_keep_order`, because it waits for leaders that may be unresponsive.
+        """
         while True:
             await self._in_charge.wait()
             await self._relieve_wrong_clocks()
@@ -455,7 +460,7 @@ class PeriodicTasks:
             log.warning("changed settings not applied to partitions yet, retrying: %s", problem)
 
     async def _relieve_wrong_clocks(self) -> None:
-        """A leader with a wrong clock refuses the timestamps of producers, or stores wrong ones."""
+        """Moves leadership off brokers with a wrong clock, which would reject valid timestamps or store wrong ones."""
         wrong = self._brokers.wrong_clocks
         if self._quorum.me.node_id not in wrong:
             self._gave_way = False

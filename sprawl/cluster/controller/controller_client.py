@@ -39,10 +39,10 @@ R = TypeVar("R", bound=Response)
 CHANNEL: Final = "controller"
 _MIN_PAUSE: Final = 0.05
 _PAUSE_OF_SEARCH: Final = 1 / 8
-"""Pause between attempts, as a part of the time that the search has taken. Elections last for seconds at times."""
+"""Backoff between attempts, as a fraction of the search time so far. Elections can take seconds."""
 _ISR_TIMEOUT: Final = 3.0
 _NOT_YET: Final = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.BROKER_NOT_AVAILABLE})
-"""Not the controller, or elected while it is still starting: either has done nothing."""
+"""Errors from a broker that is not the controller, or was elected while still starting. Neither has acted."""
 
 ServeHere = Callable[[Request], Awaitable[Response]]
 _CHANGE_TIMEOUT: Final = 10.0
@@ -50,7 +50,7 @@ _CHANGE_TIMEOUT: Final = 10.0
 
 class ControllerClient:
     def __init__(self, quorum: MetadataQuorum, peers: PeerConnections, serve_here: ServeHere, clock: Clock) -> None:
-        """`serve_here`: how this node answers a request of its own while it is the controller itself."""
+        """Creates the client. `serve_here` handles requests locally while this broker is the controller."""
         self._quorum = quorum
         self._peers = peers
         self._serve_here = serve_here
@@ -65,9 +65,10 @@ class ControllerClient:
         channel: str = CHANNEL,
         search_timeout: float | None = None,
     ) -> R:
-        """`search_timeout` limits the search for a controller, if it should be shorter than `timeout`.
+        """Sends a request to the active controller, and retries until there is one.
 
-        Raises `ApiError`; `ClientError` if a controller was asked and did not answer.
+        `search_timeout` sets a shorter limit than `timeout` for finding the controller. Raises `ApiError`, or
+        `ClientError` if a controller was sent the request and did not respond.
         """
         search_timeout = timeout if search_timeout is None else min(search_timeout, timeout)
         began = self._clock.monotonic()
@@ -91,11 +92,11 @@ class ControllerClient:
         raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"No controller within {search_timeout:g} s: {why}.")
 
     async def alter_partition(self, request: AlterPartitionRequest) -> AlterPartitionResponse:
-        """Raises as `ask`."""
+        """Sends AlterPartition to the controller. Raises the same errors as `ask`."""
         return await self.ask(request, expect=AlterPartitionResponse, timeout=_ISR_TIMEOUT, channel="isr")
 
     async def assign_directories(self, request: AssignReplicasToDirsRequest) -> AssignReplicasToDirsResponse:
-        """Raises as `ask`."""
+        """Sends AssignReplicasToDirs to the controller. Raises the same errors as `ask`."""
         return await self.ask(request, expect=AssignReplicasToDirsResponse, timeout=_ISR_TIMEOUT)
 
     async def _once(self, message: Request, expect: type[R], timeout: float, channel: str) -> R | None:
@@ -145,7 +146,7 @@ class AnyController:
         return [outcomes.get(topic.name) or known.get(topic.name) or _unseen(topic.name) for topic in topics]
 
     async def make_topic(self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]) -> None:
-        """Raises `ApiError`."""
+        """Creates one topic. Raises `ApiError`."""
         (outcome,) = await self.create_topics([WantedTopic(name, partitions, replication_factor, configs=configs)])
         if isinstance(outcome, ApiError):
             raise outcome

@@ -19,7 +19,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 _DEPARTING: Final = MetadataMap("departing brokers", key_type=int, value_type=str)
 _FEWEST_VOTERS: Final = 3
-"""Three voters stay three (`voter_changes.py`)."""
+"""A quorum of three voters never shrinks (`voter_changes.py`)."""
 
 
 def departing(image: MetadataImage) -> dict[int, str]:

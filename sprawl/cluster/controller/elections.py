@@ -28,13 +28,13 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
 
 MAX_CONCURRENT: Final = 1000
-"""Leaders that return in one go, as in Kafka: each is a moment's pause for its clients."""
+"""Maximum preferred leader elections per round, as in Kafka, because each briefly pauses its clients."""
 HANDED_OVER_SECONDS: Final = 5.0
 """Time for which a leader that has handed a partition over does not count on its lease there."""
 
 
 class ElectionType(IntEnum):
-    """Kafka's numbers."""
+    """The election types, with Kafka's numeric values."""
 
     PREFERRED = 0
     UNCLEAN = 1
@@ -48,7 +48,7 @@ class Election:
 
 
 def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[MetadataRecord]:
-    """Raises `ApiError`."""
+    """Returns the records for a preferred or unclean leader election. Raises `ApiError`."""
     topic, partition = find(image, request.topic, request.partition)
     name, preferred = f"{topic.name}-{partition.index}", request.type is ElectionType.PREFERRED
     if (partition.leader == partition.replicas[0]) if preferred else (partition.leader != NO_LEADER):
@@ -80,7 +80,7 @@ def elections(image: MetadataImage, kind: ElectionType) -> list[Election]:
 
 
 def relieve(image: MetadataImage, brokers: Set[int]) -> list[MetadataRecord]:
-    """Lets other in-sync replicas lead what these brokers lead. They stay in sync, and lead on where no other can."""
+    """Moves leadership from these brokers to other in-sync replicas, where possible. They stay in the ISRs."""
     active, unfit = is_active(image), brokers | stepped_aside(image)
     records: list[MetadataRecord] = []
     for topic, partition in all_partitions(image):
@@ -118,14 +118,14 @@ class Reassignment:
     topic: str
     partition: int
     target: Sequence[int] | None
-    """The preferred leader first; None cancels the move that is under way."""
+    """The target replicas, preferred leader first. None cancels the ongoing reassignment."""
     may_change_replication_factor: bool = True
     is_manual: bool = False
     """True for a client's request, which pins the topic unless it only changes the replication factor."""
 
 
 def find(image: MetadataImage, name: str, index: int) -> tuple[TopicImage, PartitionImage]:
-    """Raises `ApiError`."""
+    """Looks up a partition and its topic. Raises `ApiError`."""
     topic = image.topics.get(name)
     if topic is None:
         raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Topic '{name}' does not exist.")
@@ -190,7 +190,7 @@ def _check_target(image: MetadataImage, request: Reassignment, target: Sequence[
 
 
 def _give_directories(image: MetadataImage, record: PartitionChangeRecord) -> None:
-    """New replicas go where a broker has room: known where it has one directory."""
+    """Assigns log directories to new replicas. The directory is known only if the broker has exactly one."""
     if record.replicas is None or record.directories is None:
         return
     record.directories = [

@@ -30,11 +30,10 @@ class IsrChange:
 def alter_partition(
     image: MetadataImage, broker_id: int, request: IsrChange, rules_of: RulesOf
 ) -> list[MetadataRecord]:
-    """Decides on AlterPartition, by which a leader asks for another in-sync set (KIP-497, KIP-841, KIP-903). Raises
-    `ApiError`.
+    """Decides on AlterPartition, by which a leader asks for another ISR (KIP-497, KIP-841, KIP-903). Raises `ApiError`.
 
     A request contains the broker epoch, leader epoch and partition epoch that the leader knows. If one of them is out
-    of date, the request is refused and nothing changes. A set that completes a move to other replicas may end the
+    of date, the request is rejected and nothing changes. A set that completes a move to other replicas may end the
     leader's own term. So does a set without the leader: its disk is full, and a member of the new set leads from then
     on.
     """
@@ -149,7 +148,7 @@ def _assigned(
     directory: UUID,
     rules_of: RulesOf,
 ) -> PartitionChangeRecord:
-    """Also changes leader and in-sync set, if the replica can no longer serve, or can do so again."""
+    """Stores a replica's directory, and changes the leader and ISR if the replica goes offline or comes back."""
     known = dict(zip(partition.replicas, _directories(partition), strict=True))
     record = None
     if OFFLINE in (known[broker_id], directory) or directory == LOST:
@@ -165,7 +164,7 @@ def _assigned(
 
 
 def mended(image: MetadataImage, partition: PartitionImage, record: PartitionChangeRecord) -> None:
-    """Notes the directories of replicas that are in sync again and so have their records."""
+    """Records the directories of replicas that are in sync again and so have their records."""
     back = {*partition.lost, *partition.offline}.intersection(record.isr or ())
     if not back:
         return
@@ -177,6 +176,6 @@ def mended(image: MetadataImage, partition: PartitionImage, record: PartitionCha
 
 
 def _directories(partition: PartitionImage) -> list[UUID]:
-    """One for each replica, also where the record of old had none."""
+    """Returns one directory ID per replica, even if an old record had none."""
     missing = len(partition.replicas) - len(partition.directories)
     return [*partition.directories, *[NO_ID] * missing]

@@ -56,7 +56,7 @@ class LeadershipRules:
     diskless_hosts: tuple[int, ...] | None = None
     """The brokers that can lead a diskless topic, alive or not. None for a topic with replicas on disks."""
     slow: frozenset[int] = frozenset()
-    """Brokers that have stepped aside for a slow disk (`slow_disks.py`). They lead last, and no move waits for them."""
+    """Brokers that were demoted for a slow disk (`slow_disks.py`). They lead last, and no move waits for them."""
     held: Callable[[int], Sequence[int]] | None = field(default=None, compare=False)
     """Returns the replicas of a partition that a move must not remove yet (`metadata/replica_holds.py`)."""
 
@@ -112,7 +112,8 @@ def changed(
     if rules.held is not None and move.replicas != partition.replicas:
         move = move.keeping(_among(partition.replicas, rules.held(partition.index)))
     in_sync = _among(in_sync, move.replicas)
-    min_isr = rules.min_isr(move.original)  # as on the leader: a replica that is being added raises no demand
+    # As on the leader, a replica that is being added does not raise the minimum.
+    min_isr = rules.min_isr(move.original)
     eligible = _eligible(partition, min_isr, in_sync, move.replicas, without)
     ranked = _ranked(_ranked(move.replicas, last_choice), rules.slow)
     leader = _leader(partition, ranked, in_sync, eligible, active, prefer_first=prefer_first)
@@ -137,7 +138,7 @@ def _ranked(replicas: tuple[int, ...], last_choice: Collection[int]) -> tuple[in
 
 
 def _clean_election(leader: int, in_sync: tuple[int, ...], eligible: tuple[int, ...], min_isr: int) -> _LeaderChoice:
-    """A leader from the eligible replicas begins a new in-sync set."""
+    """Returns the ISR and ELR after a clean election. A leader from the ELR starts a new ISR."""
     if leader in in_sync:
         return _LeaderChoice(leader, in_sync, eligible)
     others = tuple(replica for replica in eligible if replica != leader)
@@ -265,10 +266,10 @@ def is_active(image: MetadataImage, but: int = NO_LEADER) -> Active:
 def broker_gone(
     image: MetadataImage, broker_id: int, rules_of: RulesOf, maximum: int | None = None
 ) -> list[MetadataRecord]:
-    """Moves leadership away from a broker that is fenced or shutting down, and removes it from in-sync sets.
+    """Moves leadership away from a broker that is fenced or shutting down, and removes it from ISRs.
 
-    Brokers on other machines lead first, because its neighbours may stop next, or have lost power with it. Returns at
-    most `maximum` records. The rest follows with the next call.
+    Brokers on other hosts are preferred, because those on the same host may stop next, or have lost power with it.
+    Returns at most `maximum` records. The rest follows with the next call.
     """
     active = is_active(image, broker_id)
     same_machine = neighbours(image, broker_id)
@@ -296,7 +297,7 @@ def broker_back(
 ) -> list[MetadataRecord]:
     """Lets a returning broker lead partitions without a leader, each in a new leader epoch.
 
-    It also joins the in-sync sets of diskless topics. `maximum`: as in `broker_gone`.
+    It also joins the ISRs of diskless topics. `maximum`: as in `broker_gone`.
     """
     active = is_active(image)
 
@@ -319,7 +320,7 @@ def broker_back(
 
 
 def rules_changed(image: MetadataImage, before: RulesOf, now: RulesOf) -> list[MetadataRecord]:
-    """Brings the partitions of topics whose rules have changed in line."""
+    """Applies changed leadership rules to the partitions of their topics."""
     return in_line(image, (topic for topic in image.topics.values() if now(topic) != before(topic)), now)
 
 

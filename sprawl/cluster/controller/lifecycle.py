@@ -44,13 +44,13 @@ log = logging.getLogger("sprawl.quorum.lifecycle")
 
 CHANNEL: Final = "heartbeats"
 _ANSWER_SECONDS: Final = 1.0
-"""Seconds to wait for the answer to a heartbeat. A slower controller may have a successor."""
+"""Seconds to wait for a heartbeat response. A slower controller may have a successor."""
 _PAUSE: Final = 0.01
-"""Least seconds between an answer and the next heartbeat."""
+"""Minimum seconds between a response and the next heartbeat."""
 _FINAL: Final = frozenset(
     {ErrorCode.INCONSISTENT_CLUSTER_ID, ErrorCode.UNSUPPORTED_VERSION, ErrorCode.INVALID_REGISTRATION}
 )
-"""Refusals that no waiting will change."""
+"""Errors that are not retriable."""
 _UNKNOWN_HERE: Final = frozenset({ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED})
 
 
@@ -89,7 +89,7 @@ class BrokerLifecycle:
         self._answered: float | None = None
         """Time at which the controller last accepted a heartbeat."""
         self._heard = asyncio.Event()
-        """Set, and replaced, by the next one."""
+        """Set, and then replaced, when the next heartbeat is accepted."""
         self._leaving = False
         self._may_leave = asyncio.Event()
         self._beat = asyncio.Event()
@@ -101,9 +101,9 @@ class BrokerLifecycle:
         self._last_state: tuple[int, int, bool] | None = None
 
     async def register(self) -> None:
-        """Returns once this node's own image holds the registration. Raises `ApiError` if it cannot be.
+        """Registers the broker, and waits until its own image has the registration. Raises `ApiError`.
 
-        Another broker under this id that is alive is waited out for as long as a dead one would be fenced after.
+        If another broker is registered with this ID, it retries for as long as fencing a dead broker would take.
         """
         deadline = self._clock.monotonic() + 1.5 * self._times.session
         while True:
@@ -164,7 +164,10 @@ class BrokerLifecycle:
         return error, error.name
 
     async def run(self) -> None:
-        """Heartbeats, for ever. Raises `ApiError` if the broker is not wanted any more."""
+        """Sends heartbeats until it is cancelled.
+
+        Raises `ApiError` if the controller permanently rejects the broker.
+        """
         while True:
             told, next_due = self._partitions.applied_offset, self._clock.monotonic() + self._times.interval
             up_to_date = await self._heartbeat(told)
@@ -177,7 +180,7 @@ class BrokerLifecycle:
         self._beat.clear()
 
     async def _heartbeat(self, metadata_offset: int) -> bool:
-        """False if the controller says that there is more to know than the metadata up to here."""
+        """Sends one heartbeat. Returns False if the controller reports that the broker's metadata is not caught up."""
         state = (self.epoch, metadata_offset, self._leaving)
         if state != self._last_state:
             self._last_state = state

@@ -23,8 +23,8 @@ from sprawl.cluster.metadata.image import MetadataImage, PartitionImage, TopicIm
 from sprawl.cluster.metadata.records import MetadataRecord, PartitionChangeRecord
 
 CUT_SECONDS: Final = 3.0
-"""Time for which both brokers must send heartbeats without reaching each other. A probe finds a broker that has
-restarted, or goes on after a pause, in less."""
+"""Time for which both brokers must send heartbeats without reaching each other. A probe needs less time to reach a
+broker that has restarted or resumed after a pause."""
 _REPORT_SECONDS: Final = 5.0
 """Time for which a report counts. A broker reports after each probe."""
 Pair = frozenset[int]
@@ -40,15 +40,18 @@ class NetworkCuts:
         return frozenset((first, second)) in self.pairs
 
     def others(self, broker: int) -> list[int]:
-        """Returns the brokers that a broker has a cut with."""
+        """Returns the brokers from which a broker is partitioned."""
         return sorted(other for pair in self.pairs if broker in pair for other in pair - {broker})
 
 
 class CutJudge:
-    """Takes the reports of brokers and `now` in seconds, and returns the cuts."""
+    """Detects network partitions from the brokers' reports. Times are in seconds."""
 
     def __init__(self, silence: float) -> None:
-        """`silence`: time without a heartbeat after which a broker may be dead or paused, and not behind a cut."""
+        """Starts with no reports.
+
+        After `silence` seconds without a heartbeat, a broker counts as possibly dead or paused rather than partitioned.
+        """
         self._silence = silence
         self._reports: dict[int, tuple[float, tuple[int, ...]]] = {}
         self._suspected_at: dict[Pair, float] = {}
@@ -62,7 +65,10 @@ class CutJudge:
         self._reports[broker] = now, tuple(unreachable)
 
     def judge(self, heard: Mapping[int, float], controller: int, now: float) -> NetworkCuts:
-        """`heard` has the time of each broker's last heartbeat."""
+        """Derives the current network partitions from the brokers' reports.
+
+        `heard` has the time of each broker's last heartbeat.
+        """
         self._reports = {key: report for key, report in self._reports.items() if now - report[0] <= _REPORT_SECONDS}
         alive = {broker for broker, at in heard.items() if now - at <= self._silence}
         reported = (frozenset((broker, other)) for broker, (_, others) in self._reports.items() for other in others)
@@ -76,7 +82,10 @@ class CutJudge:
         return NetworkCuts(pairs, self._cut_off)
 
     def _one_of_each(self, pairs: Set[Pair], controller: int) -> frozenset[int]:
-        """Prefers the broker with the most suspicions, then one that is cut off already, and spares the controller."""
+        """Selects the broker to cut off in each pair.
+
+        Prefers the broker with the most suspicions, then one that is cut off already, and spares the controller.
+        """
         suspicions = Counter(chain.from_iterable(self._suspected_at))
 
         def rank(broker: int) -> tuple[int, bool, bool, int]:
@@ -89,7 +98,7 @@ class CutJudge:
 
 
 def work_around(image: MetadataImage, cuts: NetworkCuts, rules_of: RulesOf, maximum: int) -> list[MetadataRecord]:
-    """Returns at most `maximum` changes of leaders and in-sync sets. The rest follows with the next call."""
+    """Returns at most `maximum` changes of leaders and ISRs. The rest follows with the next call."""
     changes = (
         _new_leader(image, topic, partition, cuts, rules_of(topic))
         or _without_cut_followers(image, topic, partition, cuts, rules_of(topic))
@@ -110,7 +119,7 @@ def _new_leader(
         return broker not in cuts.cut_off and active(broker)
 
     def rank(broker: int) -> tuple[bool, bool]:
-        """A follower behind the cut lacks the newest records with acks=1."""
+        """Ranks leader candidates. A follower that cannot reach the leader lacks the newest acks=1 records."""
         return cuts.lies_between(partition.leader, broker), broker in rules.slow
 
     in_sync = [replica for replica in partition.replicas if replica in partition.isr and may_lead(replica)]

@@ -46,7 +46,7 @@ _MAX_CONNECTIONS: Final = 2**31 - 1
 MAX_ENTRIES: Final = 10_000
 """Number of entries that one request may create or delete, as in Kafka."""
 _COMPARED_AT_ONCE: Final = 1000
-"""Pairs of filter and entry that are compared in one turn of the event loop."""
+"""Pairs of filter and entry that are compared per event loop iteration."""
 SESSION_ENDS: Final = MetadataMap("session ends", key_type=str, value_type=str)
 """The metadata offset at which each user's sessions were last ended. Nodes may never see the image in between."""
 _SESSION_ENDS_KEPT: Final = 200
@@ -69,7 +69,7 @@ def create_token(
     now_ms: int,
     lifetimes: TokenLifetimes,
 ) -> DelegationToken:
-    """`wanted_ms` is the longest lifetime that the client asks for; without a positive one, the broker's applies."""
+    """Creates a delegation token. A positive `wanted_ms` shortens the broker's maximum lifetime."""
     longest = min(lifetimes.longest_ms, wanted_ms) if wanted_ms > 0 else lifetimes.longest_ms
     maximum = _later(now_ms, longest)
     return DelegationToken(
@@ -80,7 +80,7 @@ def create_token(
 def renew_token(
     token: DelegationToken, principal: str, wanted_ms: int, now_ms: int, lifetimes: TokenLifetimes
 ) -> DelegationToken:
-    """Raises `ApiError`."""
+    """Returns the token with a new expiry time. Raises `ApiError`."""
     _check_still_valid(token, now_ms)
     _check_may_renew(token, principal)
     period = min(lifetimes.renewal_ms, wanted_ms) if wanted_ms > 0 else lifetimes.renewal_ms
@@ -88,7 +88,7 @@ def renew_token(
 
 
 def expire_token(token: DelegationToken, principal: str, period_ms: int, now_ms: int) -> DelegationToken | None:
-    """Returns None for a negative period: the token ends now. Raises `ApiError`."""
+    """Returns the token with a new expiry, or None if a negative period expires it now. Raises `ApiError`."""
     _check_may_renew(token, principal)
     if period_ms < 0:
         return None
@@ -138,7 +138,10 @@ class ScramChange:
 
 
 def alter_scram(image: MetadataImage, change: ScramChange) -> list[MetadataRecord]:
-    """Clients send a salted password. Only the two keys derived from it are kept. Raises `ApiError`."""
+    """Returns the records of a SCRAM change.
+
+    Only the two keys derived from the salted password are stored. Raises `ApiError`.
+    """
     require(image, Capability.SECURITY_RECORDS)
     if not change.user:
         raise ApiError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "The user name must not be empty.")
@@ -165,7 +168,8 @@ def alter_scram(image: MetadataImage, change: ScramChange) -> list[MetadataRecor
 
 
 def _end_sessions(image: MetadataImage, user: str) -> list[MetadataRecord]:
-    """Also removes the tokens that the user owns or has created, because these would outlive the password."""
+    """Ends a user's sessions, and removes the tokens that the user owns or created, which would outlive the
+    password."""
     tokens = [token for token in image.security.tokens.values() if f"User:{user}" in (token.owner, token.requester)]
     ends = SESSION_ENDS.read(image)
     oldest = sorted(ends, key=lambda name: int(ends[name]))[:-_SESSION_ENDS_KEPT]
@@ -177,7 +181,7 @@ def _end_sessions(image: MetadataImage, user: str) -> list[MetadataRecord]:
 
 
 def _check_password(mechanism: ScramMechanism, password: SaltedPassword) -> None:
-    """Raises `ApiError`."""
+    """Validates a SCRAM credential's iterations, salt and salted password. Raises `ApiError`."""
     if not MIN_ITERATIONS <= password.iterations <= MAX_ITERATIONS:
         raise ApiError(
             ErrorCode.UNACCEPTABLE_CREDENTIAL,
@@ -213,7 +217,7 @@ class QuotaChange:
 
 
 def alter_quotas(image: MetadataImage, change: QuotaChange) -> list[MetadataRecord]:
-    """Raises `ApiError`."""
+    """Validates a quota change, and returns its metadata records. Raises `ApiError`."""
     require(image, Capability.SECURITY_RECORDS)
     entity = frozenset(_checked_entity(change.entity))
     is_address = any(kind == IP for kind, _ in entity)
@@ -323,7 +327,7 @@ class AclChanges:
 
 
 def check_new_entry(entry: AclEntry) -> None:
-    """Refuses what Kafka refuses. Raises `ApiError`."""
+    """Validates a new ACL by Kafka's rules. Raises `ApiError`."""
     problem = _problem_of(entry)
     if problem:
         raise ApiError(ErrorCode.INVALID_REQUEST, problem)

@@ -31,7 +31,7 @@ def may_step_aside(image: MetadataImage) -> bool:
 
 
 def marked_slow(image: MetadataImage) -> dict[int, int]:
-    """Returns the milliseconds that a sync took when a broker stepped aside, by broker."""
+    """Returns each demoted broker's fsync latency at the time of its demotion, in milliseconds."""
     return _SYNC_MS.read(image)
 
 
@@ -48,7 +48,7 @@ def mark_slow(image: MetadataImage, slow: Set[int], sync_ms: Mapping[int, float]
 
 
 def without_slow(in_sync: Sequence[int], slow: Set[int], min_isr: int) -> tuple[int, ...]:
-    """Returns the in-sync set with as few slow members as `min_isr` allows, the slow ones last."""
+    """Returns the ISR with as few slow members as `min_isr` allows, the slow ones last."""
     well = [member for member in in_sync if member not in slow]
     if not well:
         return tuple(in_sync)
@@ -57,7 +57,7 @@ def without_slow(in_sync: Sequence[int], slow: Set[int], min_isr: int) -> tuple[
 
 
 def step_aside(image: MetadataImage, rules_of: RulesOf, maximum: int) -> list[MetadataRecord]:
-    """Takes leaderships and places in in-sync sets from slow brokers.
+    """Removes slow brokers from leaderships and ISRs.
 
     Returns at most `maximum` records. The rest follows with the next call.
     """

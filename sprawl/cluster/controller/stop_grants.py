@@ -18,10 +18,10 @@ from sprawl.cluster.metadata.records import MetadataRecord
 GRANTS: Final = MetadataMap("granted stop", key_type=int, value_type=str)
 """The incarnation of each broker that may stop."""
 STOP_SECONDS: Final = 60.0
-"""Each answer "yes" leaves the host at least so long to stop."""
+"""Minimum time that a host has to stop after each grant."""
 GRANT_SECONDS: Final = 2 * STOP_SECONDS
 _PLACE_SECONDS: Final = 15.0
-"""A host that has not asked for so long loses its place in line."""
+"""A host loses its place in the queue after this time without a request."""
 
 
 def grant_holders(image: MetadataImage) -> frozenset[int]:
@@ -38,7 +38,7 @@ def grant_obstacle(image: MetadataImage, host: frozenset[int]) -> str:
 
 
 class StopGrants:
-    """The state of one term of a controller. Hosts wait in line, so that no caller can keep the grant by asking."""
+    """The stop grants of one controller term. Hosts queue, so that none can keep the grant by repeating its request."""
 
     def __init__(self, epoch: int, now: float) -> None:
         self.epoch = epoch

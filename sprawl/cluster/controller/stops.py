@@ -72,7 +72,7 @@ class ReplicaCensus:
         self.held: Counter[int] = Counter()
         """Replicas by broker."""
         self.widest: Counter[int] = Counter()
-        """The most replicas that a user's partition on a broker has after its move."""
+        """By broker, the highest target replication factor among its user partitions."""
         self.depending: Counter[frozenset[int]] = Counter()
         """Partitions that the host's stop harms more than it would with all replicas in sync."""
         self.unprotected: Counter[frozenset[int]] = Counter()
@@ -89,7 +89,7 @@ class ReplicaCensus:
     def count(
         self, rules_of: RulesOf, wanted_replicas: Callable[[TopicImage], int] | None
     ) -> Generator[None, None, ReplicaCensus]:
-        """Yields between turns. `wanted_replicas` is None if automatic moves are turned off."""
+        """Counts the partitions, yielding periodically. `wanted_replicas` is None if automatic moves are turned off."""
         for number, (topic, partition) in enumerate(all_partitions(self.image), 1):
             move, rules = Move.of(partition), rules_of(topic)
             width = 0 if topic.is_own else len(move.target)
@@ -146,8 +146,11 @@ class ReplicaCensus:
 
 
 class StopJudge:
-    """Each `obstacle` method returns a reason to wait, or an empty string. No reason names a topic, because
-    probes have no login."""
+    """Decides whether hosts can stop safely.
+
+    Each `obstacle` method returns a reason to wait, or an empty string. Reasons never include topic names, because
+    probes are unauthenticated.
+    """
 
     def __init__(self, census: ReplicaCensus, voters: Voters, controller: int, max_voters: int) -> None:
         image = self._image = census.image
@@ -169,7 +172,7 @@ class StopJudge:
         self._voters_will_change = wanted is not None
 
     def stop_obstacle(self, broker: int) -> str:
-        """Leaves out harm that waiting cannot prevent. `lasting_harm` names that."""
+        """Returns why a stop must wait. It omits harm that waiting cannot prevent, which `lasting_harm` reports."""
         host = self._census.hosts[broker]
         if count := self._census.only_copies[host]:
             return f"this host has the only copy of {_partitions(count)}, until the data is replicated to other hosts"
@@ -188,7 +191,10 @@ class StopJudge:
         return "; ".join(effects)
 
     def availability_obstacle(self, broker: int) -> str:
-        """If all hosts are behind, the oldest counts as available, so that a load balancer still reaches one."""
+        """Returns why a host is not available.
+
+        If all hosts are behind, the oldest counts as available, so that a load balancer still reaches one.
+        """
         hosts, running = self._census.hosts, self._running
         reason = self._backlog(hosts[broker])
         if reason and running and all(map(self._backlog, running)):
@@ -197,7 +203,10 @@ class StopJudge:
         return reason
 
     def departure_obstacle(self, broker: int, departing: Mapping[int, object]) -> str:
-        """Hosts with voters leave one at a time, the highest id first, so that each can hand over its votes."""
+        """Returns why a host cannot leave yet.
+
+        Hosts with voters leave one at a time, the highest id first, so that each can hand over its votes.
+        """
         host = self._census.hosts[broker]
         if count := sum(self._census.held[member] for member in host):
             return f"draining, replicas left: {count}"

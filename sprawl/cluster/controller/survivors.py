@@ -67,7 +67,7 @@ LogEnds = Mapping[int, tuple[int, int]]
 
 class PartitionFate(Enum):
     COMPLETE = auto()
-    """As of the survivors' last contact with a controller."""
+    """Complete as of the survivors' last contact with a controller."""
     MAY_LACK_RECORDS = auto()
     """No surviving replica was in sync, or the bucket shows that the log went on."""
     NO_REPLICA = auto()
@@ -106,8 +106,8 @@ def image_before_failed_stop(
 ) -> MetadataImage | None:
     """Returns the image before a broker's orderly stop that the controller never completed; None without such a stop.
 
-    A controller that has just lost its majority still takes a stopping broker out of all in-sync sets. These records
-    are never committed, so the broker's replicas stay complete. `batches` lead from `first` to `newest`.
+    A controller that has just lost its majority still takes a stopping broker out of all ISRs. These records are never
+    committed, so the broker's replicas stay complete. `batches` lead from `first` to `newest`.
     """
     stopping = {
         (broker.id, broker.epoch) for broker in newest.brokers.values() if broker.shutting_down and not broker.fenced
@@ -155,7 +155,10 @@ def surviving_partitions(
     ends: Mapping[TopicIdPartition, LogEnds],
     epochs: Mapping[TopicIdPartition, int],
 ) -> Iterator[SurvivingPartition]:
-    """`ends`: of the logs on this machine. `epochs`: the leader epochs that the bucket knows."""
+    """Yields each partition's replicas and outcome after a recovery.
+
+    `ends` has the last epochs and end offsets of the logs on this host, and `epochs` the leader epochs in the bucket.
+    """
     homes = sorted(survivors.here)
     for number, (topic, partition) in enumerate(all_partitions(image)):
         index, holders = partition.index, survivors.holders(topic, partition)
@@ -227,7 +230,10 @@ def went_on_without(recovery: ClusterRecovery, image: MetadataImage) -> bool:
 
 
 def _replica_entries(image: MetadataImage, partitions: Collection[SurvivingPartition]) -> list[MetadataRecord]:
-    """Leaves out internal topics, because they grow with the cluster anyway."""
+    """Returns records with the former replication factors.
+
+    Omits internal topics, which grow with the cluster anyway.
+    """
     wanted: dict[UUID, int] = {}
     for part in partitions:
         before = len(Move.of(part.topic.partitions[part.index]).target)

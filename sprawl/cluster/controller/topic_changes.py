@@ -46,7 +46,7 @@ DEFAULT: Final = -1
 """Stands for the broker's own setting."""
 MAX_NAME_LENGTH: Final = 249
 _PARTITIONS_PER_REQUEST: Final = 10_000
-"""Kafka's limit: more cannot be written as one."""
+"""Kafka's limit, because more cannot be written atomically."""
 _MAX_PARTITIONS: Final = 1_000_000
 """Limit for the whole cluster."""
 _LEGAL: Final = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
@@ -86,7 +86,7 @@ class DecisionContext:
 def create_topic(
     context: DecisionContext, request: WantedTopic, topic_id: UUID, by: Actor = Actor.CLIENT
 ) -> list[MetadataRecord]:
-    """Raises `ApiError`."""
+    """Validates the request, places the partitions, and returns the metadata records. Raises `ApiError`."""
     image = context.image
     if request.name in image.topics:
         raise ApiError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{request.name}' already exists.")
@@ -114,7 +114,7 @@ def create_topic(
 def create_partitions(
     context: DecisionContext, request: NewPartitions, by: Actor = Actor.CLIENT
 ) -> list[MetadataRecord]:
-    """The delay topics of the topic get as many partitions. Raises `ApiError`."""
+    """Adds partitions to a topic, and grows its delay topics to the same count. Raises `ApiError`."""
     records = _more_partitions(context, request, by)
     for delay_topic in delays.delay_topics_of(context.image, request.topic):
         if len(delay_topic.partitions) < request.count:
@@ -124,7 +124,7 @@ def create_partitions(
 
 
 def _more_partitions(context: DecisionContext, request: NewPartitions, by: Actor) -> list[MetadataRecord]:
-    """Raises `ApiError`."""
+    """Returns the records that add partitions to one topic. Raises `ApiError`."""
     topic = context.image.topics.get(request.topic)
     if topic is None:
         raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Topic '{request.topic}' does not exist.")
@@ -168,7 +168,7 @@ def _more_partitions(context: DecisionContext, request: NewPartitions, by: Actor
 
 
 def delete_topic(context: DecisionContext, topic_id: UUID) -> list[MetadataRecord]:
-    """Raises `ApiError`."""
+    """Validates a topic deletion, and returns its metadata records. Raises `ApiError`."""
     image = context.image
     topic = image.topics_by_id.get(topic_id)
     if topic is None:
@@ -280,7 +280,10 @@ def _check_limits(context: DecisionContext, added: int) -> None:
 def _partition_records(
     context: DecisionContext, topic: TopicImage, config: TopicConfig, first: int, homes: Sequence[tuple[int, ...]]
 ) -> list[MetadataRecord]:
-    """Lets replicas on inactive brokers lead later, if too few others are in sync to commit records before."""
+    """Returns the records of new partitions.
+
+    Replicas on inactive brokers are eligible leaders if the ISR is too small to commit records without them.
+    """
     brokers = context.image.brokers
     slow = frozenset() if config.diskless_enable else stepped_aside(context.image)
     min_isr = copies_needed(context.image, topic.name, config.min_insync_replicas)
@@ -309,7 +312,7 @@ def _partition_records(
 
 
 def check_topic_name(name: str) -> None:
-    """Raises `ApiError(INVALID_TOPIC_EXCEPTION)`."""
+    """Validates a topic name. Raises `ApiError(INVALID_TOPIC_EXCEPTION)`."""
     problem = _problem(name)
     if problem:
         raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)

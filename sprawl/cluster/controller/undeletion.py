@@ -105,9 +105,9 @@ def missing_partitions(image: MetadataImage, deleted: DeletedTopic, holdings: Ho
 
 
 def copies(deleted: DeletedTopic, holdings: Holdings) -> list[list[int]]:
-    """Returns the nodes that can bring back a partition, once for all partitions with the same nodes.
+    """Returns the sets of brokers that can restore the partitions, each distinct set once.
 
-    A node that did not answer counts, because it may return.
+    A broker that did not respond is included, because it may come back.
     """
     if deleted.obstacle or deleted.settings.is_diskless:
         return []
@@ -152,7 +152,7 @@ def admit_again(context: DecisionContext, deleted: DeletedTopic, name: str) -> T
 def undelete(
     context: DecisionContext, deleted: DeletedTopic, wanted: Undeletion, holdings: Holdings, now_ms: int
 ) -> list[MetadataRecord]:
-    """Raises `ApiError`."""
+    """Returns the records that restore a deleted topic from its remaining replicas. Raises `ApiError`."""
     image, name = context.image, wanted.name
     check_may_return(image, deleted, name)
     newcomer = topic_to_replace(context, deleted, wanted)

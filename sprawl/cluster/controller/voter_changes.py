@@ -31,12 +31,12 @@ _CHANGE_TIMEOUT: Final = 5.0
 _HANDOVER_SECONDS: Final = 2.0
 _RECHECK_SECONDS: Final = 0.1
 _FEWEST: Final = 3
-"""Least number of voters, once the cluster has had as many nodes."""
+"""Minimum number of voters, once the cluster has had that many brokers."""
 
 
 class VoterChanges:
     def __init__(self, quorum: MetadataQuorum, clock: Clock, *, grace: float, maximum: int) -> None:
-        """`grace`: seconds that a voter is awaited. `maximum`: voters at most."""
+        """Maintains up to `maximum` voters, and waits `grace` seconds for an offline voter."""
         self._quorum = quorum
         self._clock = clock
         self._grace = grace
@@ -49,7 +49,7 @@ class VoterChanges:
     # -- asked for ----------------------------------------------------------------------------------------------
 
     async def add(self, key: ReplicaKey, address: Address | None, timeout: float, *, wait: bool = True) -> None:
-        """Let a replica vote once it has caught up. `wait`: until that is committed. Raises `ApiError`."""
+        """Adds a voter once it has caught up. With `wait`, it also waits for the commit. Raises `ApiError`."""
         self._check_leading()
         present = self._quorum.voters.key_of(key.node_id)
         if present is not None:
@@ -76,7 +76,7 @@ class VoterChanges:
             await sleep(0)
 
     async def remove(self, key: ReplicaKey) -> None:
-        """Returns once committed. Raises `ApiError`."""
+        """Removes a voter, and waits for the commit. Raises `ApiError`."""
         self._check_leading()
         if key not in self._quorum.voters:
             raise ApiError(ErrorCode.VOTER_NOT_FOUND, f"{key} is not a voter.")
@@ -87,7 +87,7 @@ class VoterChanges:
         await self._change(self._quorum.voters.without(key), _CHANGE_TIMEOUT)
 
     async def update(self, key: ReplicaKey, epoch: int, address: Address | None) -> None:
-        """A voter is found elsewhere now. Raises `ApiError`."""
+        """Updates a voter's address. Raises `ApiError`."""
         self._check_leading()
         if epoch != self._quorum.epoch:
             code = ErrorCode.FENCED_LEADER_EPOCH if epoch < self._quorum.epoch else ErrorCode.UNKNOWN_LEADER_EPOCH
@@ -102,7 +102,7 @@ class VoterChanges:
     # -- by itself ----------------------------------------------------------------------------------------------
 
     async def tend(self) -> None:
-        """Replaces voters that are gone or crowded, and lets new nodes vote, one change at a time."""
+        """Replaces lost or co-located voters, and adds new brokers as voters, one change at a time."""
         quorum, now = self._quorum, self._clock.monotonic()
         brokers = quorum.image.brokers
         self._away = {
@@ -150,7 +150,7 @@ class VoterChanges:
                     await sleep(_RECHECK_SECONDS)
 
     def forget(self) -> None:
-        """Another controller begins."""
+        """Discards the operator's choices when the controller changes."""
         self._wanted.clear()
         self._unwanted.clear()
 
@@ -178,7 +178,7 @@ def _report(task: asyncio.Task[None]) -> None:
 
 
 def wanted_size(brokers: int, limit: int) -> int:
-    """The greatest odd number of voters that `brokers` nodes give, of 1, 3 and 5, and at most `limit`."""
+    """Returns the largest of 1, 3 and 5 that exceeds neither `brokers` nor `limit`."""
     return max(size for size in (1, 3, 5) if size == 1 or size <= min(brokers, limit))
 
 
@@ -192,17 +192,18 @@ def next_voters(
     limit: int,
     keep: Collection[ReplicaKey] = (),
 ) -> Voters | None:
-    """Returns the next set of voters, at most one step from the present one (KIP-853). None if all is well, or if
-    nothing can be done for now.
+    """Returns the next set of voters, at most one step from the present one (KIP-853).
+
+    None if no change is needed, or if nothing can be done for now.
 
     A node that stops in an orderly way gives its vote to another one, so that several nodes may stop one after the
     other. It keeps its vote if there is no other one, because it is expected back. Nodes of its own machine come last,
     because they may stop next.
 
-    Voters that share a rack or a machine give way to nodes elsewhere, while all voters are well.
+    Voters that share a rack or a machine give way to nodes elsewhere, while all voters are healthy.
 
-    A replacement is added before the lost voter is removed: with four voters of whom three are there, as many may fail
-    as before. Only a node that returned with another disk is removed first, because a node votes once.
+    A replacement is added before the lost voter is removed: with four voters of which three are online, as many may
+    fail as before. Only a node that returned with another disk is removed first, because a node votes once.
 
     Lost voters without a replacement may be removed if three remain. Three voters stay three even if one is lost: two
     would not tolerate more failures, and a single voter's decisions are on one disk only.
@@ -262,7 +263,7 @@ class _VoterChoice:
         return min(self._candidates(self._registered), key=rank, default=None)
 
     def best_removal(self, spare: Iterable[ReplicaKey]) -> ReplicaKey:
-        """Prefers a voter that is not well, then a crowded voter, then the highest id."""
+        """Selects the voter to remove: an unhealthy one, then a co-located one, then the highest ID."""
         return min(
             spare, key=lambda key: (self.is_healthy(key), self._crowding(self._voters.keys - {key}), -key.node_id)
         )

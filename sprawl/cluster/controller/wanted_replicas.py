@@ -22,16 +22,16 @@ from sprawl.cluster.metadata.metadata_map import MetadataMap
 from sprawl.cluster.metadata.records import MetadataRecord
 
 ENTRIES_PER_COMMIT: Final = 100
-"""Notes in one batch of the metadata log."""
+"""Maximum entries per batch of the metadata log."""
 
 
 class Shortage(Enum):
-    """The reason for a note. Each value names a stored resource, which has the number of replicas by topic id."""
+    """Why a topic awaits replicas. Each value names a stored resource, which has the number of replicas by topic id."""
 
     RECOVERY = "former replicas"
     """The topic lost replicas in `recover-quorum` or a restore. Any new node may get them."""
     MACHINES = "wanted replicas"
-    """The topic named no number, or `topic grow` chose it. Each machine gets one replica."""
+    """The topic specified no replication factor, or `topic grow` set it. Each host gets one replica."""
 
     @property
     def notes(self) -> MetadataMap[UUID, int]:
@@ -86,13 +86,16 @@ def fewest_replicas(topic: TopicImage) -> int:
 
 
 def machine_of(broker: BrokerImage) -> tuple[str, str]:
-    """Tells containers on one host apart by their addresses, because each has its own volume and stops alone."""
+    """Returns a broker's host.
+
+    Containers are distinguished by address, because each has its own volume and stops independently.
+    """
     address = peer_address(broker)
     return host_label(broker), "" if address is None else address.host
 
 
 def default_replicas(image: MetadataImage, config: BrokerConfig) -> int:
-    """Returns the first number of replicas of a topic that names none.
+    """Returns the initial replication factor of a topic that specifies none.
 
     A machine that is down counts, because with fewer replicas `min.insync.replicas` would protect less.
     """

@@ -18,7 +18,7 @@ from sprawl_protocol.errors import ErrorCode
 
 _NOT_KAFKAS: Final = ("confluent.", "diskless.", "redpanda.", "sprawl.")
 _OF_FIRST_RELEASE: Final = "sprawl.durability"
-"""The first release stops at every other setting that is not Kafka's."""
+"""The only non-Kafka setting that the first release supports. Any other stops such a broker."""
 
 
 def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
@@ -54,7 +54,7 @@ def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iter
 
 
 def _beyond_limits(before: JudgedTopic | None, after: JudgedTopic) -> Iterator[RuleViolation]:
-    """These limits take the place of Kafka's policy classes."""
+    """Checks the operator's limits, which replace Kafka's policy classes."""
     maximum = after.broker.sprawl_topic_partitions_max
     if after.partitions > maximum and (before is None or after.partitions > before.partitions):
         yield RuleViolation(
@@ -74,7 +74,7 @@ def _beyond_limits(before: JudgedTopic | None, after: JudgedTopic) -> Iterator[R
 
 
 def of_deletion(topic: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
-    """A link may delete its copy of the schemas, because it copies them again."""
+    """Yields the violations of a deletion. A link may delete its copy of the schemas, because it copies them again."""
     name = topic.name
     if name == TIER_TOPIC:
         message = f"'{name}' cannot be deleted, because all records in the cloud tier would be lost."

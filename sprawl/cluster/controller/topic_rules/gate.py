@@ -56,7 +56,11 @@ class TopicAdmission:
 
 
 def admit(before: JudgedTopic | None, after: JudgedTopic | None, by: Actor) -> TopicAdmission:
-    """`before` is None for a new topic, and `after` for a deletion. Raises `ApiError`, unless `by` is a repair."""
+    """Validates a topic change, and returns its config records and a report of any adjustments.
+
+    `before` is None for a new topic, and `after` is None for a deletion. A new violation raises `ApiError`, unless `by`
+    is a repair, in which case the settings are adjusted.
+    """
     report: dict[Hashable, str] = {}
     while violation := next((new for new in _new_violations(before, after, by) if new.key not in report), None):
         if after is None or not by.is_repair:

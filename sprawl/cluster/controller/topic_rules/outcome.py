@@ -27,7 +27,7 @@ class Actor(Enum):
 
     @property
     def is_repair(self) -> bool:
-        """True if a refusal would keep records from their users."""
+        """True if the change must not be rejected, because users would lose access to their records."""
         return self in (Actor.FAILOVER, Actor.UNDELETE, Actor.RESTORE)
 
 
@@ -43,7 +43,7 @@ class JudgedTopic:
     replicas: int
     own: OwnTopicSettings
     config: TopicConfig
-    """The own settings over the brokers' defaults."""
+    """The topic's overrides, applied to the brokers' defaults."""
 
     @classmethod
     def new(
@@ -64,7 +64,7 @@ class JudgedTopic:
         return cls.new(image, broker, name, len(partitions), replicas, topic_settings(image, name))
 
     def changed(self, changes: Mapping[str, str | None]) -> JudgedTopic:
-        """None removes a setting. Raises `ApiError` for an unknown key or an invalid value."""
+        """Returns the topic with changed settings. None removes one. Raises `ApiError` for an invalid key or value."""
         for name, text in changes.items():
             if text is not None:
                 parse_topic_setting(name, text)
