@@ -13,14 +13,14 @@ from sprawl.cluster.metadata.image import BrokerImage
 from sprawl.cluster.metadata.voters import LISTENER, Address
 
 HOST_LABEL: Final = "SPRAWL-HOST"
-"""No listener: the host of an endpoint with this name is the label of the broker's machine. Kafka's record of a broker
-has no other place for it."""
+"""A pseudo-listener whose host field holds the broker's host label, because Kafka's registration record has no field
+for it."""
 WEIGHT_LABEL: Final = "SPRAWL-WEIGHT"
-"""The same for `sprawl.weight`, as the broker's own settings have it."""
+"""A pseudo-listener for the broker's static `sprawl.weight`."""
 START_LABEL: Final = "SPRAWL-START"
-"""The same for the command that starts the broker."""
+"""A pseudo-listener for the command that starts the broker."""
 HTTP_LABEL: Final = "SPRAWL-HTTP"
-"""The same for the URL of the broker's HTTP listener."""
+"""A pseudo-listener for the URL of the broker's HTTP listener."""
 _WITH_TLS: Final = (1, 3)
 """SSL and SASL_SSL, as `ListenerImage` has them."""
 _REPORTS_KEPT: Final = 4
@@ -72,20 +72,22 @@ class AddressBook:
         self.sources: list[Source] = []
         """Each is asked for the addresses that earlier ones lack."""
         self.reported: dict[int, list[Address]] = {}
-        """Addresses that other nodes have told, the latest first."""
+        """Addresses that other nodes have reported, the latest first."""
         self._met: dict[int, tuple[Address, Address | None]] = {}
         """The address at which a node proved its identity, and the address that the sources gave at that time."""
         self.seeds = tuple(seeds)
-        """Addresses of nodes that are not known by number."""
+        """Addresses of brokers whose IDs are unknown."""
 
     def learn(self, node_id: int, address: Address) -> None:
-        """Another node says so: used where no source knows better."""
+        """Records an address that another broker reported, as a fallback for the other sources."""
         if node_id != self._me and address.host and 0 < address.port < 1 << 16:
             self.reported[node_id] = list(dict.fromkeys([address, *self.reported.get(node_id, ())]))[:_REPORTS_KEPT]
 
     def met(self, node_id: int, address: Address) -> None:
-        """A node proved its identity there, or leads the metadata quorum from there. This outranks every source
-        until that source has news. So nodes find each other again at new addresses."""
+        """Records the address at which a broker authenticated, or from which it leads the quorum.
+
+        It overrides every source until that source changes, so that brokers find each other at new addresses.
+        """
         if node_id != self._me:
             self._met[node_id] = (address, self._recorded(node_id))
 

@@ -79,6 +79,6 @@ def upgrade_advice(image: MetadataImage, capability: Capability) -> str:
 
 
 def require(image: MetadataImage, capability: Capability) -> None:
-    """Raises `ApiError` unless all registered brokers have the capability."""
+    """Checks that all registered brokers have the capability. Raises `ApiError`."""
     if advice := upgrade_advice(image, capability):
         raise ApiError(ErrorCode.UNSUPPORTED_VERSION, advice)

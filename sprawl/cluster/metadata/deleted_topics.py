@@ -29,7 +29,7 @@ from sprawl.cluster.metadata.own_settings import (
 from sprawl.cluster.metadata.records import MetadataRecord
 
 _RESOURCE: Final = "deleted topic "
-"""Begins the names of resources. Links store facts under their own names, which have no spaces."""
+"""Prefix of the resource names. Links store facts under their own names, which have no spaces."""
 _NAME: Final = "name"
 _DELETED_MS: Final = "deleted.ms"
 _PARTITION_COUNT: Final = "partition.count"
@@ -122,7 +122,7 @@ def is_live_or_kept(image: MetadataImage, topic_id: UUID) -> bool:
 
 
 def mark_deletion(image: MetadataImage, topic: TopicImage, now_ms: int) -> list[MetadataRecord]:
-    """Returns the note of a topic that is removed in the same batch."""
+    """Returns the marker of a topic that is removed in the same batch."""
     note = {_NAME: topic.name, _DELETED_MS: str(now_ms), _PARTITION_COUNT: str(len(topic.partitions))}
     settings = topic_settings(image, topic.name)
     if obstacle := why_not_kept(image, settings):
@@ -167,7 +167,7 @@ def _encoded_partitions(topic: TopicImage) -> dict[str, str]:
 
 
 def mark_returning(topic_id: UUID, attempt: str | None) -> list[MetadataRecord]:
-    """None ends the attempt. The topic must have a note."""
+    """Marks an undelete attempt, or ends it if None. The topic must have a deletion marker."""
     return [_marker_of(topic_id).put(_RETURNING, attempt)]
 
 

@@ -56,7 +56,7 @@ _STEPS_KEPT: Final = 31
 def apply(
     image: MetadataImage, records: Iterable[MetadataRecord], *, offset: int, epoch: int | None = None
 ) -> MetadataImage:
-    """Raises `DeltaError`."""
+    """Returns a new image with the records applied. Raises `DeltaError`."""
     delta = _Delta(image)
     for record in records:
         _APPLY.get(type(record), _Delta.security)(delta, record)

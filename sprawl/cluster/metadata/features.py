@@ -68,7 +68,7 @@ REGISTERED: Final = {
     **{row.feature: (0, row.level) for row in Capability if row is not Capability.DISKLESS},
     **SUPPORTED,
 }
-"""The same, with features that turn themselves on. Clients cannot change their levels."""
+"""`SUPPORTED`, plus the features that enable themselves, whose levels clients cannot change."""
 
 
 def _levels_of(metadata_version: int) -> dict[str, int]:
@@ -109,7 +109,7 @@ class FeatureError(ApiError):
 
 
 def check_features(finalized: Mapping[str, int]) -> None:
-    """Raises `FeatureError`."""
+    """Checks that this broker supports all finalized feature levels. Raises `FeatureError`."""
     for name, level in finalized.items():
         minimum, greatest = REGISTERED.get(name, (0, 0))
         if not minimum <= level <= greatest:
@@ -125,7 +125,7 @@ def has_share_groups(finalized: Mapping[str, int]) -> bool:
 
 
 def _check_on(subject: str, feature: str, finalized: Mapping[str, int]) -> None:
-    """Raises `ApiError` while the cluster does not serve a kind of groups."""
+    """Checks that the feature for a group type is enabled. Raises `ApiError`."""
     if finalized.get(feature, 0) < 1:
         off = f"{subject} are disabled because the feature {feature} is at level 0"
         raise ApiError(ErrorCode.UNSUPPORTED_VERSION, f"{off}: raise it with `sprawl-admin feature alter`")

@@ -16,7 +16,7 @@ from sprawl.cluster.metadata.image import NO_SETTINGS, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.metadata_map import MetadataMap, all_map_entries
 
 GROWTH_MINIMUM: Final = "sprawl.growth.min.insync.replicas"
-"""DescribeConfigs tells the number if a request names this key."""
+"""The key under which DescribeConfigs reports the minimum, if it is requested explicitly."""
 
 
 class GrowthMinimum(Struct, frozen=True):
@@ -42,7 +42,7 @@ def copies_needed(image: MetadataImage, name: str, min_insync_replicas: int) -> 
 
 
 def changed_minima(before: MetadataImage | None, image: MetadataImage) -> list[str]:
-    """Returns the names of the topics whose note has begun or ended."""
+    """Returns the names of the topics whose growth minimum was added or removed."""
     if before is None:
         return []
     old = all_map_entries(before).get(GROWTH_MINIMA.name, NO_SETTINGS)

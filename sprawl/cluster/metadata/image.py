@@ -27,13 +27,13 @@ INTERNAL_TOPICS: Final = frozenset(
     {"__consumer_offsets", "__transaction_state", "__share_group_state", EVENTS_TOPIC, TIER_TOPIC, LOAD_TOPIC}
 )
 SCHEMAS_TOPIC: Final = "_schemas"
-"""The registry's topic. Clients may write to it, so it is no internal topic for them."""
+"""The registry's topic. Clients may write to it, so it is not an internal topic for them."""
 LOST: Final = UUID(int=1)
 """Directory id of a replica that does not have its data, or not all of it. Kafka reserves this id (KIP-858)."""
 OFFLINE: Final = UUID(int=2)
 """Directory id of a replica whose log does not open at present. It may have all its data. Kafka reserves this id."""
 FORMER_REPLICAS: Final = "sprawl.former.replicas"
-"""The name under which DescribeConfigs tells the number of replicas that a recovered topic waits for."""
+"""The name under which DescribeConfigs reports the number of replicas that a recovered topic waits for."""
 CLUSTER_WIDE: Final = ""
 """The resource name that broker settings for all brokers are kept under."""
 TopicIdPartition = tuple[UUID, int]
@@ -72,7 +72,7 @@ class ConfigKind(IntEnum):
     TOPIC = 2
     BROKER = 4
     BROKER_LOGGER = 8
-    """Levels of loggers are not stored. The metadata has its notes here (`notes.py`)."""
+    """Logger levels are not stored. This resource type holds the entries of `metadata_map.py` instead."""
     CLIENT_METRICS = 16
     GROUP = 32
     LINK = 64
@@ -192,9 +192,10 @@ class MetadataImage:
     security: SecurityImage = NO_SECURITY
     """ACLs, SCRAM credentials, quotas and delegation tokens. The same object as long as none of them changes."""
     steps: tuple[TopicsChanged, ...] = field(default=(), compare=False, repr=False)
-    """The latest that led here, the last one at the end: see `changed_topics`."""
+    """The most recent changes that led to this image, oldest first. See `changed_topics`."""
     maps_version: int = field(default=-1, compare=False, repr=False)
-    """Grows with each committed change of notes, also with one that a later change undoes. It differs between nodes."""
+    """Increases with every committed change to a `MetadataMap`, even one that is later undone. It differs between
+    brokers."""
 
     def changed_topics(self, before: MetadataImage | None) -> KeysView[str]:
         """The names of all topics that were made, deleted or changed since `before`, or whose own settings were.
@@ -281,7 +282,7 @@ class Move:
         return tuple(replica for replica in self.replicas if replica not in self.adding)
 
     def to(self, target: Sequence[int]) -> Move:
-        """Another target. Replicas that were being added, but are not in it, are dropped."""
+        """Returns the move with a new target, dropping any adding replicas that are not part of it."""
         before = self.original
         removing = tuple(each for each in before if each not in target)
         return Move((*target, *removing), tuple(each for each in target if each not in before), removing)
@@ -295,7 +296,7 @@ class Move:
         return Move(self.original)
 
     def settled(self, in_sync: Sequence[int], active: Callable[[int], bool], min_insync_replicas: int) -> Move:
-        """Returns the rest of the move for a given in-sync set. A move that is done has no rest."""
+        """Returns what remains of the move for a given ISR. A completed move has no adding or removing replicas."""
         if not self.under_way:
             return self
         target = self.target

@@ -62,7 +62,7 @@ class KeptSettings(msgspec.Struct, frozen=True, omit_defaults=True):
     writes_tables: bool = True
     """False if the node lacks the libraries."""
     defaults: dict[str, str] = {}
-    """Those that the start has set."""
+    """The defaults that were set at startup."""
 
 
 def kept_label(config: BrokerConfig) -> str:
@@ -77,7 +77,10 @@ def kept_label(config: BrokerConfig) -> str:
 
 
 def kept_settings(image: MetadataImage) -> dict[int, KeptSettings]:
-    """Returns them by broker. Versions up to 0.5.0 register none. Fenced brokers count, as they may return."""
+    """Returns the registered settings by broker.
+
+    Versions up to 0.5.0 register none. Fenced brokers count, as they may return.
+    """
     return {
         broker.id: msgspec.json.decode(label.host, type=KeptSettings)
         for broker in image.brokers.values()
@@ -121,7 +124,7 @@ def _values(texts: tuple[tuple[str, str], ...]) -> Mapping[str, Any]:
 
 
 def cluster_defaults(image: MetadataImage) -> dict[str, str] | None:
-    """Returns the defaults that keep all that any broker keeps; None if a broker does not tell its own."""
+    """Returns the defaults that retain everything that any broker retains, or None if a broker reports none."""
     nodes = defaults_by_broker(image).values()
     if not nodes or len(nodes) < len(image.brokers):
         return None
@@ -153,7 +156,10 @@ class InheritedDefaults:
 
     @classmethod
     def of(cls, former: Mapping[str, str] | None, survivors: Iterable[Mapping[str, Any]] = ()) -> Self:
-        """`former`: see `cluster_defaults`. The next start may have no settings, or those of the `survivors`."""
+        """Determines the cluster-wide settings that preserve the `former` defaults (see `cluster_defaults`).
+
+        The brokers may next start either without settings or with those of the `survivors`.
+        """
         held = (
             f"Retention and compaction are suspended until you check the brokers' settings and run `{CONFIRM_COMMAND}`"
         )

@@ -15,11 +15,11 @@ from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.cluster.metadata.metadata_map import MetadataMap, all_map_entries
 
 LATEST_LIMITS: Final = MetadataMap("latest limits", key_type=UUID, value_type=LatestLimit)
-"""Each note has a random key that is never reused, so that a delayed removal cannot affect a later note."""
+"""Each entry has a random key that is never reused, so that a delayed removal cannot affect a later entry."""
 
 
 class LatestLimits:
-    """One broker's index of the notes."""
+    """One broker's index of the entries."""
 
     def __init__(self, image: Callable[[], MetadataImage]) -> None:
         self._image = image

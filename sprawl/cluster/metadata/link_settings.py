@@ -33,7 +33,7 @@ from sprawl_protocol.text import whole_number
 _NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,100}", re.ASCII)
 _LAST_PORT: Final = 65_535
 _OWN_GROUPS: Final = ("sprawl-table-", PROGRESS_GROUP)
-"""Groups that note the progress of one cluster's own work."""
+"""Groups that track the progress of one cluster's own work."""
 FORWARD: Final = "forward"
 _OF_THE_SERVICE: Final = re.compile(
     r"(__amazon_msk_|_confluent[-_](?!ksql)|_{1,2}redpanda\.|__strimzi|strimzi\.cruisecontrol\.|__(Kafka)?CruiseControl"
@@ -125,7 +125,7 @@ class LinkSettings(_DerivesPatterns):
 
     @classmethod
     def of(cls, texts: Mapping[str, str]) -> LinkSettings:
-        """Raises `ApiError` INVALID_CONFIG."""
+        """Parses and validates a link's settings. Raises `ApiError` with INVALID_CONFIG."""
         values: dict[str, Any] = {}
         for name, text in texts.items():
             definition = LINK_DEFINITIONS.get(name)
@@ -199,7 +199,10 @@ class LinkSettings(_DerivesPatterns):
         return self._principals.match(principal)
 
     def follows(self, topic: str) -> bool:
-        """Topics of the service itself follow only if `topics.include` has their very name."""
+        """Returns whether the link mirrors a topic.
+
+        A service's internal topic needs its exact name in `topics.include`.
+        """
         return self._topics.match(topic) and (not is_service_topic(topic) or topic in self.topics_include)
 
     def follows_group(self, group: str) -> bool:
@@ -217,7 +220,7 @@ class _Names:
 
     @classmethod
     def of(cls, kind: str, included: tuple[str, ...], excluded: tuple[str, ...]) -> _Names:
-        """Raises `ApiError`."""
+        """Compiles the include and exclude patterns. Raises `ApiError`."""
         without = _any_of(f"{kind}.exclude", excluded) if excluded else None
         return cls(_any_of(f"{kind}.include", included), without)
 
@@ -253,8 +256,10 @@ def is_followed(settings: LinkSettings, topic: str) -> bool:
 
 
 def is_expected(image: MetadataImage, topic: str) -> bool:
-    """Returns True if a link would follow a topic of this name. No client's question creates such a topic here, because
-    the source may have it."""
+    """Returns True if a link would follow a topic of this name.
+
+    Such a topic is never auto-created here, because the source may have it.
+    """
     return any(is_followed(link_settings(image, name), topic) for name in image.configured(ConfigKind.LINK))
 
 
@@ -263,7 +268,7 @@ def is_service_topic(topic: str) -> bool:
 
 
 def in_usual_case(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Rewrites the values that Kafka's clients take in any case, such as `HTTPS` and `sasl_ssl`."""
+    """Normalizes the values that Kafka's clients treat as case-insensitive, such as `HTTPS` and `sasl_ssl`."""
     cases: dict[str, Callable[[str], str]] = {
         "security.protocol": str.upper,
         "sasl.mechanism": str.upper,
@@ -279,7 +284,7 @@ def with_start_time(settings: Mapping[str, Any], now_ms: int) -> dict[str, Any]:
 
 
 def check_link_name(name: str) -> None:
-    """Raises `ApiError`."""
+    """Validates a link name. Raises `ApiError`."""
     if not _NAME.fullmatch(name):
         raise _invalid(f"{name!r} is not a valid link name: use up to 100 letters, digits, '.', '_' and '-'")
 

@@ -11,7 +11,7 @@ from sprawl.cluster.metadata.image import BrokerImage, MetadataImage
 
 
 class BrokerMachine(NamedTuple):
-    """Machines of the same name in two racks are two machines. Brokers without a rack share the rack ""."""
+    """A broker's rack and host. Hosts with the same name in different racks are distinct. The default rack is ""."""
 
     rack: str
     name: str
@@ -40,5 +40,6 @@ def crowding(machines: Collection[BrokerMachine]) -> tuple[list[int], list[int]]
 
 
 def machine_key(broker_id: int) -> str:
-    """Returns the name under which DescribeConfigs for all brokers tells a broker's machine, if asked by that name."""
+    """Returns the name under which DescribeConfigs for all brokers reports a broker's machine, if asked by
+    that name."""
     return f"sprawl.host.{broker_id}"

@@ -3,7 +3,7 @@
 An older broker stops at an unknown record type. Entries are therefore stored as `BROKER_LOGGER` settings, which every
 release preserves without reading them (decision 49). A module declares its map once:
 
-    SLOW = Notes("slow disks", key_type=int, value_type=int)
+    SLOW = MetadataMap("slow disks", key_type=int, value_type=int)
 
 A `str` is stored unchanged, a `UUID` as 32 hexadecimal digits, and any other type as JSON.
 """
@@ -34,7 +34,7 @@ class MetadataMap(Generic[K, V]):
     key_type: type[K]
     value_type: type[V]
     prefix: str = ""
-    """Begins each stored key, if several maps share the name."""
+    """Prefix of each stored key, if several maps share the name."""
 
     def get(self, image: MetadataImage, key: K) -> V | None:
         text = image.config(_KIND, self.name).get(self.prefix + _encode(key, self.key_type))
@@ -60,9 +60,9 @@ class MetadataMap(Generic[K, V]):
 
 
 def all_map_entries(image: MetadataImage) -> Mapping[str, StoredSettings]:
-    """Returns the stored maps by name. The same object means the same notes.
+    """Returns the stored maps by name. An identical object means identical entries.
 
-    Notes may have come and gone in between. To notice that, compare `image.maps_version`.
+    Entries may have been added and removed in between. To detect that, compare `image.maps_version`.
     """
     return image.configs.get(_KIND, NO_RESOURCES)
 

@@ -61,7 +61,7 @@ class MirrorState(Enum):
     DIVERGED = "diverged"
     """Stopped for good, because the source's log does not continue this one."""
     PROMOTED = "promoted"
-    """The home is here. The link still exchanges offsets of groups, and may write records back."""
+    """This cluster now owns the topic. The link still exchanges offsets of groups, and may write records back."""
     FAILED_OVER = "failed-over"
     """Promoted without the source. The link copies nothing of the topic any more."""
 
@@ -77,7 +77,7 @@ TRANSITIONS: Final[Mapping[MirrorState, set[MirrorState]]] = {
     _S.PROMOTED: {_S.FOLLOWING, _S.ORDINARY},  # a return; the deletion of the link
     _S.FAILED_OVER: {_S.ORDINARY},
 }
-"""The states that may follow each state. `link refresh` is no transition, because it deletes the topic."""
+"""The states that may follow each state. `link refresh` is not a transition, because it deletes the topic."""
 STOP_REASONS: Final[Mapping[MirrorState, str]] = {
     _S.EXCLUDED: "the link's settings exclude it",
     _S.SOURCE_GONE: "the topic was deleted at the source, or the link is no longer authorized to describe it",

@@ -24,7 +24,7 @@ PROTECTION: Final = "sprawl.delete.protection"
 
 @dataclass(frozen=True, slots=True)
 class OwnTopicSettings:
-    """The properties tell the kind of a topic, which no default of a broker changes. For all else, ask `in_force`."""
+    """A topic's overrides. The properties give its kind, which no broker default affects. Otherwise use `in_force`."""
 
     values: Mapping[str, Any]
     linked: LinkedTopic
@@ -37,7 +37,7 @@ class OwnTopicSettings:
 
     @classmethod
     def described(cls, texts: Mapping[str, str]) -> OwnTopicSettings:
-        """Parses the answer of any Kafka broker, which may have settings of its own."""
+        """Parses the response of any Kafka broker, which may have settings of its own."""
         return cls.parse({name: text for name, text in texts.items() if name in TOPIC_DEFINITIONS})
 
     def __contains__(self, name: str) -> bool:
@@ -95,7 +95,7 @@ class OwnGroupSettings:
 
     @classmethod
     def parse(cls, texts: Mapping[str, str]) -> OwnGroupSettings:
-        """Leaves out the settings that this version does not know."""
+        """Parses stored settings, ignoring those that this version does not support."""
         known = (name for name in texts if name in GROUP_DEFINITIONS)
         return cls({name: parse_value(GROUP_DEFINITIONS[name].type, texts[name]) for name in known})
 
@@ -104,12 +104,12 @@ class OwnGroupSettings:
 
 
 def topic_settings(image: MetadataImage, topic: str) -> OwnTopicSettings:
-    """Returns the same object until a setting of the topic changes."""
+    """Returns a topic's overrides, as the same object until one of them changes."""
     return image.config(ConfigKind.TOPIC, topic).parsed(OwnTopicSettings.parse)
 
 
 def group_settings(image: MetadataImage, group: str) -> OwnGroupSettings:
-    """Returns the same object until a setting of the group changes."""
+    """Returns a group's overrides, as the same object until one of them changes."""
     return image.config(ConfigKind.GROUP, group).parsed(OwnGroupSettings.parse)
 
 
@@ -121,7 +121,10 @@ def topics_that_set(image: MetadataImage, key: str) -> Iterator[tuple[TopicImage
 
 
 def setting_records(kind: ConfigKind, resource: str, changes: Mapping[str, str | None]) -> list[MetadataRecord]:
-    """None removes a setting. Changes of topics get their records from `cluster/controller/topic_rules/gate.py`."""
+    """Returns the records for changed settings.
+
+    None removes a setting. Changes of topics get their records from `cluster/controller/topic_rules/gate.py`.
+    """
     return [
         ConfigRecord(resource_type=kind, resource_name=resource, name=name, value=value)
         for name, value in changes.items()

@@ -23,7 +23,7 @@ def pinned_topics(image: MetadataImage) -> set[str]:
 
 
 def pin_records(image: MetadataImage, topic_id: UUID, *, pinned: bool = True) -> list[MetadataRecord]:
-    """Returns no record if the topic already has this state."""
+    """Returns the records that pin or unpin a topic, or none if it already has that state."""
     return [] if bool(_PINNED.get(image, topic_id)) == pinned else [_PINNED.put(topic_id, pinned or None)]
 
 

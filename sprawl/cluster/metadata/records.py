@@ -69,7 +69,7 @@ MAX_BATCH_BYTES: Final = 64 * 1024 * 1024
 
 
 class UnreadableRecordError(Exception):
-    """A metadata record that this node cannot take into account, and so must not go on behind."""
+    """A metadata record that this broker cannot apply, and must not skip."""
 
 
 class NewerRecordError(UnreadableRecordError):
@@ -147,7 +147,7 @@ class PartitionRecord(MetadataRecord, key=3, versions="0-2", flexible="0+"):
 
 
 class ConfigRecord(MetadataRecord, key=4, versions="0", flexible="0+"):
-    """`value` None: the setting is removed."""
+    """Sets a setting, or removes it if `value` is None."""
 
     resource_type: int = field(int8, default=0)
     resource_name: str = field(string, default="")
@@ -156,7 +156,7 @@ class ConfigRecord(MetadataRecord, key=4, versions="0", flexible="0+"):
 
 
 class PartitionChangeRecord(MetadataRecord, key=5, versions="0-2", flexible="0+"):
-    """None and `NO_CHANGE` leave things as they are. A new leader begins a new leader epoch."""
+    """Changes a partition. None and `NO_CHANGE` leave a field unchanged. A new leader bumps the leader epoch."""
 
     partition_id: int = field(int32, default=-1)
     topic_id: UUID = field(uuid, default=NO_ID)
@@ -187,7 +187,7 @@ class UnfenceBrokerRecord(MetadataRecord, key=8, versions="0", flexible="0+"):
 
 
 class RemoveTopicRecord(MetadataRecord, key=9, versions="0", flexible="0+"):
-    """All of its partitions and settings go with it."""
+    """Deletes a topic with all its partitions and settings."""
 
     topic_id: UUID = field(uuid, default=NO_ID)
 
@@ -216,14 +216,14 @@ class UserScramCredentialRecord(MetadataRecord, key=11, versions="0", flexible="
 
 
 class FeatureLevelRecord(MetadataRecord, key=12, versions="0", flexible="0+"):
-    """Level 0: the feature is not in use."""
+    """Sets a feature's level. Level 0 disables it."""
 
     name: str = field(string, default="")
     feature_level: int = field(int16, default=0)
 
 
 class QuotaEntityData(Struct):
-    """`entity_name` None: the default entity of this type."""
+    """One component of a quota entity. An `entity_name` of None means the default entity of this type."""
 
     entity_type: str = field(string, default="")
     entity_name: str | None = field(string, default=None, nullable="0+")
@@ -239,7 +239,7 @@ class ClientQuotaRecord(MetadataRecord, key=14, versions="0", flexible="0+"):
 
 
 class ProducerIdsRecord(MetadataRecord, key=15, versions="0", flexible="0+"):
-    """`next_producer_id` is the first of the block to be given out next."""
+    """Allocates a block of producer IDs. `next_producer_id` is the first ID of the next block."""
 
     broker_id: int = field(int32, default=0)
     broker_epoch: int = field(int64, default=-1)
@@ -247,7 +247,11 @@ class ProducerIdsRecord(MetadataRecord, key=15, versions="0", flexible="0+"):
 
 
 class BrokerRegistrationChangeRecord(MetadataRecord, key=17, versions="0-2", flexible="0+"):
-    """`fenced`: -1 unfenced, 0 no change, 1 fenced. `in_controlled_shutdown`: 0 no change, 1 it is."""
+    """Changes a broker's state.
+
+    `fenced` is -1 to unfence, 1 to fence, or 0 for no change. `in_controlled_shutdown` is 1 to begin a controlled
+    shutdown, or 0 for no change.
+    """
 
     broker_id: int = field(int32, default=0)
     broker_epoch: int = field(int64, default=0)
@@ -272,7 +276,7 @@ class RemoveAccessControlEntryRecord(MetadataRecord, key=19, versions="0", flexi
 
 
 class NoOpRecord(MetadataRecord, key=20, versions="0", flexible="0+"):
-    """Shows that the log goes on."""
+    """Advances the log without changing the metadata."""
 
 
 class RemoveUserScramCredentialRecord(MetadataRecord, key=22, versions="0", flexible="0+"):
@@ -305,7 +309,7 @@ def encode(record: MetadataRecord) -> bytes:
 
 
 def decode(value: Buffer) -> MetadataRecord:
-    """Raises `UnreadableRecordError`."""
+    """Parses a metadata record. Raises `UnreadableRecordError`."""
     if len(value) < 3 or max(value[0], value[1], value[2]) >= 0x80:
         raise UnreadableRecordError("it lacks a valid header (frame version, type and version)")
     frame, key, version = value[0], value[1], value[2]

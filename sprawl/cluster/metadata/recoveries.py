@@ -54,7 +54,7 @@ class ClusterRecovery(msgspec.Struct, frozen=True):
     """Recoveries and clusters from which this one may take over a bucket."""
 
     def records(self, number: int) -> list[MetadataRecord]:
-        """`number`: of the earlier recoveries."""
+        """Returns the metadata records of this recovery. `number` is the count of earlier recoveries."""
         return [
             _RECOVERIES.put(number, self),
             ProducerIdsRecord(broker_id=-1, broker_epoch=-1, next_producer_id=self.first_producer_id),
@@ -65,12 +65,12 @@ _RECOVERIES: Final = MetadataMap("recoveries of the cluster", key_type=int, valu
 
 
 def recoveries_of(image: MetadataImage) -> list[ClusterRecovery]:
-    """Returns the oldest first."""
+    """Returns the cluster's recoveries, oldest first."""
     return [recovery for _, recovery in sorted(_RECOVERIES.read(image).items())]
 
 
 def last_recovery_id(image: MetadataImage) -> str:
-    """Returns an empty id if the cluster had no recovery."""
+    """Returns the ID of the last recovery, or an empty string if there was none."""
     return next((recovery.id for recovery in reversed(recoveries_of(image))), "")
 
 

@@ -62,7 +62,7 @@ class CopyOnWrite(Generic[K, V]):
         return self._copy
 
     def put(self, key: K, value: V) -> None:
-        """Removes the key if the value is empty or 0."""
+        """Sets a key, or removes it if the value is empty or 0."""
         if value:
             self.own()[key] = value
         else:
@@ -80,7 +80,10 @@ class SecurityDelta:
         return SecurityImage(self._acls.now, self._scram.now, self._quotas.now, self._tokens.now)
 
     def apply(self, record: MetadataRecord) -> None:
-        """Raises `KeyError` if the record removes what is not there, `ValueError` if it holds an unknown number."""
+        """Applies an ACL, SCRAM, quota or delegation token record.
+
+        Raises `KeyError` if it removes a missing entry, or `ValueError` for an unknown enum value.
+        """
         match record:
             case AccessControlEntryRecord():
                 self._acls.own()[record.id] = AclEntry(
@@ -162,7 +165,7 @@ def scram_record(user: str, mechanism: ScramMechanism, credential: ScramCredenti
 
 
 def quota_record(entity: QuotaEntity, key: str, value: float | None) -> ClientQuotaRecord:
-    """`value` None removes the quota."""
+    """Returns the record that sets a quota, or removes it if `value` is None."""
     parts = sorted(entity, key=lambda part: part[0])
     return ClientQuotaRecord(
         entity=[QuotaEntityData(entity_type=kind, entity_name=name) for kind, name in parts],

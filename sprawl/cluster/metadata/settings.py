@@ -125,13 +125,13 @@ _FIXED: Final[Mapping[str, Any]] = {
     "cleanup.policy": ("delete",),  # so that trimmed segments leave the disk, and the cleaner stays away
     "retention.ms": -1,
     "retention.bytes": -1,
-    "segment.ms": FOREVER,  # a journal with few writes is never trimmed, and would get an open file each week
+    "segment.ms": FOREVER,  # A quiet state topic is never trimmed, and would gain an open file every week.
     "compression.type": "producer",
     "message.timestamp.type": "CreateTime",
     "message.timestamp.before.max.ms": FOREVER,
     "message.timestamp.after.max.ms": FOREVER,
 }
-"""The settings of a journal that would delete or refuse live state, or let its files pile up."""
+"""Fixed settings of state topics. Other values could delete or reject live state, or let files accumulate."""
 _RETENTION: Final = ("retention.ms", "retention.bytes")
 _FIXED_ATTRIBUTES: Final = {attribute(name): value for name, value in _FIXED.items()}
 
@@ -140,8 +140,8 @@ def obeyed(topic: str, config: TopicConfig) -> TopicConfig:
     """Returns `config` without the settings that an internal topic's logs do not obey.
 
     As in Kafka, any setting of an internal topic can be changed. Here some have no effect, because live offsets and
-    tier metadata must never be deleted. A journal holds live state: its writer appends that state anew and trims what
-    lies before it. Every other internal topic holds history, and retention deletes it. Retention never deletes
+    tier metadata must never be deleted. A state topic holds live state: its writer appends that state anew and trims
+    what lies before it. Every other internal topic holds history, and retention deletes it. Retention never deletes
     schemas, although a client may have created their topic with the default settings.
     """
     if topic in COORDINATOR_TOPICS:
@@ -169,7 +169,7 @@ def obeys(topic: str, name: str) -> bool:
 
 
 def check_client_may_write(topic: str) -> None:
-    """Raises `ApiError`."""
+    """Rejects client writes to internal topics. Raises `ApiError`."""
     if topic in INTERNAL_TOPICS:
         raise ApiError(
             ErrorCode.INVALID_TOPIC_EXCEPTION,

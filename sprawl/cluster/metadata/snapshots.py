@@ -75,7 +75,7 @@ def write_snapshot(snapshot: Snapshot, now_ms: int) -> bytes:
 
 
 def read_snapshot(data: bytes, of: MetadataSnapshotId, cluster_id: str) -> Snapshot:
-    """Raises `UnreadableRecordError`."""
+    """Parses a snapshot into its image and voters. Raises `UnreadableRecordError`."""
     voters: VotersRecord | None = None
     records: list[MetadataRecord] = []
     begun = ended = False

@@ -143,7 +143,7 @@ class QuorumState:
     stands for election until it has everything that its leader has (`raft.py`)."""
 
     def voting_for(self, voter_id: int, directory_id: str, epoch: int) -> QuorumState:
-        """The first vote in an epoch, or the same vote again. Any other is a bug in the caller."""
+        """Returns the state after the first vote of an epoch, or a repeat of it. Any other vote is a caller's bug."""
         free = epoch > self.epoch or (epoch == self.epoch and self.voted_id == NOBODY)
         same = (epoch, voter_id, directory_id) == (self.epoch, self.voted_id, self.voted_directory_id)
         assert free or same, f"a second vote in epoch {epoch}"
@@ -160,5 +160,5 @@ def state_in(state: SmallState) -> QuorumState:
 
 
 def keep(state: SmallState, quorum: QuorumState) -> None:
-    """Durable after `state.until_stored`. Raises `OSError`."""
+    """Stores the quorum state, which is durable after `state.until_stored`. Raises `OSError`."""
     state[KEY] = asdict(quorum)
