@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 
 _COORDINATOR_SECONDS: Final = 10.0
-"""Until a request to another node fails. Nodes answer sooner, even if replicas are slow."""
+"""Timeout for requests to other brokers, which respond sooner even if replicas are slow."""
 
 
 class GossipView(Protocol):
@@ -63,7 +63,7 @@ class NodeParts:
 
     identity: Identity
     config: BrokerConfig
-    """Settings of the start. `present` has later changes."""
+    """The static settings. `present` includes dynamic changes."""
     settings: ClusterSettings
     runtime: Runtime
     logs: LogManager
@@ -72,7 +72,7 @@ class NodeParts:
     secrets: ClusterSecrets
     listeners: Listeners
     serve_here: ServeHere
-    """Answers this node's requests to itself."""
+    """Serves this node's requests to itself."""
     gossip: GossipView
     used_capacity: UsedCapacity
     open_store: OpenStore | None
@@ -92,7 +92,7 @@ class NodeParts:
         return self.quorum.image
 
     def present(self) -> BrokerConfig:
-        """Returns the settings with their later changes."""
+        """Returns the current settings, including dynamic changes."""
         return self.settings.broker(self.quorum.image)
 
     async def until_topic(self, key: str, is_wanted: Callable[[OwnTopicSettings], object]) -> None:
@@ -136,6 +136,8 @@ class NodeFeature:
         """Called when no more requests are read; also if `start` failed or was not called."""
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
-        """Returns work by name. It runs from the end of all starts until the first stop. If it ends earlier, the node
-        fails."""
+        """Returns background tasks by name.
+
+        They run after all features have started, until the first one stops. If a task ends earlier, the broker fails.
+        """
         return {}

@@ -24,7 +24,7 @@ _KEY: Final = "sprawl.initial.users.file"
 
 
 async def initial_users(path: str, runtime: Runtime) -> list[MetadataRecord]:
-    """Raises `ConfigError`."""
+    """Returns SCRAM credential records for the users in a file. Raises `ConfigError`."""
     users = read_users(path, runtime)
     salts = {(name, mechanism): runtime.token_bytes(SALT_BYTES) for name in users for mechanism in ScramMechanism}
 
@@ -36,7 +36,7 @@ async def initial_users(path: str, runtime: Runtime) -> list[MetadataRecord]:
 
 
 async def warn_if_without_effect(path: str, security: SecurityImage, runtime: Runtime) -> None:
-    """Names the users of the file who cannot log in with its password."""
+    """Warns about the file's users who cannot authenticate with the password in it."""
 
     def can_log_in(name: str, password: str) -> bool:
         for mechanism in security.mechanisms_of(name):

@@ -56,7 +56,10 @@ class Listeners:
         certificates: Callable[[], Certificates],
         frames: ReusedMemory,
     ) -> None:
-        """`certificates` is called only if a listener speaks TLS. `frames`: the memory for large requests."""
+        """Prepares the listeners without opening them.
+
+        `certificates` is called only if a listener uses TLS. `frames` provides the buffers for large requests.
+        """
         self._config = config
         self._runtime = runtime
         self._dispatcher = dispatcher
@@ -74,11 +77,11 @@ class Listeners:
         self._draining = False
 
     def limit_connections(self, rules: AdmissionRules) -> None:
-        """Call this once the node knows its quotas and the cluster's settings. Connections are unlimited before."""
+        """Enables connection limits. Call it once the quotas and the cluster's settings are loaded."""
         self._admission_rules = rules
 
     async def open(self) -> None:
-        """Raises `OSError` if an address for clients cannot be bound; `close` closes the others."""
+        """Opens all listeners. Raises `OSError` if a client listener cannot bind; call `close` for the others."""
         memory = RequestMemory(self._config.request_memory_bytes, self._frames.allocate)
         ids = itertools.count(1)
         ports = [endpoint.port for endpoint in self._config.endpoints if endpoint.port]
@@ -116,7 +119,7 @@ class Listeners:
                 log.warning("controller listener %s was not opened: %s", endpoint.name, problem)
 
     def _tls_of(self, endpoint: ListenerEndpoint) -> ListenerTls | None:
-        """Raises `ConfigError`."""
+        """Returns a listener's TLS configuration, or None for plaintext. Raises `ConfigError`."""
         if not endpoint.encrypted:
             return None
         return self._certificates().of_listener(endpoint.name, self._config.asks_for_certificate(endpoint))
@@ -132,7 +135,7 @@ class Listeners:
         return self._listeners[0].peer_sessions()
 
     async def end_revoked_sessions(self) -> None:
-        """Call this when a credential may have been withdrawn."""
+        """Ends the sessions of revoked credentials. Call it whenever one may have been revoked."""
         for listener in self._listeners:
             await listener.end_revoked_sessions()
 
@@ -159,7 +162,7 @@ class Listeners:
             listener.drain()
 
     async def drained(self) -> None:
-        """Returns once everything is answered, or the time for it is over; at once if `drain` was not called."""
+        """Waits until all responses are sent or the drain times out. Returns immediately if `drain` was not called."""
         if self._draining:
             await asyncio.gather(*(listener.drained(self._config.drain_seconds) for listener in self._listeners))
 

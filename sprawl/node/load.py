@@ -41,7 +41,10 @@ class LoadMeter:
         disk_free: float | None,
         partitions: Iterable[tuple[TopicIdPartition, int]],
     ) -> Digest:
-        """`partitions` are those led by this node, with the sizes of their logs in bytes."""
+        """Returns the load since the previous call.
+
+        `partitions` are those led by this node, with the sizes of their logs in bytes.
+        """
         before, sizes_before = self._counts, self._sizes
         seconds = None if self._at is None or now <= self._at else now - self._at
         self._counts, self._sizes, self._at = counts, dict(partitions), now
@@ -65,6 +68,6 @@ def _rate(before: float | None, after: float | None, seconds: float | None) -> f
 def _hottest(
     before: Mapping[TopicIdPartition, int], after: Mapping[TopicIdPartition, int], seconds: float
 ) -> tuple[HotPartition, ...]:
-    """Ignores partitions that are new since the last measurement, and logs that shrank because they were truncated."""
+    """Returns the fastest-growing partitions, ignoring new ones and logs that shrank through truncation."""
     grown = ((size - before[key], key) for key, size in after.items() if size > before.get(key, size))
     return tuple(HotPartition(*key, growth / seconds) for growth, key in nlargest(MAX_PARTITIONS, grown))

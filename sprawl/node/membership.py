@@ -54,10 +54,10 @@ DIGEST_SECONDS: Final = 5.0
 _REMEMBER_SECONDS: Final = 3600.0
 _COMPARE_SECONDS: Final = 2.0
 _FIRST_NEWS_PAUSE: Final = 0.2
-"""A node that begins with a wrong clock must know it before producers send timestamps."""
+"""Short, because a broker that starts with a wrong clock must detect that before producers send timestamps."""
 _NEWS_SECONDS: Final = 30.0
-"""Seconds after which a node trusts its clock if the other nodes run, but do not tell their time. A stopped node counts
-as running until its session expires."""
+"""Seconds after which a node trusts its clock if the other nodes run, but do not report their time. A stopped node
+counts as running until its session expires."""
 _ASK_TIMEOUT: Final = 0.5
 """Timeout of the controller's request to a suspected node."""
 _FINDINGS: Final = 100
@@ -90,10 +90,11 @@ class Membership:
         remember_clock: Callable[[], None] = lambda: None,
         report_due: asyncio.Event | None = None,
     ) -> None:
-        """`remember_clock` is called at the start, each hour, when this node's clock jumps, and when it is right again.
+        """Subscribes to metadata and controller changes.
 
-        So the process after a crash or a power failure can notice a jump, too. `report_due` asks for a digest at
-        once."""
+        `remember_clock` is called at startup, hourly, and when the clock jumps or is corrected, so that a jump is also
+        detected after a crash or a power failure. Setting `report_due` requests an immediate digest.
+        """
         self._runtime = runtime
         self._me = me
         self._cluster_id = cluster_id
@@ -202,7 +203,7 @@ class Membership:
             return self._gossip
 
     async def _start_gossip(self) -> Gossip:
-        """Raises `OSError`, `ValueError`."""
+        """Starts gossip with the known addresses as seeds. Raises `OSError`, `ValueError`."""
         from sprawl.cluster.gossip.gossip import Gossip  # not needed by a single node
 
         gossip = Gossip(
@@ -256,7 +257,7 @@ class Membership:
             now = clock.monotonic()
             before, offset = offset, clock.offset_ms
             if now - checked_at > 3 * _COMPARE_SECONDS or abs(offset - before) > AGREEMENT_MS:
-                paused = now  # the process or the machine slept, and old news make other clocks seem wrong
+                paused = now  # The process or host was paused, and stale reports make other clocks look wrong.
             checked_at = now
             if self._gossip is not None:
                 known.update(self._gossip.clocks())
@@ -291,7 +292,8 @@ class Membership:
         return majority
 
     def _others_are_down(self) -> bool:
-        """Returns False for nodes that run but do not tell their time: of an earlier version, or not reached by UDP."""
+        """Returns False for nodes that run but do not report their time: of an earlier version, or not
+        reached by UDP."""
         others = [broker for broker in self._quorum.image.brokers.values() if broker.id != self._me.node_id]
         return bool(others) and (self._quorum.leader_id < 0 or all(broker.fenced for broker in others))
 
@@ -307,7 +309,7 @@ class Membership:
         self._doubts.set()
 
     async def _settle_doubts(self, gossip: Gossip, group: asyncio.TaskGroup) -> None:
-        """Asks suspected nodes while this node is the controller, repeatedly, until they are fenced or answer."""
+        """Probes suspected brokers until they respond or are fenced, while this broker is the controller."""
         while True:
             await self._doubts.wait()
             self._doubts.clear()

@@ -86,12 +86,12 @@ log = logging.getLogger("sprawl.node.node")
 _BOOT_ID = "boot_id"
 _CLOCK = "clock"
 GIVEN_UP_KEY = "given_up_by"
-"""Name in the state of a node that its cluster has given up. The value is the id of the node that said so."""
+"""State key of a broker that its cluster has permanently excluded. The value is the reporting broker's ID."""
 _GIVEN_UP_REASON = "given_up_because"
 RECOVERING_KEY = "recovering_to_epoch"
-"""Name in the state of a node whose logs `recover-quorum` is changing."""
+"""State key of a broker whose logs `recover-quorum` is changing."""
 SETTINGS_KEY = "settings_for_recovery"
-"""Name in the state for the settings that `recover-quorum` needs, because operators run it without them."""
+"""State key for the settings that `recover-quorum` needs, because operators run it without them."""
 _NO_CONTROLLER = (
     "waiting for the controller: start voters until a majority is online, or repair the network between them and "
     "this broker. If their addresses have changed, update sprawl.seeds. If the cluster secret has changed, copy it "
@@ -156,8 +156,11 @@ class BrokerNode:
         cpu_seconds: Callable[[], float | None] = lambda: None,
         open_store: OpenStore | None = None,
     ) -> None:
-        """`counts` returns the load counters of this process, `cpu_seconds` its CPU time, as far as they are known.
-        `open_store` opens the object store of the cloud tier; None: by its URL."""
+        """Creates a broker without starting it.
+
+        `counts` returns the process's load counters and `cpu_seconds` its CPU time, where available. `open_store` opens
+        the cloud tier's object store, which is otherwise opened by its URL.
+        """
         self._config = config
         self._runtime = runtime
         self._features = features
@@ -199,7 +202,7 @@ class BrokerNode:
 
     @cached_property
     def certificates(self) -> Certificates:
-        """The certificates of the listeners. Nodes without TLS do not need this, nor the time that its imports take."""
+        """The listeners' certificates. They load on first use, so that brokers without TLS avoid the imports."""
         from sprawl.base.wire.certificates import Certificates
 
         return Certificates(self._config, self._runtime)
@@ -475,9 +478,9 @@ class BrokerNode:
     async def stop(self) -> None:
         """Finishes requests in progress, then closes everything, so that the next start has nothing to recover.
 
-        The newest records are uploaded first, and leaders are handed over. Producers get their answers once their
-        records are safe. Then groups and partitions close, which answers waiting members and fetches. Connections close
-        next, and the layers below them last.
+        The newest records are uploaded first, and leaders are handed over. Producers get their responses once their
+        records are safe. Then groups and partitions close, which completes waiting members and fetches. Connections
+        close next, and the layers below them last.
         """
         self.ready = False
         await self._undo.aclose()
@@ -533,7 +536,10 @@ class BrokerNode:
         return stored
 
     async def _open_tier(self, stamps: DirectoryStamps) -> ObjectStore:
-        """Asks the bucket about this directory before the node votes or leads. Raises `ConfigError`."""
+        """Opens the tier, and checks the directory's stamp there before the broker votes or leads.
+
+        Raises `ConfigError`.
+        """
         from sprawl.broker.tiers.bucket.fence import compare_stamp_at_start
         from sprawl.broker.tiers.service import open_tier
 
@@ -572,7 +578,7 @@ class BrokerNode:
             state[_GIVEN_UP_REASON] = reason
 
     def _speaks_tls(self, host: str, port: int) -> bool:
-        """Returns True if the listener for nodes at an address speaks TLS. An unknown one is like the own."""
+        """Returns True if the inter-broker listener at an address uses TLS. An unknown one is assumed to match ours."""
         brokers = () if self._quorum is None else self._quorum.image.brokers.values()
         known = speaks_tls(brokers, Address(host, port))
         return self._config.endpoints[0].encrypted if known is None else known

@@ -34,7 +34,7 @@ def know_peers(addresses: AddressBook, quorum: MetadataQuorum, state: SmallState
     known_brokers: dict[int, tuple[BrokerImage, Address | None]] = {}
 
     def in_image(node_id: int) -> Address | None:
-        """Asked for each request to another node."""
+        """Looks up an address in the image. This runs for every request to another broker."""
         broker = quorum.image.brokers.get(node_id)
         if broker is None:
             return None
@@ -50,7 +50,7 @@ def know_peers(addresses: AddressBook, quorum: MetadataQuorum, state: SmallState
     saved_brokers: object = None
 
     def save(before: MetadataImage, after: MetadataImage) -> None:
-        """Waits for a leader, because the snapshot with which a node starts is older than the saved addresses."""
+        """Saves the addresses once there is a leader, because the startup snapshot is older than the saved ones."""
         nonlocal saved_brokers
         if after.brokers is not saved_brokers and quorum.leader_id >= 0:
             saved_brokers = after.brokers

@@ -110,7 +110,7 @@ class RecoveryGuard:
         own = self._own()
         if own.is_rival_of(other):
             raise self._reject_rival(peer, own, other)
-        self.check_client(peer)  # first, so that two machines which gave up each other do not both stop
+        self.check_client(peer)  # First, so that two hosts that have excluded each other do not both stop.
         missed = other.recoveries[len(own.recoveries) :]
         if reason := given_up_by(peer.node_id) if gave_up_this_node else self._why_not_to_join(peer, missed):
             self._stop_for_good(peer, reason)
@@ -118,7 +118,7 @@ class RecoveryGuard:
         self._compare_stamps(peer, other)
 
     def _compare_stamps(self, peer: PeerIdentity, other: RecoveryHistory) -> None:
-        """Raises `PeerRefused`."""
+        """Checks that neither broker runs from a stale copy of its data directory. Raises `PeerRefused`."""
         if not self._stamps.check(other.witnessed.get(self._me.directory_id), str(peer)):
             raise PeerRefused("this broker is running from an old copy of its data directory")
         known = self._stamps.witnessed.get(peer.directory_id)
@@ -155,14 +155,14 @@ class RecoveryGuard:
         self._serves = True
 
     async def run(self, peers: PeerConnections) -> None:
-        """Ends with the node."""
+        """Contacts the former brokers periodically, until this broker stops."""
         while True:
             await self._call_former_nodes(peers)
             await sleep(_POLL_SECONDS)
 
     async def _call_former_nodes(self, peers: PeerConnections) -> None:
         async def call(address: tuple[str, int]) -> None:
-            with suppress(ClientError, TimeoutError):  # the handshake does all
+            with suppress(ClientError, TimeoutError):  # the handshake performs all checks
                 await asyncio.wait_for(peers.identity_at(*address), _ANSWER_SECONDS)
 
         recent = (

@@ -21,12 +21,12 @@ from sprawl.broker.client_metrics.service import ClientPush
 MAX_CLIENTS: Final = 1000
 MAX_LABELS: Final = 16
 LONGEST_LABEL: Final = 256
-"""Characters of a label's name or value. Names of topics have up to 249."""
+"""Maximum length of a label's name or value. Topic names have up to 249 characters."""
 _KEPT_INTERVALS: Final = 3
 _KEPT_SECONDS: Final = 300.0
 """Series stay for three push intervals after the last push, and for 5 minutes at least: scrapes must see them."""
 _PREFIX: Final = "org.apache.kafka."
-"""All names that KIP-714 defines begin so. Others could be taken for the broker's own metrics."""
+"""Prefix of all KIP-714 metric names. Other names could be mistaken for the broker's own metrics."""
 _NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,200}", re.ASCII)
 _NO_LETTER: Final = re.compile(r"[^a-zA-Z0-9_]", re.ASCII)
 _INFO_LABELS: Final = (
@@ -73,7 +73,7 @@ class ClientMetrics:
     def __init__(
         self, registry: Registry, now: Callable[[], float], max_series: int, left_out: Family[Counter]
     ) -> None:
-        """`max_series`: of all clients together."""
+        """Registers the clients' metrics. `max_series` limits the total over all clients."""
         self._now = now
         self._max_series = max_series
         self._series = 0
@@ -152,7 +152,7 @@ class ClientMetrics:
 
 
 def _labels(info: tuple[str, ...], attributes: Attributes) -> str | None:
-    """Returns None if there are too many labels, or one is too long."""
+    """Formats labels, or returns None if there are too many, or one is too long."""
     if len(attributes) > MAX_LABELS:
         return None
     named = dict(zip(_INFO_LABELS[:2], info, strict=False))

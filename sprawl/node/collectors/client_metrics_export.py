@@ -30,7 +30,10 @@ _SERVICE: Final = "kafka-client"
 
 class ClientMetricsExport:
     def __init__(self, left_out: Family[Counter], environment: Mapping[str, str]) -> None:
-        """Raises `ImportError` if the SDK or the protocol's exporter is not installed, and `ValueError`."""
+        """Creates the OTLP exporter.
+
+        Raises `ImportError` if the SDK or the protocol's exporter is not installed, and `ValueError`.
+        """
         self._left_out = left_out
         self._data = importlib.import_module("opentelemetry.sdk.metrics.export")
         self._resources = importlib.import_module("opentelemetry.sdk.resources")
@@ -74,7 +77,7 @@ class ClientMetricsExport:
         return self._data.MetricsData([each for push in pushes for each in self._resource_metrics(push)])
 
     def _resource_metrics(self, push: ClientPush) -> list[Any]:
-        """Clients may describe themselves once for each metric. Equal descriptions become one resource."""
+        """Groups metrics by resource, merging the identical descriptions that clients may send for each metric."""
         by_resource: dict[frozenset[tuple[str, object]], list[PushedMetric]] = {}
         for metric in push.metrics.metrics:
             by_resource.setdefault(frozenset(metric.resource.items()), []).append(metric)

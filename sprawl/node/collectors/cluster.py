@@ -104,7 +104,7 @@ class ClusterMetrics:
         return self._findings().too_few_replicas if self._quorum.leading else {}
 
     def _findings(self) -> _ImageFindings:
-        """Searches each image once, because an idle controller would search the same topics at each look."""
+        """Searches each image once, because an idle controller would search the same topics at each poll."""
         image = self._quorum.image
         if self._found is None or self._found.image is not image:
             self._found = _ImageFindings(image, _leaderless(image), _too_few_replicas(image))

@@ -43,7 +43,7 @@ def _upwards(path: str) -> Iterator[str]:
 
 
 def _cores(quota: str, period: str) -> float:
-    """Returns infinity for `max` and -1, which mean no limit."""
+    """Converts a CPU quota to cores. `max` and -1 mean no limit, and yield infinity."""
     try:
         allowed, of = int(quota), int(period)
     except ValueError:

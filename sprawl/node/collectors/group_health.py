@@ -62,7 +62,7 @@ class GroupHealth:
         self._max_delay_ms = max_delay_ms
         self._clients = ClientIndex()
         self._answers: dict[int, tuple[float, NodeClientFacts]] = {}
-        """The latest answer of each node, with its time. Causes must not come and go because one answer is late."""
+        """The latest response of each node, with its time. Causes must not come and go because one response is late."""
         self._overloaded: Set[int] = frozenset()
         self._fetched_topics: dict[str, list[str]] = {}
         """Topics in which the fetch positions of a group are wanted, by group."""
@@ -174,7 +174,7 @@ class GroupHealth:
                 self._clients.add_position(position)
 
     async def _store_histories(self) -> None:
-        """Writes the histories that differ from the stored ones. So the next look repeats a write that fails."""
+        """Writes the histories that differ from the stored ones. So the next poll repeats a write that fails."""
         changed: defaultdict[GroupCoordinatorShard, list[HistoryRecord]] = defaultdict(list)
         async for name, judge in cooperatively(self._judges.items()):
             with suppress(ApiError):  # moved away meanwhile
@@ -202,7 +202,7 @@ class GroupHealth:
         events: Sequence[GroupEvent],
         committers: Sequence[ClientName],
     ) -> GroupFacts:
-        """Raises `ApiError`."""
+        """Collects the inputs for a group's lag diagnosis. Raises `ApiError`."""
         group, now = self._coordinator.any_group(name), self._clock.monotonic()
         is_behind = any(
             lag.seconds is None or lag.seconds >= BEHIND_SECONDS for lags in partitions.values() for lag in lags

@@ -45,7 +45,7 @@ class GroupLosses:
             self._events.record(kind, f"group {group}", reason.sentence(alike), offsets=offsets)
 
     async def report_vanished(self, present: Mapping[str, GroupFacts], resting: Container[str]) -> None:
-        """Reports the unread records of the former look whose topic or offset is gone."""
+        """Reports the unread records of the former poll whose topic or offset is gone."""
         async for group, facts in cooperatively(self._former.items()):
             with suppress(ApiError):  # the next coordinator has the offsets
                 if group not in resting and (losses := list(self._vanished(group, facts))):
@@ -55,7 +55,7 @@ class GroupLosses:
         self._former_topics = self._image().topics
 
     def _vanished(self, group: str, facts: GroupFacts) -> Iterator[UnreadLoss]:
-        """Raises `ApiError`."""
+        """Yields the unread ranges that a group lost to expiry or to a topic deletion. Raises `ApiError`."""
         for topic, lags in facts.partitions.items():
             former, live = self._former_topics.get(topic), self._image().topics.get(topic)
             is_deleted = former is not None and (live is None or live.id != former.id)

@@ -28,7 +28,7 @@ from sprawl.broker.transactions.coordinator import TransactionCoordinator
 from sprawl.node.collectors.unread_records import UnreadPart, UnreadRecords
 
 _BURST_SECONDS: Final = (15.0, 300.0)
-"""Times over which a burst is measured: the first notices its start, the second outlasts its gaps."""
+"""Windows for measuring a burst: the short one detects its start, and the long one bridges its gaps."""
 
 
 class GroupLagMetrics:
@@ -162,8 +162,11 @@ class GroupLagMetrics:
         return with_fields(lag, records=records, seconds=seconds, unread=unread, arrivals=arrivals)
 
     def _lag(self, read: NextRead, measurement: LagMeasurement) -> PartitionLag:
-        """Groups with `auto.offset.reset=latest` pass over the records that were there before them, and some groups
-        keep their offsets elsewhere. So these records count, but have no age, which would raise an alert."""
+        """Computes the lag of one partition.
+
+        Groups with `auto.offset.reset=latest` skip the records that predate them, and some groups store their offsets
+        elsewhere. Those records count as lag, but get no age, which would fire an alert.
+        """
         key = read.key
         start, end = measurement.starts.get(key, 0), measurement.ends[key]
         records = read.lag(end, start)
@@ -176,13 +179,13 @@ class GroupLagMetrics:
         return PartitionLag(read.group, *key, committed, records, seconds, start, end, read.finished, read.committed_ms)
 
     def age_of(self, topic: str, partition: int, offset: int) -> float:
-        """Returns the least age that a record had at the last measurement."""
+        """Returns a lower bound on a record's age at the last measurement."""
         timeline = self._timelines.get((topic, partition))
         arrived = None if timeline is None else timeline.passed(offset)
         return 0.0 if arrived is None else self._measured_at - arrived
 
     def _rows(self, of: Callable[[PartitionLag], float | None]) -> Callable[[], Rows]:
-        """Leaves out what is unknown."""
+        """Returns metric rows, omitting unknown values."""
 
         def rows() -> Iterator[tuple[tuple[str, ...], float]]:
             for lag in chain(*self._by_group.values()):
@@ -193,7 +196,10 @@ class GroupLagMetrics:
         return rows
 
     def _sums(self) -> Rows:
-        """Leaves out topics with a partition whose lag is unknown, because the sum would look like progress."""
+        """Sums lag by topic.
+
+        It omits topics with an unknown partition, because a partial sum would look like progress.
+        """
         sums: dict[tuple[str, ...], int] = defaultdict(int)
         for lag in chain(*self._by_group.values()):
             sums[(lag.group, lag.topic)] += lag.records

@@ -43,8 +43,11 @@ class NodeLoadMetrics:
         partitions: Iterable[Partition],
         disk_pressure: Callable[[float], float],
     ) -> None:
-        """`latency_ms` returns the latency at which the broker is overloaded. If it `is_diskless`, response times
-        include the object store, so they do not count toward the load."""
+        """Registers the load metrics.
+
+        `latency_ms` returns the latency at which the broker is overloaded. If it `is_diskless`, response times include
+        the object store, so they do not count toward the load.
+        """
         self._partitions = partitions
         self._disk_pressure = disk_pressure
         self._totals: dict[Partition, tuple[int, ...]] = {}
@@ -136,7 +139,7 @@ class NodeLoadMetrics:
         batches = sum(counts.batches for counts in producers)
         use = self._loop_use()
         if use.usual_lag is None:
-            use = LoopUse()  # the node is starting, and that work is no load
+            use = LoopUse()  # startup work does not count as load
         records_per_second = sum(counts.records for counts in producers) / seconds
         delay = self._turns.pacer.take_delay()
         wait = None if use.usual_lag is None else delay.wait + use.usual_lag

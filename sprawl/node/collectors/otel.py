@@ -94,7 +94,7 @@ class OtelExport:
                 log.warning("OpenTelemetry: metrics not exported, retrying in %.0f s: %s", self._seconds, problem)
 
     async def export(self) -> None:
-        """Sends the metrics. Raises `ConnectionError` if the collector refuses them; the next export includes them."""
+        """Sends the metrics. Raises `ConnectionError` if the collector rejects them; the next export includes them."""
         samples, now = list(self._registry.samples()), self._runtime.clock.wall_ms() * 1_000_000
         result = await in_detached_thread(lambda: self._exporter.export(self.data(samples, now)))
         if result is not self._data.MetricExportResult.SUCCESS:
@@ -151,7 +151,7 @@ class OtelExport:
 
 
 class _HistogramParts:
-    """Collects the samples of a histogram. Prometheus counts in each bucket what the lower ones have, too."""
+    """Collects the samples of a histogram, whose Prometheus buckets are cumulative."""
 
     def __init__(self) -> None:
         self.bounds: list[float] = []
@@ -160,7 +160,7 @@ class _HistogramParts:
         self._below: list[int] = []
 
     def add(self, part: str, labels: str, number: float) -> None:
-        """`part` is `bucket`, `sum` or `count`."""
+        """Adds a sample of a histogram's `bucket`, `sum` or `count` series."""
         if part == "sum":
             self.total = number
         elif part == "count":

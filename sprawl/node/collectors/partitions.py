@@ -36,7 +36,7 @@ class PartitionMetrics:
         unopenable: Callable[[], Collection[object]],
         image: Callable[[], MetadataImage],
     ) -> None:
-        """`unopenable` returns the replicas of this node that could not be opened."""
+        """Registers the partition metrics. `unopenable` returns the local replicas that could not be opened."""
         self._partitions = partitions
         self._unopenable = unopenable
         self._image = image
@@ -112,9 +112,10 @@ class PartitionMetrics:
             registry.table(name, text, _LABELS, self._held(of_log))
 
     def counting_ailments(self) -> Generator[None, None, ReplicaAilments]:
-        """Yields after every few hundred partitions, so that the caller can pause.
+        """Counts unhealthy partitions, and yields after every few hundred so that the caller can pause.
 
-        One pass counts all, because a look at an idle partition mostly waits for its memory."""
+        One pass computes all counts, because visiting an idle partition mostly costs cache misses.
+        """
         found, image = ReplicaAilments(offline=len(self._unopenable())), self._image()
         for count, each in enumerate(self._partitions(), 1):
             if count % ITEMS_PER_ITERATION == 0:
@@ -150,16 +151,18 @@ def _isr(partition: Partition) -> tuple[int, ...]:
 
 
 def _under_replicated(partition: Partition, kept: PartitionImage) -> bool:
-    """Replicas that a move adds do not count until it ends, as in Kafka: they may be copied for hours.
+    """Returns whether a partition is under-replicated.
 
-    The replicas of a diskless topic have no data, so none can lack some."""
+    As in Kafka, adding replicas do not count during a reassignment, which may take hours. Diskless partitions never
+    count, because their replicas hold no data.
+    """
     if partition.config.diskless_enable:
         return False
     return len(_isr(partition)) < len(kept.replicas) - len(kept.adding_replicas)
 
 
 def _spare(partition: Partition) -> int:
-    """Returns the number of replicas that may leave the ISR before producers are refused."""
+    """Returns the number of replicas that may leave the ISR before producers are rejected."""
     return len(_isr(partition)) - partition.replica.min_isr
 
 

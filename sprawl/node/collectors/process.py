@@ -32,7 +32,7 @@ _PAGE: Final = os.sysconf("SC_PAGE_SIZE")
 
 
 class ProcessMetrics:
-    """`start` and `stop` control the timer; the gauges exist from the beginning."""
+    """The process's gauges, which exist from construction. `start` and `stop` control the lag timer."""
 
     def __init__(self, registry: Registry) -> None:
         registry.gauges("sprawl_build_info", "Always 1, with the version as a label.", "version").of(
@@ -63,7 +63,7 @@ class ProcessMetrics:
         self._expect(asyncio.get_running_loop())
 
     def forget_start(self) -> None:
-        """Lets `loop_use` begin now, because the work of a node's start is no load."""
+        """Restarts the window of `loop_use`, because startup work does not count as load."""
         assert self._loop_clock is not None, "`start` comes first"
         self._has_started = True
         self._loop_times = deque([self._loop_clock.read()])

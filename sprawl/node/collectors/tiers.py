@@ -122,7 +122,8 @@ class TierMetrics:
 
 def _measure_journal(registry: Registry, tiering: TierService) -> None:
     def read(value: Callable[[DisklessPartitions], float]) -> Callable[[], float]:
-        """The node begins to lead diskless partitions after its metrics are registered."""
+        """Reads the value lazily, because the broker starts leading diskless partitions after metrics are
+        registered."""
         return lambda: 0.0 if tiering.diskless is None else value(tiering.diskless)
 
     puts = "Journal objects uploaded for diskless topics."

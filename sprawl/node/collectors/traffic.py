@@ -69,8 +69,11 @@ class Traffic:
         by_topic: TrafficByTopic | None = None,
         record_writer: Callable[[str, TopicWriter], None] = lambda *_: None,
     ) -> None:
-        """`record_writer` gets topics and clients that write to them: for the first Produce request of each connection,
-        and for one request in 32."""
+        """Registers the traffic metrics.
+
+        `record_writer` receives the topics and the client of each connection's first Produce request, and of one
+        request in 32.
+        """
         self._record_writer = record_writer
         self._image = image
         self._partitions = partitions
@@ -80,7 +83,7 @@ class Traffic:
         self.topics = self.by_topic.topics
         self.requests: dict[ApiKey, RequestTraffic] = {}
         self._counted: dict[tuple[UUID, int], tuple[Partition, int, int, int]] = {}
-        """Counts of each partition at the last look. They are kept because a partition may be closed."""
+        """Counts of each partition at the last poll. They are kept because a partition may be closed."""
         self._seconds = registry.histograms(
             "sprawl_request_seconds",
             f"Time from reading a request to sending its response. At least one in {SAMPLED} requests is sampled.",
@@ -135,7 +138,7 @@ class Traffic:
     # -- counting requests ----------------------------------------------------------------------------------
 
     def _counting(self, counts: RequestTraffic, handler: Handler, examine: Callable[[Any], Any] | None) -> Handler:
-        """`examine` gets the responses, and returns them."""
+        """Wraps a handler to count requests and sample their latency. Responses pass through `examine`."""
 
         def handle(context: RequestContext, request: Any) -> Any:
             counts.total = total = counts.total + 1
@@ -248,7 +251,7 @@ def _register(registry: Registry, traffic: Traffic) -> None:
 
 
 _MAXIMUM: Final = 100
-"""Clients choose their ids, so only the fullest quotas have metrics."""
+"""Clients choose their ids, so only the most utilized quotas have metrics."""
 _KAFKAS: Final = (
     (QuotaKey.PRODUCED_BYTES, "produce", "byte_rate", "Bytes per second from producers with quotas."),
     (QuotaKey.FETCHED_BYTES, "fetch", "byte_rate", "Bytes per second to consumers with quotas."),
@@ -290,7 +293,7 @@ class QuotaMetrics:
         self.throttled = {str(use): use.throttled_for for use in uses if use.throttled_for}
 
     def _rows(self, value: Callable[[QuotaUse], float], key: QuotaKey | None = None) -> Rows:
-        """`key`: leaves out other quotas, and the label for them."""
+        """Returns the rows of the most utilized quotas. `key` selects one quota type, and omits that label."""
         return [
             ((*([str(each.key)] if key is None else []), each.user or "", each.client_id or ""), value(each))
             for each in self._fullest

@@ -37,10 +37,10 @@ log: Final = logging.getLogger("sprawl.collectors.unread_records")
 _QUESTIONS: Final = 300
 _READS: Final = 50
 _SAMPLES: Final = 4
-"""Limits for one look: questions, those for which the leader reads a few batches, and samples of keys."""
+"""Limits per poll: queries, queries for which the leader reads a few batches, and key samples."""
 _SAMPLE_SECONDS: Final = 120.0
 _NEW_SECONDS: Final = 600.0
-"""Age that an answer has in the line before the first question."""
+"""Staleness assumed for a part that was never queried, which determines its place in the queue."""
 _URGENCY: Final = 100
 _MAX_PUT_ASIDE: Final = 100_000
 
@@ -86,10 +86,11 @@ class UnreadRecords:
         *,
         keeps_others: bool = False,
     ) -> dict[UnreadPart, UnreadFacts]:
-        """Takes the log end for each part. Leaves out parts about which no leader has answered yet.
+        """Returns the facts about each part, given its log end. Omits parts that no leader has reported on yet.
 
         The `urgent` parts are those of groups with members. Abandoned groups must not keep them waiting.
-        `keeps_others`: the answers about other parts will be needed again."""
+        `keeps_others`: the responses about other parts will be needed again.
+        """
         self._put_aside.update(self._answers)
         self._answers = {part: self._put_aside.pop(part, _UnreadAnswer()) async for part in cooperatively(ends)}
         if not keeps_others:
@@ -148,7 +149,7 @@ class UnreadRecords:
                 self._keys[question.topic, question.partition] = now, facts.keys
 
     async def _find_transactions(self) -> None:
-        """Asks all nodes for the transactions that groups stand before, because any node may coordinate them."""
+        """Finds the open transactions that block groups. It queries all brokers, because any may coordinate them."""
         waiting = [
             (answer, answer.facts)
             async for part, answer in cooperatively(self._answers.items())
@@ -170,7 +171,7 @@ class UnreadRecords:
             answer.facts = replace(facts, transaction=transactions.get(facts.open_producer))
 
     async def _answer_of(self, node: int, call: NodeCall[Q, list[A]], query: Q) -> list[A]:
-        """Returns an empty list if the node is away, or is of an earlier release."""
+        """Queries a broker. Returns an empty list if it is offline or runs an earlier release."""
         try:
             return await self._calls.ask_node(node, call, query)
         except (ApiError, ClientError) as problem:

@@ -59,9 +59,9 @@ log = logging.getLogger("sprawl.monitoring.watch")
 POLL_SECONDS: Final = 10.0
 _SECONDS_BETWEEN_JUDGEMENTS: Final = 1.0
 _MANY_LAGS: Final = 5000
-"""Partitions of all groups. A look at so many takes about a quarter of a second."""
+"""Total partitions of all groups at which a poll takes about a quarter of a second."""
 _LAGS_PER_GROUP: Final = 2
-"""The verdict on a group takes as long as so many further partitions."""
+"""Cost of diagnosing one group, as an equivalent number of partitions."""
 
 
 HoldingAlerts = Iterable[tuple[Alert, float]]
@@ -90,8 +90,11 @@ class Watch:
         gossip: Callable[[], Iterable[tuple[GossipMember, State]]] = tuple,
         limiting_authorities: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
-        """`certificates` returns the seconds until the certificate of each listener expires, `refused_certificates` the
-        reasons why listeners keep theirs, `gossip` the members that gossip knows."""
+        """Sets up the broker's monitoring.
+
+        `certificates` returns the seconds until each listener's certificate expires, `refused_certificates` the reasons
+        why new certificates were rejected, and `gossip` the gossip members.
+        """
         self._registry = registry
         self._runtime = runtime
         self.loop_use = loop_use
@@ -200,7 +203,7 @@ class Watch:
         self._rules.install(self)
 
     def watch_start(self, step: Callable[[], str], webhook: Webhook | None = None) -> None:
-        """Raises an alert if the start does not end. Call it before the start. `step` returns what that waits for."""
+        """Fires an alert if startup stalls. Call it before startup. `step` returns the current startup step."""
         self._webhook = webhook
         if webhook is not None:
             self._tasks.append(restarting(webhook.run, "alert webhook"))
@@ -266,7 +269,7 @@ class Watch:
         return self.alerts.evaluate(self._runtime.clock.monotonic(), holding(node))
 
     async def _measure_groups(self) -> None:
-        """Leaves out every second look on a large node, so that groups take less than a twentieth of its core."""
+        """Measures the groups. A large broker skips every second poll, so that this takes less than 5% of its core."""
         is_large = self.lag.count + _LAGS_PER_GROUP * len(self.lag.members) > _MANY_LAGS
         self._rests = is_large and not self._rests
         if self._rests:
@@ -288,7 +291,7 @@ class Watch:
         return lags
 
     async def _judge_after_pauses(self) -> None:
-        """An operator asks for the verdict right after a pause or a resume, and must not get the former one."""
+        """Diagnoses groups again after a pause or a resume, because an operator checks the verdict right away."""
         changed = self.services.groups.pauses.changed
         while True:
             await changed.wait()
@@ -333,7 +336,7 @@ class Watch:
             await self._until_next_poll(max(began + POLL_SECONDS - self._runtime.clock.monotonic(), POLL_SECONDS / 2))
 
     async def _until_next_poll(self, seconds: float) -> None:
-        """Waits for so long, or until the disk is full, because that alert must not wait."""
+        """Waits for the given time, or until the disk is full, because that alert must not be delayed."""
         logs = self.services.logs
         if logs.full:
             await sleep(seconds)

@@ -68,7 +68,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 log = logging.getLogger("sprawl.handlers.deleted_topics")
 
 _MAX_KEPT: Final = 10_000
-"""Deleted topics in the metadata. With more, the oldest go before their time."""
+"""Maximum deleted topics in the metadata. Beyond it, the oldest are purged early."""
 _TEND_SECONDS: Final = 2.0
 _DESCRIBED_AT_ONCE: Final = 16
 
@@ -84,7 +84,7 @@ class DeletedTopicOrders:
         calls: NodeCalls,
         tier_bytes: Callable[[UUID, int], int],
     ) -> None:
-        """`tier_bytes` returns the size of a partition's segments in the cloud tier."""
+        """Creates the service. `tier_bytes` returns the size of a partition's segments in the cloud tier."""
         self._quorum = quorum
         self._controller = controller
         self._runtime = runtime
@@ -128,9 +128,10 @@ class DeletedTopicOrders:
         )
 
     async def undelete(self, requester: Requester, query: UndeleteQuery) -> UndeletedTopic:
-        """Brings back the `topic` with this name or id, under its own name or a `new_name`.
+        """Restores the `topic` with this name or id, under its own name or a `new_name`.
 
-        `replace`: see `Undeletion`. Raises `ApiError`."""
+        `replace`: see `Undeletion`. Raises `ApiError`.
+        """
         deleted = await self._find(requester, query.topic)
         name = query.new_name or deleted.name
         self._check_may_undelete(requester, deleted, name)
@@ -159,7 +160,10 @@ class DeletedTopicOrders:
         return UndeletedTopic(name, deleted.id, deleted.partition_count, deleted.deleted_ms, warnings, replaced_id)
 
     def _check_may_undelete(self, requester: Requester, deleted: DeletedTopic, name: str) -> None:
-        """Checks the rights for an undelete. A new name needs rights on both names, because the records move."""
+        """Checks the permissions for an undelete.
+
+        A new name needs permissions on both names, because the records move.
+        """
         check_access(self._authorizer, requester, Operation.READ, topic(deleted.name))
         if not self._authorizer.authorize(requester, Operation.CREATE, CLUSTER, quiet=True):
             check_access(self._authorizer, requester, Operation.CREATE, topic(name))
@@ -170,10 +174,11 @@ class DeletedTopicOrders:
         masks = map(MaskedField.parse, self._controller.context().broker.sprawl_masked_fields)
         sees_unmasked = self._authorizer.authorize(requester, Operation.ALTER, topic(name), quiet=True)
         if any(mask.is_in(deleted.name) and (sees_unmasked or not mask.is_in(name)) for mask in masks):
-            check_access(self._authorizer, requester, Operation.ALTER, topic(deleted.name))  # the name lifts the mask
+            # a new name escapes the mask
+            check_access(self._authorizer, requester, Operation.ALTER, topic(deleted.name))
 
     def _protection_losses(self, requester: Requester, old: str, new: str) -> list[ProtectionLoss]:
-        """Lists rules only as far as the requester may describe them."""
+        """Lists the protections that an undelete would lose, limited to rules that the requester may describe."""
 
         def may(operation: Operation) -> bool:
             return self._authorizer.authorize(requester, operation, CLUSTER, quiet=True)
@@ -199,14 +204,14 @@ class DeletedTopicOrders:
     def _to_replace(
         self, requester: Requester, context: DecisionContext, deleted: DeletedTopic, wanted: Undeletion
     ) -> TopicImage | None:
-        """Raises `ApiError`."""
+        """Returns the topic that an undelete would replace, if any, and authorizes its deletion. Raises `ApiError`."""
         newcomer = topic_to_replace(context, deleted, wanted)
         if newcomer is not None:
             self._check_may_delete(requester, newcomer.name)
         return newcomer
 
     async def _bring_back(self, requester: Requester, topic_id: UUID, wanted: Undeletion) -> TopicImage | None:
-        """Returns the topic that was deleted in exchange. Raises `ApiError`."""
+        """Restores the topic, and returns any topic that it replaced. Raises `ApiError`."""
         replaced: TopicImage | None = None
         attempt = self._runtime.token_bytes(8).hex()
         self._attempts.add(attempt)
@@ -229,14 +234,14 @@ class DeletedTopicOrders:
             self._attempts.discard(attempt)  # `run` removes the mark of a failed attempt
 
     async def purge(self, requester: Requester, query: OneTopic) -> None:
-        """Gives up the `topic` with this name or id. Raises `ApiError`."""
+        """Permanently deletes the `topic` with this name or id. Raises `ApiError`."""
         deleted = await self._find(requester, query.topic)
         self._check_may_delete(requester, deleted.name)
         await self._controller.commit(partial(_purge, deleted.id))
         self._audit.done(requester, "topics-purged", [deleted.name])
 
     async def _find(self, requester: Requester, name_or_id: str) -> DeletedTopic:
-        """Raises `ApiError`."""
+        """Looks up a deleted topic that the requester may describe. Raises `ApiError`."""
         matches = [
             deleted
             async for deleted in cooperatively(deleted_topics(self._quorum.image))
@@ -279,7 +284,7 @@ class DeletedTopicOrders:
         return logs
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Expires deleted topics whenever this broker is the controller, until it stops."""
         while True:
             await self._quorum.until(lambda image: any(deleted_topics(image)))
             await sleep(_TEND_SECONDS)

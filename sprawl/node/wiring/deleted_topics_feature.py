@@ -50,7 +50,7 @@ class DeletedTopicsFeature(NodeFeature):
         metadata.calls.serve(KEPT_LOGS, self._kept_logs)
 
     async def _kept_logs(self, _: Requester, query: KeptLogsQuery) -> list[KeptLog]:
-        """Answers the controller, which has checked the access. Raises `ApiError`."""
+        """Reports the retained logs to the controller, which has already checked access. Raises `ApiError`."""
         try:
             async with asyncio.timeout(_ANSWER_SECONDS):
                 await self._partitions.settled(query.offset)

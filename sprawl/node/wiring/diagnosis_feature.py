@@ -26,7 +26,7 @@ from sprawl.node.wiring.metadata_feature import MetadataFeature
 
 
 class DiagnosisFeature(NodeFeature):
-    """Keeps the results of the latest look of `node/collectors/watch.py`."""
+    """Keeps the results of the latest poll of `node/collectors/watch.py`."""
 
     def __init__(self, node: NodeParts, metadata: MetadataFeature) -> None:
         self._clock = node.runtime.clock

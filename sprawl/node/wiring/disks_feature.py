@@ -53,12 +53,12 @@ class DisksFeature(NodeFeature):
         self._probe_due = asyncio.Event()
         self._orders_due = asyncio.Event()
         self._compared_entries: Mapping[int, int] = {}
-        """The notes of slow brokers in the image of the last comparison."""
+        """The marks of slow brokers in the image of the last comparison."""
         self._may_resign_at = -math.inf
         self._relieved: MetadataImage | None = None
         """The image in which no slow broker had anything left to give up."""
         self.report_due = asyncio.Event()
-        """Set if gossip should tell the sync time at once."""
+        """Set if gossip should report the fsync latency immediately."""
         self.days_until_full: Callable[[], float | None] = lambda: None
         """Set by the monitoring. Returns infinity if the disk does not fill, and None if that is not known yet."""
         metadata.calls.serve(DISK, self._describe)
@@ -85,7 +85,7 @@ class DisksFeature(NodeFeature):
         return SlowDisk(node, own_ms, times, marked_slow(image).get(node) if node in stepped_aside(image) else None)
 
     async def _describe(self, requester: Requester, _: NoQuery) -> DiskFigures:
-        """Raises `ApiError`."""
+        """Returns the usage and fsync latency of this broker's disk. Raises `ApiError`."""
         check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, CLUSTER)
         logs, files = self._node.logs, self._node.runtime.files
         days = self.days_until_full()
@@ -141,7 +141,7 @@ class DisksFeature(NodeFeature):
             self._orders_due.set()
 
     async def _resign_as_controller(self) -> None:
-        """Resigns if the voters that are well can elect another controller."""
+        """Resigns if the healthy voters can elect another controller."""
         quorum, now = self._node.quorum, self._node.runtime.clock.monotonic()
         well = self._comparison.sync_times.keys() - self._comparison.slow
         has_successor = len(well.intersection(quorum.voters.ids)) >= quorum.voters.majority
@@ -175,7 +175,10 @@ class DisksFeature(NodeFeature):
     # -- on the controller ------------------------------------------------------------------------------------------
 
     async def _give_orders(self) -> None:
-        """Runs beside `_watch`, because it waits for the quorum, whose disk may hang."""
+        """Acts on slow disks.
+
+        It runs separately from `_watch`, because it waits for the quorum, whose disk may hang.
+        """
         quorum = self._node.quorum
         while True:
             await self._orders_due.wait()
@@ -188,12 +191,15 @@ class DisksFeature(NodeFeature):
                 log.warning("cannot move partitions away from brokers with slow disks, retrying: %s", problem)
 
     async def _record_verdicts(self) -> None:
-        """Raises `ApiError`."""
+        """Stores which brokers have slow disks in the metadata, and writes an event for each change.
+
+        Raises `ApiError`.
+        """
         quorum, events = self._node.quorum, self._metadata.events
         image, times = quorum.proposed, self._comparison.sync_times
         recorded = marked_slow(image).keys()
         if recorded != self._compared_entries.keys():
-            return  # the verdicts are older than the notes
+            return  # the comparison predates the current marks
         slow = self._comparison.slow & (recorded | times.keys()) if may_step_aside(image) else frozenset()
         records = mark_slow(image, slow, times)
         if not records:
@@ -206,7 +212,7 @@ class DisksFeature(NodeFeature):
             events.record(kind, f"node {node}", disk.times_text(), **more)
 
     async def _relieve(self) -> None:
-        """Raises `ApiError`."""
+        """Asks the controller to relieve slow disks, once per metadata image. Raises `ApiError`."""
         image = self._node.quorum.proposed
         if image is not self._relieved:
             await self._metadata.controller.relieve_slow_disks()

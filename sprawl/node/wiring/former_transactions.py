@@ -36,7 +36,7 @@ class FormerTransactions:
         self._partitions = partitions
 
     async def run(self) -> None:
-        """Ends with the node."""
+        """Checks for unknown transactions periodically, until the broker stops."""
         while True:
             await sleep(_POLL_SECONDS)
             try:
@@ -46,7 +46,8 @@ class FormerTransactions:
                 log.warning("cannot abort transactions from before the recovery yet, retrying: %s", problem)
 
     async def _abort_unknown(self, first_valid: int) -> None:
-        """Leaves out mirrors, because their producers belong to another cluster."""
+        """Aborts the transactions that no coordinator tracks, except in mirrors, whose producers belong to another
+        cluster."""
         former = [
             (partition, producer_id)
             async for partition in cooperatively(list(self._partitions))
@@ -66,7 +67,7 @@ class FormerTransactions:
                 await self._abort(partition, producer_id)
 
     async def _abort(self, partition: Partition, producer_id: int) -> None:
-        """The next look shows whether the marker was written."""
+        """Writes an abort marker. The next poll shows whether it succeeded."""
         producer = partition.log.producers[producer_id]
         log.warning(
             "%s: aborting the transaction of producer %d from offset %d, because the recovery has lost the "

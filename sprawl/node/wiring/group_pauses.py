@@ -74,7 +74,7 @@ class GroupPauseCalls:
     async def _with_proof(
         self, answer: Callable[[Requester, Q], Awaitable[PauseStatus]], requester: Requester, query: Q
     ) -> PauseStatus:
-        """A replaced coordinator would find no pause to end, and report success."""
+        """Adds a proof of leadership, because a replaced coordinator would find no pause to end, and report success."""
         proofs = self._groups.proofs([query.group])
         status = await answer(requester, query)
         for name, index in await self._lag.uncommitted(query.group):
@@ -142,7 +142,10 @@ class GroupPauseCalls:
         return CommittedOffset(offset, -1, "", self._node.runtime.clock.agreed_ms(), topic_id=known.id)
 
     async def _move_shares(self, requester: Requester, group_id: str, starts: Mapping[tuple[UUID, int], int]) -> None:
-        """Leaders keep the state of a share partition while members have sessions, so they must load it again."""
+        """Resets a share group's offsets.
+
+        Leaders must then reload the state, which they cache while members have sessions.
+        """
         shard = self._groups.shard_of(group_id)
         results = await shard.shares.reset_offsets(group_id, starts, lambda _: shard.pauses.check_still(group_id))
         topics = self._node.image().topics_by_id

@@ -121,7 +121,7 @@ class GroupsFeature(NodeFeature):
         return list(self.service.coordinator.classic_group(query.group).rebalance_history.past)
 
     async def _rebalance(self, requester: Requester, query: RebalanceQuery) -> None:
-        """Starts a rebalance. Needs the right that LeaveGroup needs."""
+        """Starts a rebalance, which requires the same permission as LeaveGroup."""
         check_access(self._metadata.authorizer, requester, Operation.READ, group(query.group))
         await self.service.coordinator.rebalance(query.group, query.member)
         removed = "" if query.member is None else f", and removed member {query.member}"

@@ -50,10 +50,13 @@ class KeyPromises:
         self._clock = dependencies.clock
 
     async def check_may_grow(self, name: str, count: int) -> None:
-        """Raises `ApiError` POLICY_VIOLATION, also if a node that knows the answer is silent."""
+        """Checks that adding partitions would not separate a key from its unfinished records.
+
+        Raises `ApiError` with POLICY_VIOLATION, including when a broker that the check needs does not respond.
+        """
         topic = self._cluster.image.topics.get(name)
         if topic is None or count <= len(topic.partitions):
-            return  # the controller refuses these
+            return  # the controller rejects these
         try:
             obstacle = await self._obstacle(topic)
         except (ApiError, ClientError) as problem:
@@ -67,7 +70,7 @@ class KeyPromises:
             )
 
     async def _obstacle(self, topic: TopicImage) -> str:
-        """Returns the promise that would break and what to do, or an empty text. Raises `ApiError`, `ClientError`."""
+        """Returns the guarantee that would break and what to do, or an empty text. Raises `ApiError`, `ClientError`."""
         image = self._cluster.image
         is_read_in_order = False
         for group_id in image.configured(ConfigKind.GROUP):
@@ -124,7 +127,7 @@ class KeyPromises:
         return lag
 
     async def _may_have_keys(self, topic: TopicImage) -> bool:
-        """Looks at the oldest and the newest records of each partition. Raises `ApiError`, `ClientError`."""
+        """Checks the oldest and newest records of each partition for keys. Raises `ApiError`, `ClientError`."""
         client = TopicClient(self._cluster, topic.name)
         await client.find()
         firsts = await client.offsets(EARLIEST)

@@ -100,7 +100,10 @@ class MetadataFeature(NodeFeature):
         return [] if undrained is None else undrained.partitions
 
     async def _reserve_node_ids(self, requester: Requester, query: WantedNodeIds) -> int:
-        """Returns the first id. The joining machine knows only this node. Raises `ApiError`, `ClientError`."""
+        """Reserves node IDs for a joining host, which knows only this broker, and returns the first.
+
+        Raises `ApiError`, `ClientError`.
+        """
         quorum = self._node.quorum
         if not quorum.leading:
             return await self.calls.ask_controller(RESERVE_NODE_IDS, query, requester)

@@ -67,7 +67,10 @@ class NetworkFeature(NodeFeature):
     # -- isolation --------------------------------------------------------------------------------------------------
 
     async def _watch_isolation(self) -> None:
-        """Counts steps and not seconds, because a pause of this process says nothing about the network."""
+        """Detects isolation.
+
+        It counts ticks instead of seconds, so that a local pause does not look like a network fault.
+        """
         isolation = self._isolation
         await self._node.quorum.until(lambda image: len(image.brokers) > 1)
         steps_without_lease = 0
@@ -145,7 +148,10 @@ class NetworkFeature(NodeFeature):
         self._probed.discard(broker)
 
     def _give_up_requests(self, broker: int) -> None:
-        """Lets clients retry elsewhere before their timeouts. Keeps the connections that small packets still pass."""
+        """Abandons the requests to a broker, so that clients retry elsewhere before their timeouts.
+
+        Connections that still carry small packets stay open.
+        """
         self._node.peers.drop(broker, but=_CONTROL_CHANNELS)
 
     async def _answers(self, broker: int) -> bool:

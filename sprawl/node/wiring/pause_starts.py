@@ -52,13 +52,13 @@ _LOG_END_SECONDS: Final = 0.5
 _PUBLISH_SECONDS: Final = 3.0
 _CLEANUP_SECONDS: Final = 0.5
 _STARTS_PER_ENTRY: Final = 100
-"""A note has at most 32,767 bytes, including the IDs of its group and client."""
+"""An entry has at most 32,767 bytes, including the IDs of its group and client."""
 
 
 @dataclass(frozen=True, slots=True)
 class _PublishedLimit:
     shard: GroupPauseShell
-    """A later shard must not reuse the note, because another coordinator may be removing it."""
+    """A later shard must not reuse the entry, because another coordinator may be removing it."""
     limit: LatestLimit
     metadata_offset: int
 
@@ -76,7 +76,7 @@ class PauseStarts:
         self._groups = groups
         self._lag = lag
         self._published: dict[UUID, _PublishedLimit] = {}
-        """This broker's notes, which a retried OffsetFetch reuses."""
+        """This broker's entries, which a retried OffsetFetch reuses."""
         metadata.calls.serve(CHANGE_LATEST_LIMITS, self._change_limits)
         metadata.calls.serve(AWAIT_METADATA, self._await_metadata)
 

@@ -41,7 +41,7 @@ class QuotasFeature(NodeFeature):
         node.listeners.limit_connections(self._connection_rules)
 
     async def _uses(self, requester: Requester, _: NoQuery) -> list[NodeQuotaUse]:
-        """Returns the fullest quotas, throttled clients first. Raises `ApiError`."""
+        """Returns the most utilized quotas, throttled clients first. Raises `ApiError`."""
         check_access(self._metadata.authorizer, requester, Operation.DESCRIBE_CONFIGS, CLUSTER)
         uses = [use async for use in cooperatively(self.client_quotas.uses(self._node.runtime.clock.monotonic()))]
         return [
@@ -62,7 +62,7 @@ class QuotasFeature(NodeFeature):
         return (QuotaHandlers(self._metadata.controller, self._node.image, self._metadata.authorizer),)
 
     async def start(self) -> None:
-        """Lets requests pass without measurement as long as the cluster has no quotas."""
+        """Starts applying quotas. Requests are not measured while the cluster has none."""
         node = self._node
         throttle = RequestThrottle(
             self.client_quotas, self._records.fetch_sessions, node.runtime.clock, self._metadata.client_counters

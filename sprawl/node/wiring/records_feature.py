@@ -159,7 +159,7 @@ class RecordsFeature(NodeFeature):
         )
 
     def _broker_epoch(self, broker_id: int) -> int | None:
-        """Returns None for a broker that may join no ISR here."""
+        """Returns a broker's epoch, or None if it may not join an ISR here."""
         broker = self._node.image().brokers.get(broker_id)
         is_reachable = broker_id not in self._metadata.endpoints.isolation.unreachable
         return broker.epoch if broker is not None and broker.active and is_reachable else None
@@ -196,7 +196,10 @@ class RecordsFeature(NodeFeature):
         )
 
         def expirable_until(log: Log) -> int:
-            """A replica that misses a tombstone or a marker keeps a deleted value, or an open transaction, for ever."""
+            """Returns the offset up to which tombstones and markers may expire.
+
+            A replica that misses one would keep a deleted value or an open transaction forever.
+            """
             if log.config.remote_storage_enable:
                 return 0 if tiering is None else tiering.catalogs[log.topic_id, log.partition].dated_until
             partition = node.image().partition(log.topic_id, log.partition)
@@ -277,7 +280,10 @@ class RecordsFeature(NodeFeature):
         return {ApiKey.PRODUCE: self.former_leader.handle}
 
     def any_node_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
-        """Batches and fetched records have two relays each, so that large transfers do not hold up small ones."""
+        """Returns the forwarding handlers.
+
+        Produce and Fetch have two relays each, so that large transfers do not delay small ones.
+        """
         relays, hints = partial(NodeRelays, self._node.peers, forwarder), self._metadata.leader_hints
         produce = AnyNodeProduce(
             self._produce.produce_locally,
@@ -331,7 +337,7 @@ class RecordsFeature(NodeFeature):
         await self.partitions.start(self._node.image())
 
     async def stop(self) -> None:
-        """Answers the waiting fetches, and returns once clients have their answers."""
+        """Completes the waiting fetches, and returns once clients have their responses."""
         await self.partitions.stop()
         await self._node.listeners.drained()
 

@@ -27,7 +27,7 @@ log = logging.getLogger("sprawl.node.rights_feature")
 
 _CURRENT_SECONDS: Final = 3.0
 _ASK_AFTER_SECONDS: Final = 1.4
-"""More than two idle fetches of the metadata take."""
+"""Longer than two idle metadata fetches."""
 _ANSWER_SECONDS: Final = 1.0
 _STEP_SECONDS: Final = 0.4
 _GREETING: Final = ApiVersionsRequest(client_software_name="sprawl", client_software_version="1")
@@ -85,7 +85,10 @@ class RightsFeature(NodeFeature):
         return not is_behind and silent_voters < quorum.voters.majority
 
     async def _metadata_offset(self, node: int) -> int | None:
-        """Returns -1 for a stopped node, and None for a silent one. All releases tell the offset in ApiVersions."""
+        """Returns a broker's metadata offset, -1 if it is stopped, or None if it does not respond.
+
+        All releases report the offset in ApiVersions.
+        """
         try:
             answer = await self._node.peers.request(
                 node, _GREETING, expect=ApiVersionsResponse, timeout=_ANSWER_SECONDS, channel="rights"

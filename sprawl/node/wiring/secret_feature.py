@@ -58,7 +58,7 @@ class SecretFeature(NodeFeature):
         return len(self._secrets.accepted) > 1
 
     async def follow_file(self) -> None:
-        """Runs from before `start`, because a node with an outdated file never gets that far."""
+        """Watches the secret file. It begins before `start`, which a broker with an outdated file never reaches."""
         while True:
             self._file_changed.clear()
             if self.is_rotating:
@@ -67,7 +67,7 @@ class SecretFeature(NodeFeature):
             await self._read_file()
 
     async def rotation(self, user: Requester | None) -> SecretRotation:
-        """Asks all nodes. Raises `ApiError`."""
+        """Collects the rotation status from all brokers. Raises `ApiError`."""
         answers = await self._metadata.calls.ask(NODE_SECRETS, NoQuery(), user)
         image = self._node.image()
         return SecretRotation(

@@ -108,7 +108,7 @@ class SharesFeature(NodeFeature):
         ]
 
     async def _waiting(self, requester: Requester, query: WaitingQuery) -> list[WaitingRecord]:
-        """Returns the records that wait. Needs the right to read their topics, because it tells the keys."""
+        """Returns the waiting records. This requires READ on their topics, because it reveals their keys."""
         check_access(self._access, requester, Operation.DESCRIBE, group(query.group))
         masks = MaskRules(self._present().sprawl_masked_fields, may_alter_topic(self._access, requester))
         records = []

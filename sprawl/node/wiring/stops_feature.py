@@ -36,7 +36,7 @@ log = logging.getLogger("sprawl.node.stops_feature")
 
 _STEP_SECONDS: Final = 1.0
 _ELECTION_SECONDS: Final = 20.0
-"""A node without a controller for so long no longer expects one, as when the whole cluster stops."""
+"""Time without a controller after which a broker stops expecting one, as when the whole cluster stops."""
 _ANNOUNCE_SECONDS: Final = 10.0
 """Hosts that leave together learn of each other within this time. None stops earlier."""
 _NO_CONTROLLER: Final = "the broker cannot reach the controller"
@@ -59,7 +59,7 @@ class StopsFeature(NodeFeature):
         self._requested_at = -_STEP_SECONDS
         self._grant_answer = StopAnswer(StopVerdict.WAIT, _NO_CONTROLLER)
         self._stops_until = -inf
-        """End of a "yes" that needed no grant. Machines that join meanwhile must wait for it."""
+        """Expiry of a permission to stop that needed no grant. Hosts that join meanwhile must wait for it."""
         self._granting = asyncio.Lock()
         """Lets each decision about a grant read the result of the one before."""
         self._grants = StopGrants(epoch=-1, now=0)
@@ -87,7 +87,7 @@ class StopsFeature(NodeFeature):
         return _answer(obstacle or await self._loading_obstacle(census, census.hosts[self._id]))
 
     async def may_stop(self) -> StopAnswer:
-        """Only asks, and reserves nothing."""
+        """Checks whether this host can stop, without requesting a grant."""
         census = await self._census()
         answer = self._own_answer(census)
         if answer.verdict is StopVerdict.YES and self._has_grants:
@@ -116,7 +116,7 @@ class StopsFeature(NodeFeature):
         return f"broker {answers.silent[0]} did not report whether it has finished loading" if answers.silent else ""
 
     async def request_stop(self) -> StopAnswer:
-        """After a "yes", no other host gets one until this host has started again, or its time is over."""
+        """Requests permission to stop. No other host then gets it until this one restarts, or its grant expires."""
         return await self._with_grant(self._own_answer(await self._census()))
 
     def _own_answer(self, census: ReplicaCensus) -> StopAnswer:
@@ -128,7 +128,7 @@ class StopsFeature(NodeFeature):
         return _answer(judge.stop_obstacle(self._id), judge.lasting_harm(self._id))
 
     async def may_leave(self) -> StopAnswer:
-        """Begins the departure, if a file in the data directory asks for it. So the caller needs no login."""
+        """Begins the departure if a file in the data directory requests it, so the caller needs no authentication."""
         runtime = self._node.runtime
         if not runtime.files.exists(self._leave_file):
             reason = "this broker was not asked to leave: run `sprawl prepare-stop --leave` with its --data-dir"
@@ -148,7 +148,7 @@ class StopsFeature(NodeFeature):
         return await self._with_grant(answer)
 
     async def _with_grant(self, answer: StopAnswer) -> StopAnswer:
-        """Asks the controller at most once in a step, because callers have no login, and each grant is written."""
+        """Requests a grant at most once per step, because callers are unauthenticated, and each grant is written."""
         if answer.verdict is not StopVerdict.YES:
             return answer
         if not self._has_grants:
@@ -167,7 +167,10 @@ class StopsFeature(NodeFeature):
 
     @property
     def _has_grants(self) -> bool:
-        """A lone host needs no grant, and must also stop when its disk takes no metadata."""
+        """Returns whether stops need grants.
+
+        A single host needs none, and must stop even if it cannot write metadata.
+        """
         image = self._node.image()
         return len(set(hosts_of(image).values())) > 1 and not brokers_without(image, Capability.STOP_GRANTS)
 
@@ -193,7 +196,7 @@ class StopsFeature(NodeFeature):
     # -- on the controller ------------------------------------------------------------------------------------------
 
     async def _grant_stop(self, requester: Requester, query: DepartingBroker) -> StopAnswer:
-        """Judges the stop again, because the asking node may not know yet that the last holder is down."""
+        """Checks the stop again, because the asking node may not know yet that the last holder is down."""
         check_access(self._metadata.authorizer, requester, Operation.ALTER, CLUSTER)
         async with self._granting:
             grants = self._grants_of_term()
@@ -217,7 +220,10 @@ class StopsFeature(NodeFeature):
             return _answer(obstacle)
 
     def _grants_of_term(self) -> StopGrants:
-        """Raises `ApiError` unless this node is the controller."""
+        """Returns the stop grants of the current controller epoch.
+
+        Raises `ApiError` unless this node is the controller.
+        """
         quorum = self._node.quorum
         quorum.check_in_charge()
         if self._grants.epoch != quorum.epoch:

@@ -162,11 +162,11 @@ class TiersFeature(NodeFeature):
         return [] if self._admin is None else await self._admin.reset_effects()
 
     async def reset_bucket(self, requester: Requester, order: BucketOrder) -> BucketChange:
-        """Raises `ApiError`."""
+        """Runs `BucketAdmin.reset` for a user. Raises `ApiError`."""
         return await self._change_bucket(requester, "bucket-reset", lambda admin: admin.reset(order))
 
     async def reclaim_bucket(self, requester: Requester, order: BucketOrder) -> BucketChange:
-        """Raises `ApiError`."""
+        """Runs `BucketAdmin.reclaim` for a user. Raises `ApiError`."""
         return await self._change_bucket(requester, "bucket-reclaimed", lambda admin: admin.reclaim(order))
 
     async def _change_bucket(
@@ -226,19 +226,22 @@ class TiersFeature(NodeFeature):
         return not any(row.usable and row.region is Region.FIRST for row in answers.rows())
 
     async def confirm_history(self) -> None:
-        """Implements `ConfirmHistory`. Without a tier, only other nodes can tell an old directory."""
+        """Implements `ConfirmHistory`. Without a tier, only other nodes can detect a stale directory."""
         if self.service is not None:
             await self.service.fence.confirm()
 
     async def verify_buckets(self) -> None:
-        """Raises `StoreError` unless the stores are the cluster's buckets. A search finds nothing in a wrong one."""
+        """Checks that the stores are the cluster's buckets, because a search of a wrong one would find nothing.
+
+        Raises `StoreError`.
+        """
         if self.service is not None:
             await self.service.fence.verify()
             if self.service.second_region is not None:
                 await self.service.second_region.fence.verify()
 
     async def verify_table_store(self) -> None:
-        """Raises `StoreError` if the tables are in the tier's store, and that is not the cluster's bucket."""
+        """Checks that the tier's store is the cluster's bucket, if the tables use it. Raises `StoreError`."""
         config = self._node.config
         if self.service is not None and config.sprawl_tier_url and not config.sprawl_table_url:
             await self.service.fence.verify(cached=True)
@@ -251,7 +254,7 @@ class TiersFeature(NodeFeature):
         return () if self.service is None else await self.service.cold(topic_id, partition).chain_around(offsets)
 
     def loading(self) -> str:
-        """Names what clients need, and this node still loads; empty if there is nothing."""
+        """Describes what this broker must still load for its clients, or returns an empty string."""
         return "the catalog of the cloud tier" if self.service is not None and self.service.is_loading else ""
 
     async def start(self) -> None:

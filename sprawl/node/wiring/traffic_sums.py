@@ -49,7 +49,7 @@ class TrafficSums:
         sums = [_combined(parts, sum) for parts in steps]
         if incomplete := [step for step, parts in enumerate(steps) if missing or None in parts]:
             kept = (await self._calls.ask(KEPT_TRAFFIC, query, user, nodes=list(answers))).by_node.values()
-            for step in incomplete:  # the highest sum lacks the least
+            for step in incomplete:  # the highest sum is the most complete
                 sums[step] = _combined([sums[step], *(answer[step] for answer in kept)], max)
         return sums, missing
 
@@ -77,7 +77,10 @@ class TrafficSums:
                 log.warning("cannot store the traffic history of other brokers, retrying: %s", problem)
 
     async def keep(self) -> None:
-        """Begins with the whole hour, so that a restarted node gets the sums of the others. Raises `ApiError`."""
+        """Stores the latest sums.
+
+        The first call covers the whole hour, so that a restarted broker gets the others' sums. Raises `ApiError`.
+        """
         image = self._image()
         self._kept = {name: samples for name, samples in self._kept.items() if name is None or name in image.topics}
         if len(image.brokers) < 2:

@@ -63,7 +63,7 @@ class UnreadQueries:
         node: NodeParts,
         authorizer: Authorizer,
     ) -> None:
-        """`tiered`: see `TiersFeature.segments`."""
+        """Creates the service. For `tiered`, see `TiersFeature.segments`."""
         self._find = find
         self._tiered = tiered
         self._transactions = transactions
@@ -74,7 +74,7 @@ class UnreadQueries:
     async def unread(self, requester: Requester, query: UnreadQuery) -> list[UnreadFacts | None]:
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         try:
-            async with asyncio.timeout(UNREAD.seconds):  # this node's own questions have no other timeout
+            async with asyncio.timeout(UNREAD.seconds):  # local queries have no other timeout
                 return [
                     await self._facts(part) async for part in cooperatively(query.questions, _QUESTIONS_PER_ITERATION)
                 ]
@@ -152,7 +152,10 @@ class UnreadQueries:
         )
 
     async def _keys(self, partition: Partition) -> KeySample:
-        """Raises `ApiError`, `ProtocolError`."""
+        """Returns a partition's most frequent key, masked if necessary, and its share of the records.
+
+        Raises `ApiError`, `ProtocolError`.
+        """
         keys = await frequent_keys(partition, self._runtime.in_thread)
         if not keys:
             return KeySample(None, 0.0)
@@ -168,7 +171,7 @@ def _tombstones(partition: Partition, offset: int) -> TombstoneFacts | None:
 
 
 async def _next_record(partition: Partition, offset: int) -> NextRecord:
-    """Reads a few batches. Raises `ApiError`, `ProtocolError`."""
+    """Finds the next record by reading a few batches. Raises `ApiError`, `ProtocolError`."""
     read = await partition.read(offset, _READ_BYTES, partition.high_watermark, minimum_one=True, with_aborted=True)
     markers_until = offset
     for _, header in headers(b"".join(read.buffers)):
