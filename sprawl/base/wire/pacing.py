@@ -42,7 +42,8 @@ _MIN_RATE: Final = 8 * 1024
 """Lower bound on a producer's rate in bytes/s, which caps the estimated time in its socket."""
 _CLIENT_SOCKET_BYTES: Final = 512 * 1024
 """Typical size of a client's full send buffer on Linux, which the broker cannot observe."""
-_JAVA: Final = "apache-kafka-java"
+JAVA_SOFTWARE: Final = "apache-kafka-java"
+"""The software name (KIP-511) of the Java client."""
 _JAVA_WARNS_SINCE: Final = (4, 4)
 _VERSION: Final = re.compile(r"([0-9]{1,3})\.([0-9]{1,3})")
 
@@ -50,7 +51,7 @@ _VERSION: Final = re.compile(r"([0-9]{1,3})\.([0-9]{1,3})")
 def pauses_silently(software: str, version: str) -> bool:
     """Returns True if the client honors pauses silently. Java 4.4 and later and kafka-python log a warning for each."""
     numbers = _VERSION.match(version)
-    return software == _JAVA and numbers is not None and (int(numbers[1]), int(numbers[2])) < _JAVA_WARNS_SINCE
+    return software == JAVA_SOFTWARE and numbers is not None and (int(numbers[1]), int(numbers[2])) < _JAVA_WARNS_SINCE
 
 
 class ProducerPace:

@@ -13,13 +13,13 @@ from functools import partial
 from typing import Final
 
 from sprawl.base.wire.dispatch import Later, Outcome, RequestContext, Settled
-from sprawl.broker.any_node.produce import NO_RETRY_SECONDS, AnyNodeProduce, includes_any, record_producer
+from sprawl.base.wire.pacing import JAVA_SOFTWARE
+from sprawl.broker.any_node.produce import NO_RETRY_SECONDS, AnyNodeProduce, includes_any
 from sprawl.broker.handlers.forwarder import NOBODY
 from sprawl.broker.partitions.leader_moves import partition_key
 from sprawl.broker.routing.leader_hints import PRODUCE_HINTS_SINCE
 from sprawl_protocol.messages import ProduceRequest, ProduceResponse, TopicProduceData
 
-_JAVA: Final = "apache-kafka-java"
 _RETRYING_SOFTWARE: Final = ("librdkafka", "confluent-kafka-", "sarama")
 """Prefixes of the software names (KIP-511) of clients that retry in order, even without leader hints."""
 _RECONNECT_PAUSE_MS: Final = 100
@@ -29,35 +29,36 @@ def _retries_in_order(context: RequestContext, request: ProduceRequest) -> bool:
     """Returns True if a non-idempotent client follows NOT_LEADER_OR_FOLLOWER without losing or reordering records."""
     if request.acks == 0:
         return False
-    if context.software_name == _JAVA:
+    if context.software_name == JAVA_SOFTWARE:
         return False  # it reverses the order of rejected batches, and `retries=0` also turns idempotence off
     return context.api_version >= PRODUCE_HINTS_SINCE or context.software_name.startswith(_RETRYING_SOFTWARE)
 
 
 class FormerLeaderProduce(AnyNodeProduce):
-    def handle(self, context: RequestContext, request: ProduceRequest) -> Outcome:
-        if context.is_from_a_node:
-            return self._own(context, request, context.is_forwarded)
+    def _route(self, context: RequestContext, request: ProduceRequest) -> Outcome:
+        if context.connection.is_idempotent and request.acks != 0:
+            return self._own(context, request, False)
 
-        record_producer(context, request)
         has_moved = includes_any(request, self._moves.handed_over)
         if not self._needs_routing(context, request, has_moved):
             return self._own(context, request, False)
 
-        outcome = super().handle(context, request)
-        if has_moved and context.software_name == _JAVA and isinstance(outcome, Later):
+        outcome = super()._route(context, request)
+        if has_moved and context.software_name == JAVA_SOFTWARE and isinstance(outcome, Later):
             return outcome.through(partial(_prompt_metadata_refresh, context))
         return outcome
 
     def _needs_routing(self, context: RequestContext, request: ProduceRequest, has_moved: bool) -> bool:
-        connection = context.connection
-        if connection.is_idempotent and request.acks != 0:
-            return False
         if includes_any(request, self._moves.handing_over):
             return True
         if has_moved:
             return not _retries_in_order(context, request)
-        return connection.routed_batches is not None and bool(connection.routed_batches.lines)
+
+        producer = context.connection.routed_batches
+        if producer is None or not producer.lines:
+            return False
+        producer.drop_idle_lines(asyncio.get_running_loop().time())
+        return bool(producer.lines)
 
     def _destinations(self, topic: TopicProduceData, indexes: list[int]) -> list[int]:
         """Returns the leaders of partitions that were handed over, and this broker for all others."""

@@ -59,6 +59,12 @@ class _RoutedProducer:
         self.unanswered_bytes = 0
         self.bulk_until = -inf
 
+    def drop_idle_lines(self, now: float) -> None:
+        """Drops the lines that only remember a rejection. With direct routing, their next batch goes elsewhere."""
+        for line in list(self.lines.values()):
+            if not (line.under_way or line.waiting or line.is_paused) and now >= line.follows_until:
+                del self.lines[line.key]
+
 
 class _PartitionLine:
     """The unanswered batches of one connection for one partition."""
@@ -203,7 +209,10 @@ class AnyNodeProduce:
         if context.is_from_a_node:
             return self._own(context, request, context.is_forwarded)
 
-        record_producer(context, request)
+        _record_producer(context, request)
+        return self._route(context, request)
+
+    def _route(self, context: RequestContext, request: ProduceRequest) -> Outcome:
         connection = context.connection
         if connection.routed_batches is None:
             connection.routed_batches = _RoutedProducer()
@@ -361,7 +370,7 @@ class AnyNodeProduce:
         return completed
 
 
-def record_producer(context: RequestContext, request: ProduceRequest) -> None:
+def _record_producer(context: RequestContext, request: ProduceRequest) -> None:
     """Records on the connection how its producer copes with a redirection or a disconnect."""
     connection = context.connection
     if request.acks == 0:

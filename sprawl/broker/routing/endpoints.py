@@ -21,10 +21,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.wire.pacing import JAVA_SOFTWARE
 from sprawl.broker.routing.isolation import Isolation
 from sprawl.cluster.metadata.image import BrokerImage, MetadataImage
 
-_JAVA: Final = "apache-kafka-java"
 _OWN_SOFTWARE: Final = "sprawl"
 
 
@@ -91,11 +91,11 @@ class Endpoints:
             return Routes(reachable, listed, None)
         representative = min(brokers)
         shown = {representative: next(iter(listed.values()))}
-        return Routes(reachable, shown | reachable if client.software_name == _JAVA else shown, representative)
+        return Routes(reachable, shown | reachable if client.software_name == JAVA_SOFTWARE else shown, representative)
 
     def only_broker(self, client: RequestContext) -> int | None:
         """Returns the one broker that descriptions may name; None if the client can ask each broker."""
-        return None if client.software_name in (_JAVA, _OWN_SOFTWARE) else self.routes(client).representative
+        return None if client.software_name in (JAVA_SOFTWARE, _OWN_SOFTWARE) else self.routes(client).representative
 
     def find(self, client: RequestContext, broker: int) -> tuple[int, AdvertisedAddress] | None:
         """Returns the id and address of a broker as the client sees them; None if the broker is not reachable."""
