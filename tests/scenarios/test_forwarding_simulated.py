@@ -126,6 +126,22 @@ def test_forwarding_ends_after_the_configured_time(seconds):
     run(scenario, **{"sprawl.produce.forwarding.ms": str(seconds * 1000)})
 
 
+def test_connection_returns_to_the_direct_path_after_a_rejection(monkeypatch):
+    async def scenario(topic):
+        await asyncio.sleep(6)
+        client = await topic.connect()
+        await topic.move(2)
+        response = await client.request(request(partitions=[0, 1]), 7)
+        assert [row.error_code for row in response.responses[0].partition_responses] == [ErrorCode.NONE, REDIRECTED]
+
+        await topic.move(1)
+        await asyncio.sleep(6)
+        monkeypatch.delattr("sprawl.broker.any_node.produce.AnyNodeProduce._route")
+        assert await error_of(client) == ErrorCode.NONE
+
+    run(scenario, **{"sprawl.produce.forwarding.ms": "5000"})
+
+
 def test_forwarded_batches_are_authorized_as_the_client():
     async def scenario(topic):
         client = await topic.connect()

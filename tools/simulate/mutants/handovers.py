@@ -61,7 +61,7 @@ MUTANTS: Final = (
     _bug(
         "new-batch-overtakes-forwarded-ones",
         "sprawl.broker.any_node.former_leader:FormerLeaderProduce._needs_routing",
-        "bool(connection.routed_batches.lines)",
+        "bool(producer.lines)",
         "False",
         steps=_ELECTIONS,
     ),
