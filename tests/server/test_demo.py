@@ -76,6 +76,7 @@ async def test_shop_loses_nothing_while_a_node_joins_and_one_is_killed(tmp_path:
             await cancel_all([selling])
         count = await shop.count()
     assert count.intact == count.acknowledged > 0
+    assert (shop.unacknowledged, count.others) == (0, 0)
     assert re.search(r"Gossip: broker 4 joined.*Gossip: broker [23] (suspected|died)", "\n".join(lines), re.DOTALL)
 
 

@@ -15,10 +15,9 @@ from zlib import crc32
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import ClusterRefusedError
 from sprawl.admin.operations.offsets import Partition
-from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_reading import Reader
-from sprawl.admin.operations.records.record_writing import Writer
-from sprawl_protocol.compression import Codec
+from sprawl.server.demo.producer import DemoProducer
+from sprawl_protocol.records import Record
 
 TOPICS: Final = ("orders", "clicks")
 PARTITIONS: Final = 6
@@ -56,8 +55,8 @@ class Shop:
         }
         """The CRC of each acknowledged record, by offset."""
         self._acknowledged = 0
-        self.refused = 0
-        """Records that got an error in place of an acknowledgement."""
+        self.unacknowledged = 0
+        """Records that were not acknowledged within the delivery timeout."""
         self.on_sale: Collection[Partition] = ()
         self.growing: Partition | None = None
         """The partition of the big customer."""
@@ -84,27 +83,38 @@ class Shop:
         return RecordCount(self._acknowledged, intact, records - intact)
 
     async def _write(self, partition: Partition) -> None:
-        """Goes on after a refusal, as a shop must. A new writer finds the leader again."""
+        """Produces batches at a steady rate. When cancelled, it first completes the batch in flight."""
         clock = asyncio.get_running_loop()
-        writer, due = Writer(self._cluster, partition[0], Codec.NONE), clock.time()
+        producer = DemoProducer(self._cluster, partition)
+        due = clock.time()
         while True:
-            keys: list[bytes | None] = [None] * (SALE_RECORDS if partition in self.on_sale else USUAL_RECORDS)
-            if partition == self.growing:
-                keys += [BIG_CUSTOMER] * round(big_customer_records((self._cluster.now_ms() - self._began_ms) / 60_000))
-            values = list(self._values(len(keys)))
-            lines = [RecordLine(key, value, partition=partition[1]) for key, value in zip(keys, values, strict=True)]
+            sending = asyncio.create_task(self._send_batch(producer, partition))
             try:
-                batches = await writer.write(lines)
-            except ClusterRefusedError:
-                self.refused += len(values)
-                writer = Writer(self._cluster, partition[0], Codec.NONE)
-            else:
-                for batch in batches:
-                    self._acknowledged += len(batch.places)
-                    for offset, place in enumerate(batch.places, batch.offset):
-                        self._checksums[partition][offset] = crc32(values[place])
+                await asyncio.shield(sending)
+            except asyncio.CancelledError:
+                await sending
+                raise
+
             due = max(due + 1 / BATCHES_A_SECOND, clock.time() - 1)
             await sleep(due - clock.time())
+
+    async def _send_batch(self, producer: DemoProducer, partition: Partition) -> None:
+        now_ms = self._cluster.now_ms()
+        keys: list[bytes | None] = [None] * (SALE_RECORDS if partition in self.on_sale else USUAL_RECORDS)
+        if partition == self.growing:
+            keys += [BIG_CUSTOMER] * round(big_customer_records((now_ms - self._began_ms) / 60_000))
+        values = list(self._values(len(keys)))
+        records = [Record(0, now_ms, key, value, []) for key, value in zip(keys, values, strict=True)]
+
+        try:
+            base_offset = await producer.send(records)
+        except ClusterRefusedError:
+            self.unacknowledged += len(values)
+            return
+
+        self._acknowledged += len(values)
+        for offset, value in enumerate(values, base_offset):
+            self._checksums[partition][offset] = crc32(value)
 
     def _values(self, records: int) -> Iterable[bytes]:
         for _ in range(records):

@@ -50,7 +50,10 @@ SETTINGS: Final = {
     "sprawl.balancer.mode": "advise",
     "sprawl.balancer.interval.ms": "10000",
     "sprawl.weight.ramp.step.ms": "3000",
-    "sprawl.forecast.note": f"demo: the last {invented_past.DAYS} days of traffic are invented; the rest is real",
+    "sprawl.forecast.note": (
+        f"demo: {invented_past.DAYS} days of history are invented, and forecasts assume "
+        f"a network of only {NETWORK_BYTES // 1000} KB/s per broker"
+    ),
 }
 """These make a cluster do in minutes, and with little traffic, what otherwise takes hours."""
 _TOPIC_SETTINGS: Final = {
@@ -264,7 +267,8 @@ class DemoStory:
             return (await self._session.http("POST", "/v1/balancer/approve", approval, answer=MadeMoves)).moves
 
         self._say(
-            f"Each broker's network capacity is set to {NETWORK_BYTES // 1000} KB/s. Utilization: "
+            f"The balancer assumes a network of only {NETWORK_BYTES // 1000} KB/s per broker, so it acts although "
+            "the load gauges stay low. Network utilization: "
             f"{_network(await self._balancer())}. The demo approves the plan; by default, leader moves are automatic."
         )
         for move in await self._until("a move", approved):
@@ -326,7 +330,7 @@ class DemoStory:
             return all(end > before[partition] for partition, end in self._shop.ends().items())
 
         await self._until("writes to all partitions", all_written)
-        self._say("All partitions accept writes again.")
+        self._say("All partitions accept writes again. The shop's idempotent producers retried during the failover.")
 
     async def count(self) -> None:
         self._narrator.chapter("Verification")
@@ -334,7 +338,7 @@ class DemoStory:
         self._say(
             f"{count.acknowledged:,} records were acknowledged. Read back from bucket, disks and memory: "
             f"{count.intact:,}. Lost or changed: {count.acknowledged - count.intact:,}. Not acknowledged: "
-            f"{self._shop.refused:,}. Other records (from your clients, or unacknowledged): {count.others:,}."
+            f"{self._shop.unacknowledged:,}. Other records (such as your own): {count.others:,}."
         )
         if count.intact != count.acknowledged:
             raise DemoError("acknowledged records are missing; this is a bug")
