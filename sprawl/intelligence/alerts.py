@@ -57,7 +57,7 @@ def size_advised(feature: IntelligenceFeature) -> Conditions:
     if (advice := scaling.advice) is not None and scaling.nodes < advice.nodes:
         cause = f"the cluster has {scaling.nodes} brokers; {advice.reason}"
         step = f"add {counted(advice.nodes - scaling.nodes, 'broker')}"
-        yield ActiveCondition(WHOLE_CLUSTER, advice.nodes, cause, step)
+        yield ActiveCondition(WHOLE_CLUSTER, advice.nodes, cause, step, headline=advice.headline)
 
 
 @AlertKind(

@@ -44,6 +44,15 @@ def test_sizing_names_reason_while_nodes_are_missing() -> None:
     assert after(sizing, demand(2.0, nodes=5), 1, 7 * LOOK).reason == "5 brokers are sufficient"
 
 
+def test_wording_of_headline_explains_a_shortage_at_low_load() -> None:
+    sizing = Sizing()
+    sale = Demand(3, 3, {"cpu": Use(0.6, 0.6), "network": Use(0.5, 2.2)})
+    assert after(sizing, sale, 1).headline == ""
+    assert after(sizing, sale, 1).headline == "Network forecast needs 4 brokers (1 spare)"
+    assert after(sizing, demand(0.6, nodes=3), 1).headline == "A recent forecast needed 4 brokers"
+    assert after(Sizing(), demand(0.6, nodes=2), 2).headline == "Replication factor requires 3 brokers"
+
+
 def test_sizing_removes_one_node_after_each_calm_hour() -> None:
     sizing = Sizing()
     quiet = demand(0.5, nodes=6)

@@ -92,6 +92,8 @@ class Advice:
     """Number of brokers needed in 1 to 6 hours, estimated from yesterday."""
     present: int
     """Number of active brokers when the advice was given."""
+    headline: str = ""
+    """The cause of a shortage of brokers in a few words, or empty if there is no shortage."""
 
     def stands(self, present: int) -> bool:
         """Returns False if the number of brokers has changed in another way, because a broker was added, removed, or
@@ -145,7 +147,7 @@ class Sizing:
             current, self._calm_since = current - 1, now
             reason = f"{_counted(current)} sufficient, with a sustained headroom of {1 - SPARE:.0%}"
         reason = reason or _why(demand, rules, current, wanted, which)
-        self._advice = Advice(current, reason, hours, demand.nodes)
+        self._advice = Advice(current, reason, hours, demand.nodes, _headline(demand, rules, current, wanted, which))
         return self._advice
 
 
@@ -171,6 +173,22 @@ def _around(course: Sequence[tuple[float, float]], ago: float) -> list[float]:
 
 def _counted(nodes: int) -> str:
     return f"{nodes} brokers are" if nodes != 1 else "1 broker is"
+
+
+def _headline(demand: Demand, rules: ScalingRules, current: int, wanted: int, which: str) -> str:
+    """Summarizes why more brokers are recommended, because the current load may be low."""
+    if current <= demand.nodes:
+        return ""
+    if current <= demand.replicas:
+        return f"Replication factor requires {current} brokers"
+    if current <= rules.minimum:
+        return f"Configured minimum is {current} brokers"
+    if wanted < current:
+        return f"A recent forecast needed {current} brokers"
+
+    resource = "CPU" if which == _CPU else which.capitalize()
+    spare = " (1 spare)" if demand.replicas > 1 else ""
+    return f"{resource} forecast needs {current} brokers{spare}"
 
 
 def _why(demand: Demand, rules: ScalingRules, current: int, wanted: int, which: str) -> str:

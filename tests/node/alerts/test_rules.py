@@ -42,7 +42,8 @@ def clock(ahead_ms, memory=None, jumped_likely=False):
 
 
 def size(nodes, advised):
-    return {"scaling": SimpleNamespace(nodes=nodes, advice=SimpleNamespace(nodes=advised, reason="cpu"))}
+    advice = SimpleNamespace(nodes=advised, reason="cpu", headline=f"CPU forecast needs {advised} brokers")
+    return {"scaling": SimpleNamespace(nodes=nodes, advice=advice)}
 
 
 def filling(days, *, has_lasted):
@@ -144,7 +145,7 @@ def test_rule_finds_its_subjects_and_values(name, values, expected):
         ("ClockWrong", clock(None), "clocks disagree"),
         ("CertificateExpiring", {"certificates()": {"SSL": -1}, "limiting_authorities()": {}}, "has expired"),
         ("CertificateExpiring", {"certificates()": {"SSL": 1}, "limiting_authorities()": {"SSL": "CN=A"}}, "CN=A"),
-        ("SizeAdvised", size(3, 4), "Cluster needs 4 brokers: the cluster has 3 brokers; cpu"),
+        ("SizeAdvised", size(3, 4), "CPU forecast needs 4 brokers: the cluster has 3 brokers; cpu"),
         ("BrokerLost", {"cluster.lost()": (3,)}, "unregister it (`sprawl-admin broker unregister 3`)"),
     ],
 )
