@@ -105,6 +105,7 @@ def test_a_new_cluster_has_no_events_and_later_ones_are_read_from_their_topic() 
         assert json.loads(done.stdout)["kind"] == "drain-ended"
         (row,) = ask(alone, "event", "list", "--kind", "drain-ended")
         assert (row["subject"], row["reason"]) == ("node 1", "weight is no longer 0")
+        assert "broker 1" in run(alone, "event", "list", "--kind", "drain-ended", "-o", "table").stdout
 
 
 @pytest.mark.parametrize("value", [b"", b"{}", b"[]", b'{"time": "x"}'])

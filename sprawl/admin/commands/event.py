@@ -15,7 +15,7 @@ from sprawl.admin.options import OutputOption, for_people, show_rows
 from sprawl.admin.output import all_cells, visible
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
-from sprawl.base.contract.events import ListedEvent
+from sprawl.base.contract.events import ListedEvent, subject_text
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -39,7 +39,11 @@ def event_list(
     async def work(session: Session) -> list[ListedEvent]:
         return [event async for event in events(session, last=limit, follow=False, kinds=tuple(kinds or ()))]
 
-    show_rows(run(where, work)[-limit:], output)
+    show_rows(
+        run(where, work)[-limit:],
+        output,
+        columns=lambda event: {**all_cells(event), "subject": subject_text(event.subject)},
+    )
 
 
 @app.command("watch")
@@ -60,7 +64,7 @@ def event_watch(
         shown = 0
         async with aclosing(events(session, last=tail, follow=True, kinds=tuple(kinds or ()))) as stream:
             async for event in stream:
-                text = "  ".join(map(visible, (event.time, event.kind, event.subject, event.reason)))
+                text = "  ".join(map(visible, (event.time, event.kind, subject_text(event.subject), event.reason)))
                 click.echo(text if plain else json.dumps(all_cells(event), ensure_ascii=False))
                 shown += 1
                 if shown == count:

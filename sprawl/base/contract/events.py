@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Annotated
 
 from msgspec import UNSET, Struct
@@ -31,3 +32,8 @@ class ListedEvent(Struct, frozen=True):
     kind: str
     subject: str
     reason: str
+
+
+def subject_text(subject: str) -> str:
+    """Returns an event's subject for display. Stored events and JSON keep the released spelling `node 2`."""
+    return re.sub(r"^node (?=[0-9]+$)", "broker ", subject)

@@ -22,6 +22,7 @@ from sprawl.admin.tui.view import Change, ClusterAccess, Jump, Note, Plan, TextV
 from sprawl.admin.tui.views.listed import ListedView
 from sprawl.base.contract.alerts import Alert, merge_identical
 from sprawl.base.contract.diagnosis import Diagnosis, DoctorCheck, Finding, Incident, Level, brokers_named
+from sprawl.base.contract.events import subject_text
 
 ALERTS: Final = "/v1/alerts"
 _LIMIT: Final = 500
@@ -110,7 +111,7 @@ class PastAlertsView(ListedView):
 
     async def cells(self, session: Session) -> Iterable[Sequence[object]]:
         return [
-            (_local_time(row.time), row.state, row.severity, row.name, row.subject, row.node, row.text)
+            (_local_time(row.time), row.state, row.severity, row.name, subject_text(row.subject), row.node, row.text)
             for row in await alert_history(session, _LIMIT)
         ]
 
@@ -165,7 +166,10 @@ class EventsView(View):
 
     async def fetch(self, access: ClusterAccess) -> ViewContent:
         rows = [
-            Row(f"{event.node} {event.id}", (_local_time(event.time), event.kind, event.subject, event.reason))
+            Row(
+                f"{event.node} {event.id}",
+                (_local_time(event.time), event.kind, subject_text(event.subject), event.reason),
+            )
             async for event in events(access.session, last=_LIMIT, follow=False, kinds=())
         ]
         return ViewContent(tuple(rows[-_LIMIT:]))

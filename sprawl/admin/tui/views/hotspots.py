@@ -39,7 +39,7 @@ class HotspotsView(View):
         for partition in _hot_then_busy(answer):
             when, key, client, made_by = None, None, None, None
             if isinstance(partition, Hotspot):
-                when = marked(level_of(partition), _when(partition))
+                when = _hot_cell(level_of(partition), _when(partition))
                 key, client, made_by = map(hotspot_cells(partition).get, ("key", "client", "made by"))
             peak = partition.course.peak
             expected = f"{_rate_text(partition.course.measure, peak.median)} at {_clock(peak.at)}" if peak else None
@@ -159,12 +159,17 @@ def _summary(answer: ClusterHotspots) -> Styled:
     if answer.silent_brokers:
         return marked(Level.UNKNOWN, f"no response from {brokers_named(answer.silent_brokers)}")
     if first is not None:
-        return marked(Level.OK, f"{counted(others + 1, 'hot partition')}, harmless")
+        return _hot_cell(Level.OK, f"{counted(others + 1, 'hot partition')}, harmless")
     return Styled("no forecast yet", Tone.FAINT) if answer.at is None else marked(Level.OK, "none predicted in 30 min")
 
 
+def _hot_cell(level: Level, text: str) -> Styled:
+    """Marks a hotspot with its level. A harmless one is gray, because green would contradict the word "hot"."""
+    return Styled(f"· {text}", Tone.FAINT, level.rank) if level is Level.OK else marked(level, text)
+
+
 def _why(partition: CourseOfPartition) -> Styled:
-    return marked(level_of(partition), _reason(partition)) if isinstance(partition, Hotspot) else BLANK
+    return _hot_cell(level_of(partition), _reason(partition)) if isinstance(partition, Hotspot) else BLANK
 
 
 def _reason(hotspot: Hotspot) -> str:

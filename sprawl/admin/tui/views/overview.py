@@ -23,7 +23,7 @@ from sprawl.admin.tui.views.storage import StoragePanel
 from sprawl.admin.tui.views.traffic import rate_plots, traffic_plots, traffic_summary
 from sprawl.base.contract.alerts import Alert, merge_identical
 from sprawl.base.contract.diagnosis import Level, brokers_named, counted
-from sprawl.base.contract.events import ListedEvent
+from sprawl.base.contract.events import ListedEvent, subject_text
 from sprawl.base.contract.gossip import GossipFinding
 
 _GETTING_STARTED: Final = (
@@ -192,7 +192,12 @@ class AlertsPanel(View):
         if isinstance(row.source, Alert):
             return alert_view(row.source)
         if isinstance(event := row.source, ListedEvent):
-            fields = {"Time": event.time, "Kind": event.kind, "Subject": event.subject, "Reason": event.reason}
+            fields = {
+                "Time": event.time,
+                "Kind": event.kind,
+                "Subject": subject_text(event.subject),
+                "Reason": event.reason,
+            }
             command = "broker gossip" if event.kind == "gossip" else f"event list --kind {event.kind}"
             return TextView("event", [Note(*field) for field in fields.items()], command)
         return DoctorView()
@@ -211,7 +216,7 @@ def _gossip_event(finding: GossipFinding) -> ListedEvent:
 
 def _event_row(event: ListedEvent, now_ms: int) -> Row:
     age = seconds_cell(max(now_ms / 1000 - datetime.fromisoformat(event.time).timestamp(), 0))
-    text = f"{event.kind}: {', '.join(filter(None, (event.subject, event.reason)))}"
+    text = f"{event.kind}: {', '.join(filter(None, (subject_text(event.subject), event.reason)))}"
     return Row(f"{event.node} {event.id}", ("·", text, age), Tone.FAINT, source=event)
 
 

@@ -8,10 +8,13 @@ import { time, visible } from "../text.mjs";
 
 const MOST = 1000;
 
+// Stored events keep the released spelling "node 2".
+const subjectOf = (event) => event.subject?.replace(/^node (?=\d+$)/, "broker ");
+
 const COLUMNS = [
   { title: "Time", by: (row) => row.time, down: true, of: (row) => time(row.time) },
   { title: "Event", by: (row) => row.kind, of: (row) => html`<${Badge}>${visible(row.kind)}<//>` },
-  { title: "Subject", by: (row) => row.subject, kind: "lead", of: (row) => html`<${Name}>${row.subject}<//>` },
+  { title: "Subject", by: subjectOf, kind: "lead", of: (row) => html`<${Name}>${subjectOf(row)}<//>` },
   { title: "Reason", by: (row) => row.reason ?? "", kind: "long", of: (row) => html`<${Sentence} text=${row.reason ?? ""} />` },
 ];
 
@@ -24,7 +27,7 @@ export function Events() {
     <${Loaded} live=${live} what="events">
       ${(events) => {
         const rows = events
-          .filter((each) => `${each.kind} ${each.subject} ${each.reason}`.toLowerCase().includes(wanted))
+          .filter((each) => `${each.kind} ${subjectOf(each)} ${each.reason}`.toLowerCase().includes(wanted))
           .reverse()
           .sort((one, other) => other.time - one.time); // events that had to wait are written late
         if (rows.length) return html`<${Panel}><${Table} columns=${COLUMNS} rows=${rows} label="Events" /><//>`;
