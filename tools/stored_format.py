@@ -6,7 +6,7 @@ The commit is one that changes a format on disk or in the bucket; without it, th
 `compat_tests/formats` opens every archive there. Needs MinIO (`make minio`).
 
 Each archive holds `data/` or `cluster/`, `bucket/` where segments have left the disk, and `expected.json`: settings to
-start with, every record, committed offsets, and what `stored_state.py` writes.
+start with, every record, committed offsets, and what `stored_state.py` and `stored_safeguards.py` write.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ import boto3
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 
-from tools import stored_state
+from tools import stored_safeguards, stored_state
 from tools.earlier_version import earlier_version
 from tools.harness.ports import leased_ports
 from tools.harness.sprawl_server import SPRAWL, SprawlServer
@@ -42,6 +42,7 @@ TIERED = {
     "sprawl.tier.backup.interval.ms": "1000",
     "log.retention.check.interval.ms": "500",
     "diskless.storage.system.enable": "true",
+    **stored_safeguards.TRASH_SETTINGS,
 }
 SCHEMA = '{"type":"record","name":"Order","fields":[{"name":"amount","type":"double"}]}'
 _FIRST_TIME = 1_700_000_000_000
@@ -49,6 +50,10 @@ _CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
 Row = tuple[str, int, int, int, str | None, str | None, list[tuple[str, str | None]]]
 """Topic, partition, offset, timestamp, key, value, headers."""
+
+
+def tiered_value(offset: int) -> str:
+    return f"{offset} " + "x" * 12_000
 
 
 def write(bootstrap: str, replicas: int, *, tiered: bool) -> None:
@@ -59,6 +64,7 @@ def write(bootstrap: str, replicas: int, *, tiered: bool) -> None:
         "compacted": (1, {"cleanup.policy": "compact", "segment.ms": "1000", "min.cleanable.dirty.ratio": "0.01"}),
         "trimmed": (1, {}),
         "shared": (1, {}),
+        stored_safeguards.STARTED_TOPIC: (1, {}),
         stored_state.TRANSACTIONAL: (1, {}),
     }
     if tiered:
@@ -98,7 +104,8 @@ def write(bootstrap: str, replicas: int, *, tiered: bool) -> None:
         producer.produce("trimmed", f"value {number}", timestamp=_FIRST_TIME + number)
         producer.produce("compacted", f"version {number}", f"key {number % 10}", timestamp=_FIRST_TIME + number)
         if tiered:
-            producer.produce("tiered", f"{number} " + "x" * 12_000, timestamp=_FIRST_TIME + number)
+            # Dated 1970, because a segment stays in the trash only as long as its age at deletion.
+            producer.produce("tiered", tiered_value(number), timestamp=1 + number)
             producer.produce("diskless", f"value {number}", timestamp=_FIRST_TIME + number)
         if number % 100 == 99:
             producer.flush()
@@ -114,7 +121,6 @@ def write(bootstrap: str, replicas: int, *, tiered: bool) -> None:
     reader = Consumer({"bootstrap.servers": bootstrap, "group.id": "readers", "enable.auto.commit": False})
     reader.commit(offsets=[TopicPartition("plain", 0, 42, "a note"), TopicPartition("plain", 1, 7)], asynchronous=False)
     reader.close()
-    stored_state.write_state(bootstrap)
 
 
 def register(http: int) -> None:
@@ -277,6 +283,9 @@ def one_node(program: Path, to: Path) -> None:
                 register(server.http_port)
                 log = directory / "data" / "tiered-0"
                 until("segments leave the disk", lambda: len(list(log.glob("*.log"))) < 3, 120)
+                stored_safeguards.write_trash(server)
+                stored_safeguards.write_pin_and_pause(server)
+                stored_state.write_state(server.bootstrap)
                 time.sleep(3)  # the backup in the bucket follows within a second
                 found = {**_found(server.bootstrap), "subjects": ask_registry(server.http_port, "/subjects")}
             copy_bucket(client, BUCKET, directory / "bucket")
@@ -290,6 +299,8 @@ def three_nodes(program: Path, to: Path) -> None:
         directory = Path(name)
         with StoredNodes(directory / "cluster", 3, KEPT, {}, program) as server:
             write(server.bootstrap, 3, tiered=False)
+            stored_safeguards.write_pin_and_pause(server)
+            stored_state.write_state(server.bootstrap)
             found = _found(server.bootstrap)
             server.kill()
         (directory / "expected.json").write_text(json.dumps({"settings": KEPT, **found}))

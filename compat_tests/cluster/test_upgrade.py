@@ -20,8 +20,15 @@ pytestmark = pytest.mark.needs("history")
 PARTITIONS = 6
 PAUSE = 0.002
 """Seconds between records: each stop meets requests in flight."""
-RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", "c6626e3", "7940ad0", "5dfda9c", "dbaf6f0", "48fbe8b")
-VERSIONS = {"c6626e3": "0.2.0", "7940ad0": "0.3.0", "5dfda9c": "0.4.0", "dbaf6f0": "0.5.0", "48fbe8b": "0.6.0"}
+VERSIONS = {
+    "c6626e3": "0.2.0",
+    "7940ad0": "0.3.0",
+    "5dfda9c": "0.4.0",
+    "dbaf6f0": "0.5.0",
+    "48fbe8b": "0.6.0",
+    "1b0a9b9": "0.7.0",
+}
+RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", *VERSIONS)
 
 
 def from_each_release(oldest: str = RELEASED[0]) -> pytest.MarkDecorator:

@@ -16,11 +16,21 @@ import pytest
 
 from tools.harness.sprawl_server import SPRAWL
 from tools.minio import SECRET, USER
-from tools.stored_format import BUCKET, StoredNodes, ask_registry, client_of, fill_bucket, read, s3_environment
+from tools.stored_format import (
+    BUCKET,
+    StoredNodes,
+    ask_registry,
+    client_of,
+    fill_bucket,
+    read,
+    s3_environment,
+    tiered_value,
+)
+from tools.stored_safeguards import FIRST_FORMAT, admin, bucket_id, check_pin_and_pause
 from tools.stored_state import check_login, read_committed, read_state
 
 HERE = Path(__file__).parent
-FORMATS = sorted(path.name for path in HERE.iterdir() if path.name.isdigit())
+FORMATS = sorted((path.name for path in HERE.iterdir() if path.name.isdigit()), key=int)
 
 
 def each_format(*quick: str) -> pytest.MarkDecorator:
@@ -80,3 +90,25 @@ def test_three_killed_nodes_open_whole(written: str, tmp_path: Path) -> None:
     expected = unpacked(HERE / written / "cluster.tar.xz", tmp_path)
     with StoredNodes(tmp_path / "cluster", 3, expected.pop("settings"), {}) as server:
         opens_whole(server, expected)
+        if int(written) >= FIRST_FORMAT:
+            check_pin_and_pause(server)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("written", [name for name in FORMATS if int(name) >= FIRST_FORMAT])
+def test_bucket_id_trash_pins_and_start_offsets_are_kept(written: str, tmp_path: Path, moto_endpoint: str) -> None:
+    expected = unpacked(HERE / written / "node.tar.xz", tmp_path)
+    client = client_of(moto_endpoint, USER, SECRET)
+    fill_bucket(client, BUCKET, tmp_path / "bucket")
+    stored_id = bucket_id(client, BUCKET)
+
+    environment = s3_environment(moto_endpoint, USER, SECRET)
+    with StoredNodes(tmp_path / "data", 1, expected["settings"], environment) as server:
+        check_pin_and_pause(server)
+        admin(server, "tier", "undelete", "tiered", "--yes")
+        records = read(server.bootstrap)["records"]
+
+    undeleted = [(row[2], row[5]) for row in records if row[0] == "tiered-undeleted"]
+    assert undeleted
+    assert undeleted == [(offset, tiered_value(offset)) for offset in range(expected["begins"]["tiered-0"])]
+    assert bucket_id(client, BUCKET) == stored_id
