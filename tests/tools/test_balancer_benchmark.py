@@ -19,7 +19,7 @@ def test_table_compares_each_round_with_its_own_baseline() -> None:
     table = markdown({("busy", BalancerVariant.OFF): off, ("busy", BalancerVariant.DEFAULT): default})
     assert table.splitlines()[2:] == [
         "| busy | off | 200; 200 | 1,000; undelivered |  |  |  | 30/30/180; 30/30/180 |",
-        "|  | default | 40; 40 | 250; 250 | 0.25; - | 2 from -20 s; none | 70/-/80; - | 30/30/180; 30/30/180 |",
+        "|  | default | 40; 40 | 250; 250 | 0.25; - | 2, first at -20 s; none | 70/-/80; - | 30/30/180; 30/30/180 |",
     ]
 
 

@@ -15,8 +15,8 @@ from tools.bench.versus_kafka.jvm import CompilerWatch
 def test_a_layout_names_machines_cores_and_broker():
     assert ClusterLayout.parse("alone") == ClusterLayout(1, 1)
     assert ClusterLayout.parse("4:any") == ClusterLayout(3, 4, is_any=True)
-    assert str(ClusterLayout.parse("2:kafka")) == "3 machines, 2 cores each, Kafka"
-    with pytest.raises(ValueError, match="'4:other' is no layout"):
+    assert str(ClusterLayout.parse("2:kafka")) == "3 hosts, 2 cores each, Kafka"
+    with pytest.raises(ValueError, match="'4:other'"):
         ClusterLayout.parse("4:other")
 
 
@@ -56,10 +56,10 @@ def test_the_table_has_medians_and_says_what_is_missing():
             table.add(CapacityRound(sprawl, rate, time, time, 0.9, machine_busy=rate / 8000))
     table.add(CapacityRound(ClusterLayout.parse("1:kafka"), 1000, 5, 9, 0.5, compiling=0.2))
     assert table.markdown().splitlines()[4:8] == [
-        "| 1,000 | 50 (40 to 90) | 5.0 (5.0 to 5.0), JVM still compiles (20%) |",
+        "| 1,000 | 50 (40 to 90) | 5.0 (5.0 to 5.0), JIT still active (20% of CPU) |",
         "| 4,000 | 200 (200 to 200) |  |",
-        "| 8,000 | falls behind, machine was full |  |",
-        "| highest rate within 100 ms | 2,000 | not reached |",
+        "| 8,000 | not sustained, benchmark host saturated |  |",
+        "| max records/s with p50 within 100 ms | 2,000 | not reached |",
     ]
 
 
@@ -67,4 +67,4 @@ def test_the_estimate_of_the_nodes_stands_beside_the_measurement():
     table = CapacityTable(within_ms=100)
     for estimate in (NodesEstimate([0.4, 0.5, None], has_alert=False), NodesEstimate([0.5, 0.5, 1.1], has_alert=True)):
         table.add(CapacityRound(ClusterLayout.parse("1"), 1000, 50, 90, 0.9, estimate=estimate))
-    assert table.markdown().endswith("| 1,000 | 50% full, 2,000; alert in 1 of 2 rounds |")
+    assert table.markdown().endswith("| 1,000 | load 50%, 2,000 records/s; alert in 1 of 2 rounds |")

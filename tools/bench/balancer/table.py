@@ -14,7 +14,7 @@ _MAX_STALL_MS: Final = 100.0
 
 
 def markdown(results: Mapping[tuple[str, BalancerVariant], Sequence[BalancerRunResult]]) -> str:
-    """`results` has the rounds of each scenario title and variant."""
+    """Returns the table. `results` has the rounds of each scenario title and variant."""
     lines = [
         "| scenario | balancer | p50, ms | p99, ms | p99 vs. off | moves | predicted load, % | measured load, % |",
         "|---|---|---|---|---|---|---|---|",
@@ -48,7 +48,7 @@ def _ratio(value: float, baseline: float) -> str:
 
 
 def _moves(seconds: Sequence[float]) -> str:
-    return f"{len(seconds)} from {min(seconds):+.0f} s" if seconds else "none"
+    return f"{len(seconds)}, first at {min(seconds):+.0f} s" if seconds else "none"
 
 
 def _loads(loads: Mapping[int, float]) -> str:

@@ -1,4 +1,4 @@
-"""Measures what clusters with more cores than this machine carry, in slow motion: `python -m tools.bench.capacity`.
+"""Measures the capacity of clusters with more cores than this host, in slow motion: `python -m tools.bench.capacity`.
 
 - `__main__`: the rounds. Read it first.
 - `layouts`: starts the clusters.

@@ -1,6 +1,6 @@
 """Measures the latency of clusters at rising rates, in slow motion. Needs root, cgroups with CPU quotas, and Java.
 
-Time runs `--slower` times slower. A core is that part of a real core, plus what the process takes at rest. `linger.ms`
+Time runs `--slower` times slower. A core is that fraction of a real core, plus the broker's idle usage. `linger.ms`
 is that much longer, and rates and latencies are converted back. Disks and the network are not slowed, so they count
 less than in real time. Java clients send records of 1 KB with a key and a header.
 
@@ -70,7 +70,7 @@ class CapacityMeter:
             self._traffic(cluster, 5 * _WARM_RATE, _WARM_SECONDS, _LINGER_MS * self._slower)
             compiling = compilers.compiling_part()
             quiet_rounds = quiet_rounds + 1 if compiling <= FINISHED_PART else 0
-            _progress(f"{cluster.layout}: compiling takes {compiling:.0%} of a broker's CPU time")
+            _progress(f"{cluster.layout}: JIT compilation takes {compiling:.0%} of a broker's CPU time")
 
     def slow_down(self, clusters: Sequence[RunningLayout], quotas: CpuQuotas) -> None:
         time.sleep(_REST_SECONDS)
@@ -81,7 +81,7 @@ class CapacityMeter:
             quota = (self._cores(cluster.layout) + at_rest) / len(cluster.brokers)
             for broker in cluster.brokers:
                 quotas.limit(broker.pid, quota)
-            _progress(f"{cluster.layout}: {quota:.3f} of a core for each of {len(cluster.brokers)} brokers")
+            _progress(f"{cluster.layout}: CPU quota of {quota:.3f} cores for each of {len(cluster.brokers)} brokers")
 
     def run(self, clusters: Sequence[RunningLayout]) -> None:
         """The layouts take turns in each round, because the speed of a machine changes within minutes."""
@@ -148,17 +148,17 @@ def _options() -> argparse.Namespace:
         nargs="*",
         metavar="LAYOUT",
         default=["alone", "1", "2", "4"],
-        help="`alone` for one node, or the cores of each of three machines; `4:any` sets sprawl.routing=any, and "
+        help="`alone` for one broker, or the cores of each of three hosts; `4:any` sets sprawl.routing=any, and "
         "`4:kafka` runs Apache Kafka (default: alone 1 2 4)",
     )
     rates = [2500, 5000, 10_000, 20_000, 40_000, 80_000, 160_000]
-    parser.add_argument("--rates", type=int, nargs="+", default=rates, help="records a second, at full speed")
+    parser.add_argument("--rates", type=int, nargs="+", default=rates, help="records/s, at full speed")
     parser.add_argument("--rounds", type=int, default=6, help="rounds for each rate")
-    parser.add_argument("--seconds", type=float, default=8.0, help="counted seconds of a round, in real time")
-    parser.add_argument("--slower", type=int, default=16, help="factor of the slow motion")
-    parser.add_argument("--within", type=float, default=100.0, help="median milliseconds that the highest rate keeps")
-    parser.add_argument("--warm", type=float, default=1200.0, help="most seconds for Kafka's JVMs to finish compiling")
-    parser.add_argument("--estimates", action="store_true", help="also ask nodes how full they are, in longer rounds")
+    parser.add_argument("--seconds", type=float, default=8.0, help="measured seconds per round, in real time")
+    parser.add_argument("--slower", type=int, default=16, help="slowdown factor")
+    parser.add_argument("--within", type=float, default=100.0, help="p50 latency limit for the maximum rate, in ms")
+    parser.add_argument("--warm", type=float, default=1200.0, help="time limit for Kafka's JIT warm-up, in seconds")
+    parser.add_argument("--estimates", action="store_true", help="also show the brokers' reported load (slower)")
     parser.add_argument("--partitions", type=int, default=96)
     parser.add_argument("--producers", type=int, default=8)
     parser.add_argument("--consumers", type=int, default=4)

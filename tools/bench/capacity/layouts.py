@@ -39,14 +39,16 @@ class ClusterLayout:
         """Raises `ValueError`."""
         match = _SYNTAX.fullmatch(text)
         if match is None:
-            raise ValueError(f"{text!r} is no layout: write `alone` or a number of cores, then `:any` or `:kafka`")
+            raise ValueError(
+                f"{text!r} is not a layout: use `alone` or a core count, optionally with `:any` or `:kafka`"
+            )
         size, kind = match.groups()
         machines, cores = (1, 1) if size == "alone" else (3, int(size))
         return cls(machines, cores, is_any=kind == "any", is_kafka=kind == "kafka")
 
     def __str__(self) -> str:
-        size = "one node" if self.machines == 1 else f"3 machines, {self.cores} core{'s' * (self.cores > 1)} each"
-        return size + ", one address" * self.is_any + ", Kafka" * self.is_kafka
+        size = "1 broker" if self.machines == 1 else f"3 hosts, {self.cores} core{'s' * (self.cores > 1)} each"
+        return size + ", routing=any" * self.is_any + ", Kafka" * self.is_kafka
 
 
 @dataclass(frozen=True, slots=True)

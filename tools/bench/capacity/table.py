@@ -27,17 +27,17 @@ class CapacityRound:
     consumed_p50: float
     consumed_p99: float
     used: float
-    """Part of the brokers' cores."""
+    """CPU utilization of the brokers, from 0 to 1."""
     compiling: float = 0.0
-    """Part of a JVM's CPU time."""
+    """Fraction of a JVM's CPU time spent on JIT compilation."""
     estimate: NodesEstimate | None = None
     machine_busy: float = 0.0
-    """Part of this machine's real cores that all processes have used."""
+    """CPU utilization of the benchmark host, from 0 to 1."""
 
     def __str__(self) -> str:
-        times = f"consumed after {self.consumed_p50:.1f} ms, 99% after {self.consumed_p99:.1f}"
+        times = f"end-to-end latency p50 {self.consumed_p50:.1f} ms, p99 {self.consumed_p99:.1f} ms"
         estimate = "" if self.estimate is None else f"; {_estimate_cell([self])}"
-        return f"{self.layout}: {self.rate:,} a second, {times}; {self.used:.0%} of the cores{estimate}"
+        return f"{self.layout}: {self.rate:,} records/s, {times}; CPU utilization {self.used:.0%}{estimate}"
 
 
 class CapacityTable:
@@ -66,16 +66,16 @@ class CapacityTable:
         estimates = []
         if any(result.estimate for result in self._all_rounds()):
             estimates = [
-                "\nThe median node's own estimate, and the highest rate by it:\n",
+                "\nMedian load that the brokers report, and the capacity that it implies:\n",
                 *self._lines(_estimate_cell),
             ]
         return "\n".join(
             [
-                "Milliseconds until consumed, as the median of the rounds with their range:\n",
+                "End-to-end latency, p50 in ms (median and range of the rounds):\n",
                 *self._lines(_latency_cell),
-                _row(f"highest rate within {self._within_ms:g} ms", cells),
-                "\nUsed part of the brokers' cores:\n",
-                *self._lines(lambda rounds: f"{median(result.used for result in rounds):.2f}"),
+                _row(f"max records/s with p50 within {self._within_ms:g} ms", cells),
+                "\nBroker CPU utilization:\n",
+                *self._lines(lambda rounds: f"{median(result.used for result in rounds):.0%}"),
                 *estimates,
             ]
         )
@@ -87,7 +87,7 @@ class CapacityTable:
         return [result for by_rate in self._rounds.values() for results in by_rate.values() for result in results]
 
     def _lines(self, cell: Callable[[Sequence[CapacityRound]], str]) -> list[str]:
-        lines = [_row("records a second", [str(layout) for layout in self._rounds])]
+        lines = [_row("records/s", [str(layout) for layout in self._rounds])]
         lines.append("|---" * (1 + len(self._rounds)) + "|")
         for rate in sorted({rate for by_rate in self._rounds.values() for rate in by_rate}):
             cells = [cell(by_rate[rate]) if rate in by_rate else "" for by_rate in self._rounds.values()]
@@ -97,11 +97,11 @@ class CapacityTable:
 
 def _latency_cell(rounds: Sequence[CapacityRound]) -> str:
     times = [result.consumed_p50 for result in rounds]
-    caveat = ", machine was full" if median(result.machine_busy for result in rounds) > _FULL_MACHINE else ""
+    caveat = ", benchmark host saturated" if median(result.machine_busy for result in rounds) > _FULL_MACHINE else ""
     if math.isinf(median(times)):
-        return f"falls behind{caveat}"
+        return f"not sustained{caveat}"
     compiling = median(result.compiling for result in rounds)
-    caveat += f", JVM still compiles ({compiling:.0%})" if compiling > FINISHED_PART else ""
+    caveat += f", JIT still active ({compiling:.0%} of CPU)" if compiling > FINISHED_PART else ""
     return f"{_number(median(times))} ({_number(min(times))} to {_number(max(times))}){caveat}"
 
 
@@ -111,8 +111,9 @@ def _estimate_cell(rounds: Sequence[CapacityRound]) -> str:
     if not known:
         return "unknown"
     full = median(known)
+    capacity = round(rounds[0].rate / full, -2)
     alerts = sum(estimate.has_alert for estimate in estimates)
-    return f"{full:.0%} full, {round(rounds[0].rate / full, -2):,.0f}; alert in {alerts} of {len(estimates)} rounds"
+    return f"load {full:.0%}, {capacity:,.0f} records/s; alert in {alerts} of {len(estimates)} rounds"
 
 
 def _number(milliseconds: float) -> str:

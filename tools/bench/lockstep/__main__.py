@@ -1,8 +1,8 @@
-"""Prints instructions, calls and CPU time for a batch, of this checkout and of a released commit.
+"""Prints instructions, calls and CPU time per batch, for this checkout and for a released commit.
 
-The builds take turns, so that a change of the machine's speed hits them alike. A ratio is the median of the turns'
-ratios. CPU time includes all threads and the kernel, less what an idle node takes. Instructions and calls are those of
-the event loop. They leave out timers, which follow the clock and not the batches.
+The builds alternate, so that changes in the host's speed affect them equally. A ratio is the median of the turns'
+ratios. CPU time includes all threads and the kernel, minus a broker's idle usage. Instructions and calls are those of
+the event loop. They exclude timers, whose cost depends on elapsed time rather than on the number of batches.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ def count(build: MeasuredBuild, batches: int) -> None:
 
 
 def print_totals(builds: list[MeasuredBuild], nodes: slice, batches: int) -> None:
-    print(f"{'':12}{'instructions':>13}{'calls':>8}{'CPU, µs':>10}  CPU of the first")
+    print(f"{'':12}{'instructions':>13}{'calls':>8}{'CPU, µs':>10}  CPU vs. first row (range)")
     for build in builds:
         counts = f"{'':21}"
         if build.functions:
@@ -153,7 +153,7 @@ def compare(shape_name: str, trees: dict[str, Path], scratch: Path, options: arg
                     build.samples.append(sample(pid, partial(build.run_for, _SAMPLED_CPU_SECONDS, node, batches)))
             count(build, batches)
     for node, role in enumerate(["leader", "follower"][: shape.replicas]):
-        print(f"\n{shape_name}: {shape.about}; for one batch on the {role}")
+        print(f"\n{shape_name}: {shape.about}; cost per batch on the {role}")
         print_totals(builds, slice(node, node + 1), batches)
         if options.by == "kind":
             for build in builds:
@@ -161,7 +161,7 @@ def compare(shape_name: str, trees: dict[str, Path], scratch: Path, options: arg
         elif options.by:
             print_breakdown(builds, node, batches, options.by)
     if shape.replicas > 2:
-        print(f"\n{shape_name}: for one batch in the whole cluster")
+        print(f"\n{shape_name}: cost per batch in the whole cluster")
         print_totals(builds, slice(None), batches)
 
 
@@ -169,14 +169,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tools.bench.lockstep", description=__doc__)
     parser.add_argument("shapes", nargs="*", metavar="SHAPE", help=f"{', '.join(SHAPES)} (default: all)")
     parser.add_argument("--beside", default="dbaf6f0", metavar="COMMIT", help="the commit to compare with, or 'none'")
-    parser.add_argument("--compiled", action="store_true", help="also the compiled build; counts show what is left")
-    parser.add_argument("--tree", type=Path, action="append", default=[], help="a build, in place of the source")
+    parser.add_argument("--compiled", action="store_true", help="add the compiled build; only bytecode is counted")
+    parser.add_argument("--tree", type=Path, action="append", default=[], help="a build to use instead of the source")
     parser.add_argument(
         "--by", choices=["module", "function", "kind"], help="break the instructions down, or the time by kind"
     )
-    parser.add_argument("--batches", type=int, help="batches in a round, in place of the shape's")
-    parser.add_argument("--turns", type=int, default=6, help="turns for the CPU time; 0 only counts instructions")
-    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of all nodes")
+    parser.add_argument("--batches", type=int, help="batches per round (default: depends on the shape)")
+    parser.add_argument("--turns", type=int, default=6, help="CPU time measurements; 0 only counts instructions")
+    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting for all brokers")
     options = parser.parse_args()
     if unknown := set(options.shapes) - set(SHAPES):
         parser.error(f"no such shape: {', '.join(sorted(unknown))}")
@@ -189,7 +189,7 @@ def main() -> None:
         if not options.tree:
             trees["source"] = _REPOSITORY
         if options.compiled and (reason := obstacle()):
-            print(f"The compiled build is left out, because {reason}.")
+            print(f"The compiled build is skipped, because {reason}.")
         elif options.compiled:
             trees["compiled"] = compiled_build()
         trees |= {str(tree): tree.resolve() for tree in options.tree}

@@ -72,11 +72,11 @@ def print_kinds(build: str, samples: KindSamples) -> None:
     total = samples.total()
     percents: dict[str, Counter[TimeKind]] = {}
     for (function, kind), count in samples.items():
-        for row in ("(in all)", function):
+        for row in ("(total)", function):
             percents.setdefault(row, Counter())[kind] += 100 * count / total
-    print(f"\n{'all':>6}{''.join(f'{kind:>12}' for kind in TimeKind)}  percent of {total} samples of {build}")
+    print(f"\n{'total':>6}{''.join(f'{kind:>12}' for kind in TimeKind)}  % of {total:,} samples from {build}")
     for row, kinds in sorted(percents.items(), key=lambda pair: -pair[1].total()):
         if kinds.total() >= _LEAST_PERCENT:
             print(f"{kinds.total():6.1f}{''.join(f'{kinds[kind]:12.1f}' for kind in TimeKind)}  {row}")
     if not any(kind is TimeKind.KERNEL for _, kind in samples):
-        print("The kernel's time is unknown: run as root, or set kernel.perf_event_paranoid to 1.")
+        print("Kernel time was not sampled: run as root, or set kernel.perf_event_paranoid to 1.")

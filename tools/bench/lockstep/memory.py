@@ -1,4 +1,4 @@
-"""Prints the memory of nodes after each twentieth of many batches: `python -m tools.bench.lockstep.memory BUILD`.
+"""Prints the RSS of each broker 20 times during a long run: `python -m tools.bench.lockstep.memory BUILD`.
 
 Memory first grows until the caches are full. A leak makes it grow to the end. A million batches take 170 MB of disk.
 """

@@ -74,7 +74,7 @@ class MeteredNodes(SprawlServer):
             deadline = time.monotonic() + 60
             while not answer.exists():
                 if time.monotonic() > deadline:
-                    raise TimeoutError(f"the probe in process {pid} does not answer")
+                    raise TimeoutError(f"the probe in process {pid} does not respond")
                 time.sleep(0.01)
             counts.append([CountedFunction(*row) for row in json.loads(answer.read_text())])
             answer.unlink()

@@ -44,13 +44,13 @@ class TrafficShape:
 
 
 SHAPES: Final = {
-    "java": TrafficShape("many batches in a request, fetch sessions"),
-    "java-60": TrafficShape("as Java, with 60 batches in a request in place of 12", batches=60),
-    "librdkafka": TrafficShape("one batch in a request, no sessions", request_per_batch=True, fetch_sessions=False),
-    "follower": TrafficShape("as Java, and a second node follows all partitions", replicas=2),
-    "commits": TrafficShape("as Java, and a commit of offsets after every poll", commits=True),
-    "lone": TrafficShape("one batch at a time, with three replicas", replicas=3, batches=1),
-    "any": TrafficShape("the same through a follower, with one address", replicas=3, batches=1, through_any=True),
+    "java": TrafficShape("many batches per request, fetch sessions"),
+    "java-60": TrafficShape("like java, with 60 batches per request instead of 12", batches=60),
+    "librdkafka": TrafficShape("one batch per request, sessionless", request_per_batch=True, fetch_sessions=False),
+    "follower": TrafficShape("like java, with replication factor 2", replicas=2),
+    "commits": TrafficShape("like java, with an offset commit after every poll", commits=True),
+    "lone": TrafficShape("one batch at a time, with replication factor 3", replicas=3, batches=1),
+    "any": TrafficShape("like lone, through a follower (routing=any)", replicas=3, batches=1, through_any=True),
 }
 
 
@@ -132,7 +132,7 @@ class LockstepTraffic:
                 unread.difference_update(taken)
                 self._fetch(consumer, taken if self._shape.fetch_sessions else _assigned(number))
                 if self._shape.commits and taken:
-                    assert self._commit(_assigned(number)), "a commit of offsets was refused"
+                    assert self._commit(_assigned(number)), "an offset commit was rejected"
 
     def _create_topic(self) -> None:
         def brokers() -> list[Any]:

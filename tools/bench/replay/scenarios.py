@@ -140,7 +140,7 @@ def _pin(brokers: Sequence[int], broker_cores: Sequence[int], client_cores: Sequ
 
 @contextmanager
 def imports(target: ReplayTarget, count: int = 1) -> Iterator[Round]:
-    """A quiet producer beside N imports. Each also runs alone, for a quarter of the time."""
+    """A quiet producer during N concurrent imports. Each also runs alone, for a quarter of the time."""
     load = replace(IMPORT, producers=count)
 
     def measure(seconds: float) -> Figures:
@@ -153,9 +153,9 @@ def imports(target: ReplayTarget, count: int = 1) -> Iterator[Round]:
         target.flush()
         return {
             **_latency(idle, "quiet producer alone, "),
-            **_latency(beside, "quiet producer beside imports, "),
+            **_latency(beside, "quiet producer during imports, "),
             "imports alone, MB/s": lone.megabytes_per_second,
-            "imports beside it, MB/s": shared.result().megabytes_per_second,
+            "imports with the quiet producer, MB/s": shared.result().megabytes_per_second,
         }
 
     with target.topic(1) as payments, target.topic(12, _BOUNDED_IMPORT) as archive:
