@@ -21,7 +21,8 @@ from kafka.codec import lz4_decode, snappy_decode, snappy_encode
 
 from sprawl_protocol import compression
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, TooLargeError, compress, decompress
-from sprawl_protocol.errors import ApiError, ProtocolError
+from sprawl_protocol.errors import ErrorCode, ProtocolError
+from tests.api_errors import raises_code
 
 MIB = 1024 * 1024
 
@@ -172,7 +173,7 @@ def test_lz4_frames_of_many_blocks_are_written_whole_at_every_level(level: int |
 def test_data_that_a_faulty_library_cuts_are_refused(codec: Codec, monkeypatch: pytest.MonkeyPatch) -> None:
     half = bytes(compress(codec, SAMPLES["words"][:15_000]))
     monkeypatch.setattr(compression, "_compressed", lambda *_: half)
-    with pytest.raises(ApiError, match=f"{codec.name.lower()} wrote data that it cannot read back"):
+    with raises_code(ErrorCode.UNKNOWN_SERVER_ERROR, codec.name.lower(), "cramjam"):
         compress(codec, SAMPLES["words"])
 
 

@@ -76,39 +76,39 @@ def test_batches_of_ordinary_producers_are_accepted(data: bytearray) -> None:
 
 
 @pytest.mark.parametrize(
-    ("data", "code", "why"),
+    ("data", "code", "fact"),
     [
-        (bytearray(), INVALID, "0 bytes are too few for the record batch"),
-        (batch(b"x")[:16], INVALID, "16 bytes are too few for the record batch"),
-        (batch(b"x")[:17], INVALID, "only 17 were received"),
-        (batch(b"x")[:-1], INVALID, "only"),
+        (bytearray(), INVALID, "0 bytes are too few"),
+        (batch(b"x")[:16], INVALID, "16 bytes are too few"),
+        (batch(b"x")[:17], INVALID, "only 17"),
+        (batch(b"x")[:-1], INVALID, "only 68"),
         (changed(batch(b"x"), magic=0), INVALID, "record format 0"),
-        (changed(batch(b"x"), magic=1), INVALID, "upgrade the client"),
+        (changed(batch(b"x"), magic=1), INVALID, "record format 1"),
         (changed(batch(b"x"), magic=3), CORRUPT, "record format 3"),
         (changed(batch(b"x"), magic=-1), CORRUPT, "record format 255"),
         (changed(batch(b"x"), batch_length=-5), CORRUPT, "declares 7 bytes"),
         (changed(batch(b"x"), batch_length=48), CORRUPT, "declares 60 bytes"),
-        (changed(batch(b"x"), batch_length=2**31 - 1), INVALID, "only"),
+        (changed(batch(b"x"), batch_length=2**31 - 1), INVALID, "2147483659 bytes"),
         (batch(b"x") + batch(b"y"), INVALID, "exactly one batch"),
         (batch(b"x") + b"\0", INVALID, "1 bytes follow"),
         (put(batch(b"x"), 66, b"!"), CORRUPT, "checksum"),
         (put(batch(b"x"), 17, b"abcd"), CORRUPT, "0x61626364"),
-        (changed(batch(b"x"), record_count=0), INVALID, "record count 0 is invalid"),
-        (changed(batch(b"x"), record_count=-1), INVALID, "record count -1 is invalid"),
+        (changed(batch(b"x"), record_count=0), INVALID, "record count 0"),
+        (changed(batch(b"x"), record_count=-1), INVALID, "record count -1"),
         (changed(batch(b"x"), record_count=2), INVALID, "last offset delta 0"),
         (changed(batch(b"x"), last_offset_delta=1), INVALID, "last offset delta 1"),
         (changed(batch(b"x"), last_offset_delta=-1), INVALID, "negative last offset delta"),
         (
             changed(batch(b"x"), last_offset_delta=10**6 - 1, record_count=10**6),
             INVALID,
-            "1000000 records cannot fit into 8 bytes",
+            "1000000 records",
         ),
         (changed(batch(b"x"), attributes=0x20), INVALID, "control records"),
         (changed(batch(b"x"), attributes=0x08), ErrorCode.INVALID_TIMESTAMP, "log append time"),
         (changed(batch(b"x"), attributes=5), ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "codec 5"),
         (changed(batch(b"x"), attributes=7), ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "codec 7"),
-        (changed(batch(b"x"), attributes=0x40), INVALID, "unknown bits"),
-        (changed(batch(b"x"), attributes=-0x8000), INVALID, "unknown bits"),
+        (changed(batch(b"x"), attributes=0x40), INVALID, "0x0040"),
+        (changed(batch(b"x"), attributes=-0x8000), INVALID, "0x8000"),
         (changed(batch(b"x"), attributes=0x10), INVALID, "transactional"),
         (changed(batch(b"x"), producer_id=-2), INVALID, "producer ID -2"),
         (changed(batch(b"x"), producer_id=5), INVALID, "sequence -1"),
@@ -116,10 +116,9 @@ def test_batches_of_ordinary_producers_are_accepted(data: bytearray) -> None:
         (changed(batch(b"x"), producer_id=5, producer_epoch=0), INVALID, "sequence -1"),
     ],
 )
-def test_invalid_produced_batch_is_refused_with_kafka_error_code(data: bytearray, code: ErrorCode, why: str) -> None:
-    with pytest.raises(ApiError, match=why) as refusal:
+def test_invalid_produced_batch_is_refused_with_kafka_error_code(data: bytearray, code: ErrorCode, fact: str) -> None:
+    with raises_code(code, fact):
         read_produced(data)
-    assert refusal.value.code == code
 
 
 @given(st.binary(max_size=200))
@@ -212,16 +211,14 @@ def test_stored_gzip_with_padding_is_read() -> None:
 
 def test_malformed_records_are_refused() -> None:
     for codec in (Codec.NONE, Codec.GZIP):
-        with pytest.raises(ApiError, match="longer than the batch") as refusal:
+        with raises_code(ErrorCode.INVALID_RECORD, "record 0", "longer"):
             check(around(b"\x0d\x00\x00\x00\x01\x01\x00", 1, codec))
-        assert refusal.value.code == INVALID
 
 
 def test_data_that_do_not_decompress_are_refused() -> None:
     data = batch(b"value" * 100, compression=Codec.ZSTD)
-    with pytest.raises(ApiError, match="zstd data") as refusal:
+    with raises_code(ErrorCode.INVALID_RECORD, "zstd", "damaged"):
         check(changed(data[:-3], batch_length=len(data) - 15))
-    assert refusal.value.code == INVALID
 
 
 def test_records_that_become_too_large_are_refused_so_that_producers_divide_them(monkeypatch) -> None:
@@ -248,7 +245,7 @@ def test_the_limit_of_decompressed_bytes_holds_for_each_compressed_record(compac
 
 
 def test_cve_2023_34455_a_bomb_of_zeros_is_refused() -> None:
-    with pytest.raises(ApiError, match="not valid"):
+    with raises_code(ErrorCode.INVALID_RECORD, "record 0", "length"):
         check(around(bytes(5 << 20), 1, Codec.ZSTD))
 
 

@@ -17,7 +17,7 @@ from sprawl.cluster.controller.elections import leadership_rules
 from sprawl.cluster.metadata.deleted_topics import deleted_topics
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.features import SUPPORTED
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
 from tests.broker.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
@@ -79,7 +79,7 @@ def test_only_replica_is_named_while_it_is_down_and_keeps_what_was_deleted_meanw
         holder.crash()
         await world.delete_topic()
         await asyncio.sleep(10)
-        with pytest.raises(ApiError, match=f"partition 0: broker {holder.node_id} does not respond"):
+        with raises_code(ErrorCode.REPLICA_NOT_AVAILABLE, "partition 0", f"broker {holder.node_id}", "respond"):
             await order(world, UNDELETE_TOPIC)
         holder.start()
         await asyncio.sleep(10)

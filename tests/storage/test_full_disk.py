@@ -5,13 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-import pytest
-
 from sprawl.base.runtime import Runtime
 from sprawl.storage.log.log import Log
 from sprawl.storage.manager import LogManager, StorageSettings
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
 from tests import unguarded
+from tests.api_errors import raises_code
 from tests.storage.conftest import TOPIC_ID, append, config
 from tools.simulated_runtime import SimulatedNode, Simulation
 
@@ -64,7 +63,7 @@ def test_records_deleted_on_a_full_disk_make_room_within_seconds() -> None:
         await fill(log)
         node.disk.capacity = node.disk.used
         log.start.advance(log.log_end_offset - 1)
-        with pytest.raises(ApiError, match="disk is full"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "disk is full"):
             append(log)
         await resume_writes(log, seconds=6)
         append(log)
@@ -122,7 +121,7 @@ def test_the_reserve_is_for_nothing_but_what_makes_room() -> None:
         for _ in range(10):
             append(metadata)
             await metadata.make_stable()
-        with pytest.raises(ApiError, match="disk is full"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "disk is full"):
             append(second)
         first.start.advance(first.log_end_offset - 1)
 
@@ -138,7 +137,7 @@ def test_after_a_start_on_a_full_disk_records_still_wait_for_room() -> None:
 
     async def after(manager: LogManager, node: SimulatedNode) -> None:
         log = await opened(manager)
-        with pytest.raises(ApiError, match="disk is full"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "disk is full"):
             append(log)
         log.start.advance(log.log_end_offset - 1)
         await resume_writes(log, seconds=6)

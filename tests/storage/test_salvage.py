@@ -3,7 +3,8 @@
 import pytest
 
 from sprawl.storage.salvage import salvage_logs
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
+from tests.api_errors import raises_code
 from tests.storage.conftest import append, offsets, written
 
 BATCHES, PER_SEGMENT = 12, 4
@@ -24,7 +25,7 @@ async def find_damage(disk, *, alone=True):
     async with disk.log() as log:
         log.damage.check_epochs(3)
         if log.damaged is None:
-            with pytest.raises(ApiError, match="damaged"):
+            with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "damaged"):
                 await offsets(log)
         log.damage.update_markers(only_replica_in=3 if alone else None)
 
@@ -72,7 +73,7 @@ async def test_records_before_the_damage_are_served_whatever_the_size_of_the_rea
     disk.flip(disk.segments[0], 2 * size + 100)
     async with disk.log() as log:
         assert (await log.reader.read(0, 1 << 20, log.log_end_offset)).next_offset == 4
-        with pytest.raises(ApiError, match="damaged"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "damaged"):
             await log.reader.read(4, 1 << 20, log.log_end_offset)
 
 

@@ -6,8 +6,9 @@ from dataclasses import replace
 import pytest
 
 from sprawl.storage.manager import LogManager
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
 from tests import unguarded
+from tests.api_errors import raises_code
 from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
 from tests.storage.log.test_write_ahead import machine
 
@@ -80,7 +81,7 @@ def test_known_damage_is_not_taken_for_a_torn_write_after_a_power_failure(machin
         await machine.append_one_by_one(log, 2)
         log.tail.clear()
         machine.node.disk.corrupt(log.segments[0].file.path, 100)
-        with pytest.raises(ApiError, match="damaged"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "damaged"):
             await offsets(log)
         await asyncio.sleep(0.1)
 
@@ -114,7 +115,7 @@ def test_new_start_that_the_disk_refuses_is_stored_at_the_next_try(machine):
         disk = machine.node.disk
         disk.capacity, capacity = disk.used, disk.capacity
         log.start.advance(2)
-        with pytest.raises(ApiError, match="cannot store its new start"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "log-start-offset", "Errno 28"):
             await log.start.until_stored()
         assert log.stored_start_offset == 0
         disk.capacity = capacity

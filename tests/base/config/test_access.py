@@ -10,7 +10,8 @@ from sprawl.base.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.cluster.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
+from tests.api_errors import raises_code
 
 _REACHING_OUT = re.compile(r"\.(command|class|class\.name|url|urls|file|location|dir|dirs|jaas\.config)$")
 
@@ -45,7 +46,7 @@ def test_cve_2023_25194_clients_cannot_change_what_a_broker_runs_opens_or_connec
     assert {"sprawl.autoscale.command", "sprawl.tier.url", "sasl.jaas.config", "ssl.keystore.location"} <= {*names}
     for name in names:
         change = ConfigChange(name, ConfigOperation.SET, "anything")
-        with pytest.raises(ApiError, match="Cannot update these configs dynamically"):
+        with raises_code(ErrorCode.INVALID_REQUEST, name, "dynamic"):
             alter(MetadataImage("c"), BrokerConfig(), ConfigTarget(ConfigKind.BROKER, CLUSTER_WIDE), [change])
 
 

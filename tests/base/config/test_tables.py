@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.tables import column_types
 from sprawl.base.config.topics import TopicConfig
 from sprawl.cluster.controller.topic_rules import tables
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
+from tests.api_errors import raises_code
 from tests.cluster.controller.judged import judge
 
 WANTED = {"sprawl.table.mode": "auto"}
@@ -18,14 +17,14 @@ WANTED = {"sprawl.table.mode": "auto"}
 
 def test_a_table_without_the_extra_is_refused_by_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tables, "can_write_tables", lambda: False)
-    with pytest.raises(ApiError, match=r"pip install '\./sprawl\[tables\]'"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "sprawl.table.mode", "./sprawl[tables]"):
         judge(WANTED, BrokerConfig.of({}))
     judge(WANTED, BrokerConfig.of({}), before=WANTED)  # other settings can still be changed
 
 
 def test_several_nodes_need_a_common_place() -> None:
     several = {"sprawl.seeds": "127.0.0.1:9093"}
-    with pytest.raises(ApiError, match=r"set sprawl\.table\.url"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "sprawl.table.url"):
         judge(WANTED, BrokerConfig.of(several))
     tiered = BrokerConfig.of({**several, "sprawl.tier.url": "s3://lake/prod?profile=west"})
     judge(WANTED, tiered)
@@ -43,24 +42,24 @@ def test_types_of_columns_have_their_names_in_sql() -> None:
 
 
 @pytest.mark.parametrize(
-    ("wrong", "reason"),
+    ("wrong", "fact"),
     [
-        ("amount number", "types are boolean, int"),
-        ("amount", "must be NAME TYPE"),
+        ("amount number", "boolean, int"),
+        ("amount", "`amount`"),
         ("amount: double", "remove the :"),
         ('"amount" double', 'remove the "'),
         ("amount double; made date", "remove the ;"),
-        ("amount double made date", "by commas"),
-        ("amount decimal(2,3)", "the scale exceeds the precision"),
-        ("amount decimal(99,3)", "must be NAME TYPE"),
+        ("amount double made date", "commas"),
+        ("amount decimal(2,3)", "scale"),
+        ("amount decimal(99,3)", "decimal(PRECISION,SCALE)"),
         ("amount double, amount string", "two types"),
     ],
 )
-def test_near_misses_of_column_types_are_refused_when_they_are_set(wrong: str, reason: str) -> None:
-    with pytest.raises(ApiError, match=re.escape(reason)):
+def test_near_misses_of_column_types_are_refused_when_they_are_set(wrong: str, fact: str) -> None:
+    with raises_code(ErrorCode.INVALID_CONFIG, "sprawl.table.columns", fact):
         TopicConfig.of({"sprawl.table.columns": wrong})
 
 
 def test_settings_of_other_products_name_the_one_here() -> None:
-    with pytest.raises(ApiError, match=r"Use sprawl\.table\.mode"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "redpanda.iceberg.mode", "sprawl.table.mode"):
         TopicConfig.of({"redpanda.iceberg.mode": "key_value"})

@@ -8,6 +8,7 @@ from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.topics import TopicConfig
 from sprawl.server.options import load_start
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 from tests.cluster.controller.judged import judge
 
 TIERED = {"remote.storage.enable": "true", "retention.ms": "500", "local.retention.bytes": "7"}
@@ -65,13 +66,12 @@ def test_the_disk_may_keep_what_the_topic_has(words: str) -> None:
 )
 def test_the_disk_cannot_keep_more_than_the_topic_or_less_than_waits_for_its_upload(words: str) -> None:
     name, value = words.split()[0].split("=")
-    with pytest.raises(ApiError, match=rf"{name} \({value}.*must not exceed") as refused:
+    with raises_code(ErrorCode.INVALID_CONFIG, f"{name} ({value}", "exceed"):
         judge(told(words), WITH_TIER)
-    assert refused.value.code is ErrorCode.INVALID_CONFIG
 
 
 def test_disabling_remote_storage_requires_a_choice_for_tiered_data() -> None:
-    with pytest.raises(ApiError, match=r"remote\.log\.copy\.disable=true.*remote\.log\.delete\.on\.disable=true"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "remote.log.copy.disable=true", "remote.log.delete.on.disable=true"):
         judge({}, WITH_TIER, before=TIERED)
     judge({"remote.log.delete.on.disable": "true"}, WITH_TIER, before=TIERED)
     judge({}, WITH_TIER, before={})

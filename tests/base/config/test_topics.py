@@ -12,6 +12,7 @@ from sprawl.base.config.topics import (
     TopicConfig,
 )
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 from tests.cluster.controller.judged import judge
 
 KAFKAS_KEYS = """
@@ -121,7 +122,7 @@ def test_segments_of_compacted_topics_end_in_time_for_the_longest_lag() -> None:
 
 
 def test_settings_that_contradict_each_other_are_refused() -> None:
-    with pytest.raises(ApiError, match="min.compaction.lag.ms"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "min.compaction.lag.ms", "max.compaction.lag.ms"):
         judge({"min.compaction.lag.ms": "10", "max.compaction.lag.ms": "5"})
 
 

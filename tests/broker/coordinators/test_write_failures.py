@@ -9,8 +9,9 @@ import pytest
 from sprawl.broker.groups.coordinator.coordinator_shard import Committer
 from sprawl.broker.groups.offsets import CommittedOffset
 from sprawl.broker.groups.records import TOPIC
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.unencodable import UnencodableError
+from tests.api_errors import raises_code
 from tests.broker.groups.fakes import on_virtual_time
 from tests.broker.groups.test_service import ME, T0, FakeImage, Serving, topic
 from tests.broker.transactions.fakes import TransactionCoordinating
@@ -21,15 +22,17 @@ def group_coordinator():
     return Serving(FakeImage(1, topic(TOPIC, 100, [ME]), topic("t", 1, [ME])))
 
 
-@pytest.mark.parametrize("metadata", ["half \ud83d", "x" * 40_000], ids=["surrogate", "long"])
+@pytest.mark.parametrize(
+    ("metadata", "fact"), [("half \ud83d", "U+D83D"), ("x" * 40_000, "32767")], ids=["surrogate", "long"]
+)
 @pytest.mark.parametrize("is_built_in_turn", [False, True])
 @on_virtual_time
-async def test_unencodable_offset_does_not_reload_the_group_coordinator(metadata, is_built_in_turn):
+async def test_unencodable_offset_does_not_reload_the_group_coordinator(metadata, fact, is_built_in_turn):
     async with group_coordinator() as serving:
         shard = serving.service.topic.led.shard(0)
         shard.consumers.is_changing = lambda _: is_built_in_turn
         offsets = {T0: CommittedOffset(7, -1, metadata, 0, topic_id=UUID(int=1))}
-        with pytest.raises(ApiError, match="INVALID_REQUEST: The change cannot be stored"):
+        with raises_code(ErrorCode.INVALID_REQUEST, fact):
             await shard.commit("mine", Committer(), offsets, ErrorCode.ILLEGAL_GENERATION).wait()
         assert await serving.commit("theirs") is ErrorCode.NONE
         assert serving.service.topic.led.shard(0) is shard

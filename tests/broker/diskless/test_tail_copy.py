@@ -16,8 +16,9 @@ from sprawl.broker.partitions.replica import ReplicaEvents
 from sprawl.broker.partitions.unified_log import Beginning
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.log.log import Log
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import headers
+from tests.api_errors import raises_code
 from tests.broker.diskless.test_writer import LIMITS, Gated, tell
 from tests.storage.conftest import Faulty, broken_disk, disk_full
 from tests.storage.log.test_replicated_log import from_leader
@@ -32,7 +33,7 @@ def test_a_copy_that_the_disk_does_not_take_is_not_complete(why: Callable[[], No
         first, second = from_leader((0, 2, 0)), from_leader((2, 1, 0), (5, 1, 0))
         write_now(log, first, headers(first))
         Faulty(log).appending = why
-        with pytest.raises(ApiError, match="lacks records"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "cache"):
             write_now(log, second, headers(second))
 
     tell(story)

@@ -23,6 +23,7 @@ from sprawl_protocol.messages import (
     InitProducerIdRequest,
     ListTransactionsRequest,
 )
+from tests.api_errors import raises_code
 from tests.broker.groups.fakes import on_virtual_time
 from tests.broker.handlers.wired import Denying, ask, versions_of
 from tests.broker.transactions.fakes import ID, TransactionCoordinating
@@ -207,7 +208,7 @@ async def test_transactions_are_described_and_listed_only_with_describe_acl() ->
             assert listed.unknown_state_filters == ["Odd"]
         by_pattern = ListTransactionsRequest(transactional_id_pattern="i.")
         assert len((await ask(handlers.list_transactions, by_pattern, 2)).transaction_states) == 1
-        with pytest.raises(ApiError, match="RE2"):
+        with raises_code(ErrorCode.INVALID_REGULAR_EXPRESSION, "'('", "RE2"):
             await ask(handlers.list_transactions, ListTransactionsRequest(transactional_id_pattern="("), 2)
 
 

@@ -14,6 +14,7 @@ from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, check_crc, read_header
 from tests import unguarded
+from tests.api_errors import raises_code
 from tests.broker.partitions.test_partition import partition
 from tests.protocol.crafting import changed
 
@@ -101,7 +102,7 @@ async def test_good_batches_earn_a_connection_no_trust(tmp_path: Path, count: in
         checks, good = ProducerChecks(), sent((NOW,) * count)
         for _ in range(70):
             checked(unguarded.check_produce(good, led, 12, NOW, checks))
-            with pytest.raises(ApiError, match="not valid"):
+            with raises_code(ErrorCode.INVALID_RECORD, "lz4", "frame"):
                 checked(unguarded.check_produce(changed(good, attributes=Codec.LZ4), led, 12, NOW, checks))
 
 
@@ -129,9 +130,8 @@ async def test_a_batch_may_not_become_too_large_to_be_stored(tmp_path: Path, cou
 async def test_a_number_of_records_that_is_wrong_is_refused(tmp_path: Path) -> None:
     """Offsets are given by it."""
     async with partition(tmp_path) as led:
-        with pytest.raises(ApiError, match="follow the last record") as refusal:
+        with raises_code(ErrorCode.INVALID_RECORD, "last record"):
             produce(led, changed(sent((NOW,) * 100), record_count=50, last_offset_delta=49))
-        assert refusal.value.code is ErrorCode.INVALID_RECORD
 
 
 async def test_imported_batch_gets_corrected_max_timestamp(tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from sprawl.cluster.metadata.image import PartitionImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, read_header
 from tests import unguarded
+from tests.api_errors import raises_code
 from tests.storage.conftest import Disk, Faulty, disk_full
 
 
@@ -114,7 +115,7 @@ async def test_a_gap_that_a_full_disk_has_made_is_not_the_producers(tmp_path: Pa
     async with partition(tmp_path) as led:
         await send(led, producer_id=7, producer_epoch=0, base_sequence=0).wait()
         Faulty(led.log).appending = disk_full
-        with pytest.raises(ApiError, match="disk is full"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "disk is full"):
             await send(led, producer_id=7, producer_epoch=0, base_sequence=1).wait()
         with pytest.raises(ApiError) as refused:
             send(led, producer_id=7, producer_epoch=0, base_sequence=2)
@@ -161,7 +162,7 @@ async def test_full_disk_fails_produce_and_removes_its_records(tmp_path: Path) -
     async with partition(tmp_path) as led:
         await send(led).wait()
         Faulty(led.log).appending = disk_full
-        with pytest.raises(ApiError, match="disk is full"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "disk is full"):
             await send(led).wait()
         assert (led.high_watermark, led.log.log_end_offset) == (1, 1)
 
@@ -172,9 +173,9 @@ async def test_closing_partition_wakes_pending_fetches_and_fails_pending_produce
         with FetchWait([led.watchers]) as more:
             led.close(ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the topic has been deleted"))
             assert await more.within(10)
-        with pytest.raises(ApiError, match="deleted"):
+        with raises_code(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "deleted"):
             await commit.wait()
-        with pytest.raises(ApiError, match="deleted"):
+        with raises_code(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "deleted"):
             send(led)
 
 
@@ -344,7 +345,7 @@ async def test_closing_replica_fails_pending_durability_waits(tmp_path: Path) ->
         await asyncio.sleep(0)
         led.close(ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "it is kept elsewhere"))
         for waiting in (before, led.replica.until_durable()):
-            with pytest.raises(ApiError, match="kept elsewhere"):
+            with raises_code(ErrorCode.NOT_LEADER_OR_FOLLOWER, "kept elsewhere"):
                 await asyncio.wait_for(waiting, 10)
         stuck.set()
 

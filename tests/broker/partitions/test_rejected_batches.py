@@ -11,6 +11,7 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.rejected_batches import LATECOMERS, WAIT_LIMIT_SECONDS, RejectedBatches
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests import unguarded
+from tests.api_errors import raises_code
 from tests.broker.partitions.test_partition import TestClock, image, partition, send
 from tests.storage.conftest import Disk, append
 from tests.storage.files.test_producers import batch
@@ -62,9 +63,8 @@ async def test_a_new_leader_takes_the_first_batches_of_a_producer_in_their_order
     """The client has sent five batches, and the leader was ready for the last of them."""
     now = 0.0
     async with partition(tmp_path, (1, 2), (1, 2), lambda: now) as led:
-        with pytest.raises(ApiError, match="earlier batch from this producer may still be in flight") as refusal:
+        with raises_code(ErrorCode.NOT_ENOUGH_REPLICAS, "new leader", "in flight"):
             send(led, producer_id=7, producer_epoch=0, base_sequence=4)
-        assert refusal.value.code is ErrorCode.NOT_ENOUGH_REPLICAS
         for sequence in range(5):
             assert send(led, producer_id=7, producer_epoch=0, base_sequence=sequence).last_offset == sequence
         now = LATECOMERS
@@ -108,7 +108,7 @@ async def test_a_diskless_partition_may_have_dropped_a_batch_in_its_first_epoch(
 
 async def test_a_new_leader_takes_the_first_batch_that_a_coordinator_writes_for_a_producer(tmp_path):
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
-        with pytest.raises(ApiError, match="new leader"):
+        with raises_code(ErrorCode.NOT_ENOUGH_REPLICAS, "new leader"):
             send(led, producer_id=7, producer_epoch=0, base_sequence=5)
         send(led, producer_id=8, producer_epoch=0)
         assert led.log.log_end_offset == 1

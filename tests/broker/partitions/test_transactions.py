@@ -22,6 +22,7 @@ from sprawl.broker.partitions.waiting import Appended
 from sprawl.broker.partitions.watchers import FetchWait
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, Record, build_batch, headers, read_header
+from tests.api_errors import raises_code
 from tests.broker.partitions.test_partition import image, partition, send
 
 ADDED, VERIFIED = TransactionSupport.ADDED, TransactionSupport.VERIFIED
@@ -318,7 +319,7 @@ def test_the_first_batch_of_a_transaction_may_have_the_last_sequence() -> None:
     for sequence in (last, 0):
         verifications.begin(header(sequence=sequence), VERIFIED).verified = True
     verifications.check(header(sequence=last), known=False)
-    with pytest.raises(ApiError, match=f"sent sequence 0, but sequence {last} must come first"):
+    with raises_code(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, "producer 7", "sequence 0", f"sequence {last}"):
         verifications.check(header(sequence=0), known=False)
 
 

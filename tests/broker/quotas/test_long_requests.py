@@ -20,7 +20,7 @@ from sprawl.broker.quotas.long_requests import (
     WorkKind,
 )
 from sprawl.cluster.calls.node_calls import CallUser
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
 from tests.api_errors import raises_code
 from tools.simulate.planting import Mutant, planted
 
@@ -80,7 +80,7 @@ async def test_open_requests_are_limited_per_user_and_in_total(budget: LongReque
 async def test_unauthenticated_clients_have_a_share_per_address(budget: LongRequestBudget) -> None:
     first, second = CallUser(ANONYMOUS, "127.0.0.1"), CallUser(ANONYMOUS, "127.0.0.2")
     async with budget.slot(WorkKind.SQL, first):
-        with pytest.raises(ApiError, match=r"no sql slot \(2 in total, 1 per user\)"):
+        with raises_code(ErrorCode.THROTTLING_QUOTA_EXCEEDED, "sql", "2 in total", "1 per user"):
             await budget.slot(WorkKind.SQL, first, 0).__aenter__()
         async with budget.slot(WorkKind.SQL, second, 0):
             assert budget.slots[WorkKind.SQL].queued == 0

@@ -10,7 +10,8 @@ from uuid import UUID
 import pytest
 
 from sprawl.broker.healing.healing import RingPlacement
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
+from tests.api_errors import raises_code
 from tests.cluster.controller.placed import at, placed
 from tests.cluster.controller.test_slow_disks import with_slow
 
@@ -33,9 +34,8 @@ def test_drained_nodes_are_given_nothing() -> None:
 
 
 def test_with_too_few_nodes_left_the_topic_is_refused() -> None:
-    with pytest.raises(ApiError, match=r"available brokers \(2\). Drained brokers do not count") as refused:
+    with raises_code(ErrorCode.INVALID_REPLICATION_FACTOR, "factor 3", "(2)", "Drained"):
         placement({1, 2, 3, 4})
-    assert refused.value.code is ErrorCode.INVALID_REPLICATION_FACTOR
 
 
 def test_a_fenced_node_is_taken_where_the_others_are_drained() -> None:

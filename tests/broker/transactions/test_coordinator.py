@@ -10,6 +10,7 @@ import pytest
 from sprawl.broker.transactions.coordinator import TransactionFilter, unknown_states
 from sprawl.broker.transactions.metadata import ProducerIdentity, TransactionPartition
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 from tests.broker.groups.fakes import FakeLog, on_virtual_time, settle
 from tests.broker.transactions.fakes import ID, V1, V2, FakeLeaders, TransactionCoordinating, image_of, topic_of
 
@@ -37,9 +38,8 @@ async def test_the_transactional_id_and_the_timeout_are_checked() -> None:
         assert await code_of(it.init(transactional_id="")) is ErrorCode.INVALID_REQUEST
         assert await code_of(it.init(transactional_id="x" * 40_000)) is ErrorCode.INVALID_REQUEST
         for timeout_ms in (0, -1, 900_001):
-            with pytest.raises(ApiError, match=r"transaction\.max\.timeout\.ms \(900000\)") as refusal:
+            with raises_code(ErrorCode.INVALID_TRANSACTION_TIMEOUT, "transaction.max.timeout.ms", "900000"):
                 await it.init(timeout_ms=timeout_ms)
-            assert refusal.value.code is ErrorCode.INVALID_TRANSACTION_TIMEOUT
         assert (await it.init(timeout_ms=900_000)).epoch == 0
 
 

@@ -87,20 +87,19 @@ async def test_a_denial_is_no_silence(calls: NodeCalls) -> None:
 
 
 @pytest.mark.parametrize(
-    ("node", "call", "query", "code", "words"),
+    ("node", "call", "query", "code", "facts"),
     [
-        (3, GREET, HELLO, ErrorCode.INVALID_REQUEST, "upgrade it"),
-        (1, DECIDE, HELLO, ErrorCode.NOT_CONTROLLER, "is not the controller"),
-        (2, GREET, {"word": 1}, ErrorCode.INVALID_REQUEST, "cannot read the call 'greet'"),
-        (2, NodeCall[Word, int]("greet"), HELLO, ErrorCode.UNKNOWN_SERVER_ERROR, "response to 'greet' is invalid"),
+        (3, GREET, HELLO, ErrorCode.INVALID_REQUEST, ["support", "upgrade"]),
+        (1, DECIDE, HELLO, ErrorCode.NOT_CONTROLLER, ["controller"]),
+        (2, GREET, {"word": 1}, ErrorCode.INVALID_REQUEST, ["Broker 2", "'greet'", "$.word"]),
+        (2, NodeCall[Word, int]("greet"), HELLO, ErrorCode.UNKNOWN_SERVER_ERROR, ["response", "'greet'"]),
     ],
 )
 async def test_a_refusal_comes_back_in_words(
-    calls: NodeCalls, node: int, call: NodeCall[Any, Any], query: object, code: ErrorCode, words: str
+    calls: NodeCalls, node: int, call: NodeCall[Any, Any], query: object, code: ErrorCode, facts: list[str]
 ) -> None:
-    with pytest.raises(ApiError, match=words) as refused:
+    with raises_code(code, *facts):
         await calls.ask_node(node, call, query)
-    assert refused.value.code is code
 
 
 def test_a_node_that_starts_is_not_called_too_old() -> None:

@@ -14,6 +14,7 @@ from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.image import BrokerImage, ListenerImage, MetadataImage, TopicImage
 from sprawl.cluster.metadata.records import MetadataRecord, PartitionRecord, TopicRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 from tests.cluster.controller.world import Spread
 
 IMAGE = MetadataImage("cluster", offset=10, features={"metadata.version": 29})
@@ -205,14 +206,13 @@ def test_broker_that_restarts_gets_replicas_only_if_there_are_too_few_others() -
 
 
 @pytest.mark.parametrize(
-    ("candidates", "replicas", "told"),
+    ("candidates", "replicas", "fact"),
     [
         ([], 1, "fenced"),
         ([broker(1, fenced=True)], 1, "fenced"),
-        ([broker(1), broker(2)], 3, "only 2 broker"),
+        ([broker(1), broker(2)], 3, "2 broker"),
     ],
 )
-def test_replicas_that_cannot_be_placed(candidates: list[BrokerImage], replicas: int, told: str) -> None:
-    with pytest.raises(ApiError, match=told) as refusal:
+def test_replicas_that_cannot_be_placed(candidates: list[BrokerImage], replicas: int, fact: str) -> None:
+    with raises_code(ErrorCode.INVALID_REPLICATION_FACTOR, fact):
         Spread().propose(UUID(int=5), range(1), replicas, candidates)
-    assert refusal.value.code is ErrorCode.INVALID_REPLICATION_FACTOR

@@ -22,7 +22,7 @@ from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.features import REGISTERED
 from sprawl.cluster.metadata.image import BrokerImage, ConfigKind, MetadataImage
 from sprawl.cluster.metadata.records import ConfigRecord, MetadataRecord
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.primitives import NO_ID
 from tests.api_errors import raises_code
 
@@ -85,19 +85,18 @@ def test_no_record_is_too_old(topics: Topics) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "configs", "reason"),
+    ("name", "configs", "facts"),
     [
-        ("more", {"sprawl.deliver.to": "nowhere"}, "the topic does not exist"),
-        ("more", {"sprawl.deliver.to": "more"}, "cannot deliver to itself"),
-        ("more", {"sprawl.deliver.to": "orders.later"}, "Deliver to orders instead"),
-        ("more", {"sprawl.deliver.after.ms": "5"}, r"also requires sprawl\.deliver\.to"),
-        ("more", {**LATER, "message.timestamp.type": "LogAppendTime"}, "due times of its records would change"),
+        ("more", {"sprawl.deliver.to": "nowhere"}, ["sprawl.deliver.to=nowhere", "exist"]),
+        ("more", {"sprawl.deliver.to": "more"}, ["sprawl.deliver.to=more", "to itself"]),
+        ("more", {"sprawl.deliver.to": "orders.later"}, ["sprawl.deliver.to=orders.later", " orders "]),
+        ("more", {"sprawl.deliver.after.ms": "5"}, ["sprawl.deliver.after.ms", "sprawl.deliver.to"]),
+        ("more", {**LATER, "message.timestamp.type": "LogAppendTime"}, ["message.timestamp.type", "CreateTime"]),
     ],
 )
-def test_refused_delay_topics(topics: Topics, name: str, configs: dict[str, str], reason: str) -> None:
-    with pytest.raises(ApiError, match=reason) as refusal:
+def test_refused_delay_topics(topics: Topics, name: str, configs: dict[str, str], facts: list[str]) -> None:
+    with raises_code(ErrorCode.INVALID_CONFIG, *facts):
         topics.create(name, configs)
-    assert refusal.value.code is ErrorCode.INVALID_CONFIG
 
 
 def test_a_target_comes_back_with_its_partitions_and_not_as_a_delay_topic(topics: Topics) -> None:
@@ -115,16 +114,16 @@ def test_a_target_comes_back_with_its_partitions_and_not_as_a_delay_topic(topics
 def test_due_times_of_waiting_records_stay(topics: Topics) -> None:
     with raises_code(ErrorCode.INVALID_CONFIG, "sprawl.deliver.to"):
         topics.alter("orders", "sprawl.deliver.to", "orders.later")
-    with pytest.raises(ApiError, match="cannot be removed"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "sprawl.deliver.to", "orders.later", "removed"):
         topics.alter("orders.later", "sprawl.deliver.to", None)
-    with pytest.raises(ApiError, match="cannot be changed"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "sprawl.deliver.after.ms", "deliverAfter"):
         topics.alter("orders.later", "sprawl.deliver.after.ms", "5")
-    with pytest.raises(ApiError, match="which pending records are canceled"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "cleanup.policy", "canceled"):
         topics.alter("orders.later", "cleanup.policy", "compact")
     topics.create("invoices", partitions=3)
     topics.alter("orders.later", "sprawl.deliver.to", "invoices")
     topics.create("small", partitions=1)
-    with pytest.raises(ApiError, match="1 partitions"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "sprawl.deliver.to=small", "1 partition", "3"):
         topics.alter("orders.later", "sprawl.deliver.to", "small")
 
 

@@ -5,7 +5,8 @@ import pytest
 from sprawl.cluster.controller.security_changes import QuotaChange, alter_quotas
 from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
+from tests.api_errors import raises_code
 
 EMPTY = MetadataImage("cluster")
 ALICE = [("user", "alice")]
@@ -29,24 +30,23 @@ def test_the_largest_long_is_a_quota():
 
 
 @pytest.mark.parametrize(
-    ("entity", "values", "reason"),
+    ("entity", "values", "facts"),
     [
-        ([], [], "needs a user"),
-        ([("users", "a")], [], "unknown"),
-        ([("user", "a"), ("user", "b")], [], "twice"),
-        ([("user", "")], [], "empty"),
-        ([("ip", "1.2.3.4"), ("user", "a")], [], "combined"),
-        ([("ip", "nowhere")], [], "IP address"),
-        (ALICE, [("producer_byte_rate", 0.0)], "greater than 0"),
-        (ALICE, [("producer_byte_rate", float("nan"))], "greater than 0"),
-        (ALICE, [("producer_byte_rate", 1.5)], "whole number"),
-        (ALICE, [("producer_byte_rate", 1e300)], "at most"),
-        (ALICE, [("producer_byte_rate", 1.0), ("producer_byte_rate", 2.0)], "twice"),
-        (ALICE, [("connection_creation_rate", 1.0)], "does not exist"),
-        ([("ip", None)], [("producer_byte_rate", 1.0)], "does not exist"),
+        ([], [], ["needs", "user", "client-id"]),
+        ([("users", "a")], [], ["'users'", "client-id"]),
+        ([("user", "a"), ("user", "b")], [], ["user", "twice"]),
+        ([("user", "")], [], ["user", "empty"]),
+        ([("ip", "1.2.3.4"), ("user", "a")], [], ["ip", "user", "combined"]),
+        ([("ip", "nowhere")], [], ["'nowhere'", "IP address"]),
+        (ALICE, [("producer_byte_rate", 0.0)], ["producer_byte_rate", "than 0"]),
+        (ALICE, [("producer_byte_rate", float("nan"))], ["producer_byte_rate", "than 0"]),
+        (ALICE, [("producer_byte_rate", 1.5)], ["producer_byte_rate", "1.5", "whole"]),
+        (ALICE, [("producer_byte_rate", 1e300)], ["producer_byte_rate", str(2**63)]),
+        (ALICE, [("producer_byte_rate", 1.0), ("producer_byte_rate", 2.0)], ["producer_byte_rate", "twice"]),
+        (ALICE, [("connection_creation_rate", 1.0)], ["'connection_creation_rate'", "producer_byte_rate"]),
+        ([("ip", None)], [("producer_byte_rate", 1.0)], ["'producer_byte_rate'", "connection_creation_rate"]),
     ],
 )
-def test_wrong_quotas_are_refused(entity, values, reason):
-    with pytest.raises(ApiError, match=reason) as refusal:
+def test_wrong_quotas_are_refused(entity, values, facts):
+    with raises_code(ErrorCode.INVALID_REQUEST, *facts):
         alter_quotas(EMPTY, QuotaChange(entity, values))
-    assert refusal.value.code is ErrorCode.INVALID_REQUEST

@@ -18,6 +18,7 @@ from sprawl.cluster.raft.replica import SnapshotPolicy
 from sprawl.storage.manager import INDEX_DIRECTORY
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import crc32c, headers
+from tests.api_errors import raises_code
 from tests.cluster.controller.world import DIRECTORY, METADATA_DIRECTORY, Member, start
 from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.node import SimulatedNode
@@ -279,9 +280,9 @@ def test_a_failed_sync_ends_the_node() -> None:
     async def run() -> str:
         member = await start(node.runtime)
         node.disk.failing_syncs = 1
-        with pytest.raises(ApiError, match="sync failed"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "sync failed"):
             await member.create("topic")
-        with pytest.raises(ApiError, match="sync failed"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "sync failed"):
             await member.create("another")
         assert "topic" not in member.quorum.image.topics
         return await member.quorum.failed()
@@ -298,7 +299,7 @@ def test_a_full_disk_refuses_changes_and_takes_them_again_when_there_is_room() -
         room, node.disk.capacity = node.disk.capacity, node.disk.used + 10
         results = await asyncio.gather(*(member.create(f"refused-{n}") for n in range(3)), return_exceptions=True)
         assert all("disk is full" in str(each) for each in results)
-        with pytest.raises(ApiError, match="disk is full"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "disk is full"):
             await member.create("refused-too")
         assert set(member.quorum.image.topics) == set(member.quorum.proposed.topics) == {"before"}
         node.disk.capacity = room
@@ -361,7 +362,7 @@ def test_a_snapshot_is_written_once_the_log_up_to_it_is_on_the_disk() -> None:
 
         with pytest.MonkeyPatch.context() as patched:
             patched.setattr(type(log._replica), "make_stable", fails)
-            with pytest.raises(ApiError, match="the disk is gone"):
+            with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "the disk is gone"):
                 await log.write_snapshot(Snapshot(image, member.quorum.voters.to_record()))
         found = snapshots(node)
         await member.stop()

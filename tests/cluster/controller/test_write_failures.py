@@ -30,6 +30,7 @@ from sprawl.cluster.metadata.snapshots import Snapshot
 from sprawl.cluster.raft.metadata_log import DamagedMetadataError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.unencodable import UnencodableError
+from tests.api_errors import raises_code
 from tests.cluster.controller.world import start
 from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import Simulation
@@ -103,9 +104,8 @@ def test_lone_controller_begins_a_new_term_from_its_log_after_a_failed_write(is_
             raise RuntimeError("a bug")
 
         log.append = fail_once
-        with pytest.raises(ApiError, match="check whether it took effect") as failure:
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "a bug", "took effect"):
             await member.create("uncertain")
-        assert failure.value.code is ErrorCode.KAFKA_STORAGE_ERROR
         await quorum.until(lambda image: image.epoch > epoch)
         await member.create("later")
         assert sorted(quorum.image.topics) == ["later", "uncertain"][: 1 + is_appended]

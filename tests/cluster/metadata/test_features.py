@@ -76,7 +76,7 @@ def test_levels_of_single_features_have_priority_over_the_release() -> None:
         ("4.0", {"metadata.version": 25}, "this level is determined by release 4.0"),
         ("", {"metadata.version": 6}, "metadata.version from 7 to 33"),
         ("", {"group.version": 2}, "group.version from 0 to 1"),
-        ("", {"no.such.feature": 0}, "is unknown"),
+        ("", {"no.such.feature": 0}, "unknown"),
     ],
 )
 def test_unknown_releases_features_and_levels_are_refused(release: str, given: dict[str, int], reason: str) -> None:
@@ -101,21 +101,20 @@ def test_the_epoch_of_features_grows_with_each_change() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "level", "downgrade", "reason"),
+    ("name", "level", "downgrade", "fact"),
     [
-        ("transaction.version", 3, False, "supports transaction.version from level 0 to 2"),
-        ("metadata.version", 32, True, "cannot be lowered below 33"),
-        ("metadata.version", 29, False, "cannot be lowered"),
+        ("transaction.version", 3, False, "0 to 2"),
+        ("metadata.version", 32, True, "below 33"),
+        ("metadata.version", 29, False, "below 33"),
         ("kraft.version", 0, True, "always at level 1"),
         ("eligible.leader.replicas.version", 0, True, "always at level 1"),
-        ("transaction.version", 1, True, "use an upgrade"),
-        ("no.such.feature", 1, False, "is unknown"),
+        ("transaction.version", 1, True, "an upgrade"),
+        ("no.such.feature", 1, False, "unknown"),
     ],
 )
-def test_impossible_levels_are_refused(name: str, level: int, downgrade: bool, reason: str) -> None:
-    with pytest.raises(ApiError, match=reason) as refusal:
+def test_impossible_levels_are_refused(name: str, level: int, downgrade: bool, fact: str) -> None:
+    with raises_code(ErrorCode.INVALID_UPDATE_VERSION, name, fact):
         change(cluster(dict(SUPPORTED)), name, level, downgrade=downgrade)
-    assert refusal.value.code is ErrorCode.INVALID_UPDATE_VERSION
 
 
 def test_metadata_version_is_lowered_as_far_as_its_records_stay_the_same() -> None:

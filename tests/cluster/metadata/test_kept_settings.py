@@ -21,7 +21,8 @@ from sprawl.cluster.metadata.kept_settings import (
     kept_label,
 )
 from sprawl.cluster.metadata.own_settings import OwnTopicSettings, setting_records
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
+from tests.api_errors import raises_code
 
 TIER = {"remote.log.storage.system.enable": "true", "sprawl.tier.url": "s3://a/b"}
 
@@ -68,12 +69,13 @@ def test_brokers_differ_by_the_values_in_force():
 
 
 @pytest.mark.parametrize(
-    ("other", "refusal"), [({}, "Broker 2 has no cloud tier"), (TIER | {"log.retention.ms": "5"}, "must not exceed")]
+    ("other", "facts"),
+    [({}, ["Broker 2", "--bucket"]), (TIER | {"log.retention.ms": "5"}, ["local.retention.ms", "retention.ms (5)"])],
 )
-def test_gate_asks_the_settings_of_each_broker(other, refusal):
+def test_gate_asks_the_settings_of_each_broker(other, facts):
     settings = {"remote.storage.enable": "true", "local.retention.ms": "1000"}
     admit(None, topic_in(image_of(TIER, TIER), settings), Actor.CLIENT)
-    with pytest.raises(ApiError, match=refusal):
+    with raises_code(ErrorCode.INVALID_CONFIG, *facts):
         admit(None, topic_in(image_of(TIER, other), settings), Actor.CLIENT)
 
 

@@ -119,7 +119,7 @@ def test_a_delay_topic_is_not_followed_because_its_copy_would_deliver_nothing(cl
 
 def test_a_topic_without_an_id_is_not_followed(cluster: Cluster) -> None:
     """Kafka before 2.8 has none."""
-    with pytest.raises(ApiError, match=r"Apache Kafka 2\.8"):
+    with raises_code(ErrorCode.TOPIC_ALREADY_EXISTS, "topic ID", "Kafka 2.8"):
         cluster.follow(replace(ORDERS, id=UUID(int=0)))
 
 
@@ -194,7 +194,7 @@ def test_a_stale_mirror_is_still_stale_after_a_stop(cluster: Cluster) -> None:
 def test_a_stopped_mirror_is_not_promoted_and_a_promoted_topic_is_not_stopped(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     cluster.change(lambda context: changes.stop_mirror(context.image, "orders", MirrorState.SOURCE_GONE))
-    with pytest.raises(ApiError, match="changed in the meantime"):
+    with raises_code(ErrorCode.POLICY_VIOLATION, "'orders'", "changed", "retry"):
         changes.promote_topic(cluster.context(), "orders", [7, 8], {})
     cluster.follow(ORDERS)
     cluster.change(lambda context: changes.promote_topic(context, "orders", [7, 8], {}).records)
@@ -230,7 +230,7 @@ def test_users_change_only_the_settings_that_do_not_follow(cluster: Cluster) -> 
 
 
 def test_a_topic_cannot_be_created_as_a_mirror(cluster: Cluster) -> None:
-    with pytest.raises(ApiError, match="sprawl-admin link"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "sprawl.link", "sprawl-admin link"):
         cluster.change(
             lambda context: create_topic(context, WantedTopic("x", 1, 1, configs={LINK: "old"}), UUID(int=9))
         )
@@ -260,7 +260,7 @@ def test_a_promoted_topic_is_an_ordinary_one_in_a_new_epoch(cluster: Cluster) ->
     assert cluster.settings() == {"cleanup.policy": "compact", "retention.ms": "5", PROMOTED: "old:7,8"}
     assert all(now > then for now, then in zip(cluster.epochs(), before, strict=True))
     assert changes.mirrors_of(cluster.image, "old") == {}
-    with pytest.raises(ApiError, match="promoted"):
+    with raises_code(ErrorCode.TOPIC_ALREADY_EXISTS, "promoted"):
         cluster.follow(ORDERS)
     target = ConfigTarget(ConfigKind.TOPIC, "orders")
     cluster.change(lambda context: config_changes.replace_all(context.image, BrokerConfig(), target, {}))
@@ -280,13 +280,13 @@ def test_a_returned_topic_follows_again_in_new_epochs(cluster: Cluster) -> None:
     assert cluster.settings()[EPOCHS] == f"{before[0] + 1}:0,50:50"
     cluster.follow(ORDERS)
     assert STOPPED not in cluster.settings()
-    with pytest.raises(ApiError, match="changed in the meantime"):
+    with raises_code(ErrorCode.POLICY_VIOLATION, "'orders'", "changed", "retry"):
         changes.return_topic(cluster.context(), "orders", "old", [0, 50])
 
 
 def test_a_topic_that_changed_meanwhile_is_not_promoted(cluster: Cluster) -> None:
     for ends in ([7, 8], [7]):
-        with pytest.raises(ApiError, match="changed in the meantime"):
+        with raises_code(ErrorCode.POLICY_VIOLATION, "'orders'", "changed", "retry"):
             changes.promote_topic(cluster.context(), "orders", ends, {})
         cluster.follow(ORDERS)
 
@@ -350,7 +350,7 @@ def test_the_progress_of_tables_is_no_group_to_exchange() -> None:
 
 def test_users_add_partitions_at_the_source_only(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
-    with pytest.raises(ApiError, match="add the partitions on the source cluster"):
+    with raises_code(ErrorCode.POLICY_VIOLATION, "orders", "'old'", "partitions"):
         create_partitions(cluster.context(), NewPartitions("orders", 3))
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from sprawl.base.wire.client import KafkaClient
 from sprawl.features.links.feature import LinksFeature
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request
 from sprawl_protocol.messages import (
     AlterClientQuotasRequest,
@@ -29,6 +29,7 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
+from tests.api_errors import raises_code
 from tests.scenarios.test_links_simulated import TwoClusters, leading
 from tools.simulate.clients import TOPIC, ClientLinks, create, read_whole
 from tools.simulate.cluster import PORT
@@ -166,7 +167,7 @@ def test_a_partition_that_is_added_after_the_promotion_goes_back_once_the_source
         await both.change("promote")
         await carry_out(both.at_copy, grow)
         await both.send(await both.connect(), 0, partition=1)
-        with pytest.raises(ApiError, match=r"partition 1: .* has only 1 partitions of orders: add more there"):
+        with raises_code(ErrorCode.POLICY_VIOLATION, "partition 1", "1 partitions of orders"):
             await both.change("return")
         assert both.service.missing_records() == {LINK: 1}
         await carry_out(both.at_source, grow)

@@ -17,7 +17,7 @@ from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.features.links.producer_ids import RANGE
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     AclCreation,
     CreateAclsRequest,
@@ -29,6 +29,7 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
+from tests.api_errors import raises_code
 from tests.broker.tiers.world import POLICY
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
@@ -144,7 +145,7 @@ def test_a_compacted_copy_is_stale_after_a_pause_that_outlasts_tombstones(away: 
         await pair.until(end := (0, 2 + away // 5))
         assert bool((await pair.ask("describe"))["stale"]) is stale
         if stale:
-            with pytest.raises(ApiError, match="may have missed deletions"):
+            with raises_code(ErrorCode.POLICY_VIOLATION, "orders", "delete.retention.ms"):
                 await pair.ask("promote", **NOW)
             await pair.ask("refresh", topics=[TOPIC])
             await asyncio.sleep(1)
@@ -162,7 +163,7 @@ def test_only_a_forced_promotion_aborts_an_open_transaction() -> None:
         await writer.write(0, b"open")
         await pair.follow()
         await pair.until((0, 1))
-        with pytest.raises(ApiError, match=r"open from offset 0 onward \(transactional ID cashier\)"):
+        with raises_code(ErrorCode.POLICY_VIOLATION, "orders", "offset 0", "cashier"):
             await pair.ask("promote", **NOW)
         await pair.ask("promote", **NOW, force=True)
         await pair.until((0, 2), committed=True)
@@ -181,7 +182,7 @@ def test_after_a_failover_the_former_source_gives_up_its_records_and_follows() -
         await pair.until((0, await pair.write(pair.at_source, 2)))
         await order_until_done(pair.source, "create", settings={"bootstrap.servers": "m1:9092"})
         refresh = {"link_name": "source", "topics": [TOPIC]}
-        with pytest.raises(ApiError, match="possibly from this cluster"):
+        with raises_code(ErrorCode.POLICY_VIOLATION, "orders", "source mirrors"):
             await order(pair.source, "refresh", **refresh, force=True)
         await pair.ask("failover", **NOW)
         await pair.write(pair.at_source, 3)
@@ -221,7 +222,7 @@ def test_a_producer_from_before_the_first_link_holds_up_a_promotion_while_its_id
         await pair.until((0, 2))
         assert await new_id(pair.at_copy) > RANGE
         for name, given in (("promote", NOW), ("alter", {"settings": {"writes": "forward"}})):
-            with pytest.raises(ApiError, match=r"producer 0 of the topic own .*restart it"):
+            with raises_code(ErrorCode.POLICY_VIOLATION, "producer 0", "topic own", "restart"):
                 await pair.ask(name, **given)
         await asyncio.sleep(601)
         await pair.ask("alter", settings={"writes": "forward"})

@@ -14,7 +14,8 @@ from sprawl.base.contract.link_findings import FindingKind
 from sprawl.base.security.access import Operation, ResourceType
 from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.features.links.feature import LinksFeature
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
+from tests.api_errors import raises_code
 from tests.features.links.test_operators_simulated import NOW, Pair, tell
 from tests.features.links.test_verify_simulated import (
     WITH_ACLS,
@@ -236,7 +237,7 @@ def test_a_new_share_group_waits_while_the_source_does_not_tell_its_start_offset
             await ShareGroup(pair.at_source).seek(30)
             await eventually("a coordinator", ShareGroup(pair.at_copy).start)
             for _ in range(2):
-                with pytest.raises(ApiError, match=r"is waiting for its offsets from .* COORDINATOR_NOT_AVAILABLE"):
+                with raises_code(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "workers", "COORDINATOR_NOT_AVAILABLE"):
                     await pair.copy.up[0].machine.run(prepare())
                 await asyncio.sleep(LOOKS)
         await pair.copy.up[0].machine.run(prepare())

@@ -14,8 +14,9 @@ from sprawl.cluster.metadata.image import ConfigKind
 from sprawl.features.links.feature import LinksFeature
 from sprawl.features.links.operations import obstacles_of
 from sprawl_protocol import messages
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch
+from tests.api_errors import raises_code
 from tests.broker.tiers.world import SETTINGS as TIER
 from tests.features.links.test_operators_simulated import NOW, Pair, tell
 from tests.features.links.test_planted_faults import bug
@@ -330,7 +331,7 @@ def test_only_a_new_copy_ends_the_difference_of_a_mirror() -> None:
             assert await refuses(pair, MoveStep.PROMOTE)
             await pair.ask("delete")
         await pair.follow()
-        with pytest.raises(ApiError, match="its records differ from the source's"):
+        with raises_code(ErrorCode.POLICY_VIOLATION, "orders", "differ", "link refresh"):
             await pair.ask("promote", **NOW)
         await pair.ask("refresh", topics=[TOPIC])
         await asyncio.sleep(LOOKS)
@@ -379,7 +380,7 @@ def test_no_advice_and_no_refresh_deletes_the_last_copy(is_archive: bool) -> Non
             assert "link failover" in finding
             (alert,) = holding("SprawlLinkStopped", services_of(pair).feature(LinksFeature))
             assert "link refresh" not in finding + str(alert)
-        with pytest.raises(ApiError, match="`link failover` keeps the records"):
+        with raises_code(ErrorCode.POLICY_VIOLATION, "orders", "link failover", "--force"):
             await pair.ask("refresh", topics=[TOPIC])
         assert await log_bounds(pair.at_copy, TOPIC, 0) == (0, 100)
         await pair.ask("refresh", topics=[TOPIC], force=True)

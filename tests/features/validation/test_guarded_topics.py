@@ -24,7 +24,7 @@ from sprawl.features.validation.feature import ValidationFeature
 from sprawl.testing import Cluster
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.compression import Codec
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 from tests.api_errors import raises_code
@@ -314,7 +314,7 @@ def test_validation_is_refused_where_it_would_not_hold() -> None:
     with raises_code(ErrorCode.INVALID_CONFIG, "Broker 2"):
         judge(IDS, features=SUPPORTED)
     judge({**IDS, "retention.ms": "1"}, before=IDS, features=SUPPORTED)
-    with pytest.raises(ApiError, match="do not use schemas"):
+    with raises_code(ErrorCode.INVALID_CONFIG, "confluent.value.schema.validation", "__consumer_offsets"):
         judge(IDS, name="__consumer_offsets")
 
 

@@ -9,7 +9,8 @@ import pytest
 
 from sprawl.storage.log.log import Log
 from sprawl.storage.manager import LogManager
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 from tests.storage.conftest import (
     SETTINGS,
     TOPIC_ID,
@@ -128,7 +129,7 @@ async def test_records_that_failed_to_write_are_not_reported_durable(disk: Disk,
     async with disk.log() as log:
         Faulty(log).appending = why
         append(log)
-        with pytest.raises(ApiError, match=r"full|cannot write"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "full" if why is disk_full else "Errno 5"):
             await log.make_stable()
         assert log.durable_offset == 0
 
@@ -178,7 +179,7 @@ def test_a_segment_whose_name_did_not_reach_the_disk_is_not_written_to_in_vain()
             await log.make_stable()
             node.disk.failing_syncs = 1
             log.roll()
-            with pytest.raises(ApiError, match="sync failed"):
+            with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "sync failed"):
                 await log.make_stable()
             node.kill()
 

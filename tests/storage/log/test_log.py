@@ -14,6 +14,7 @@ from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.log.log import LogCallbacks
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import headers
+from tests.api_errors import raises_code
 from tests.storage.conftest import (
     SETTINGS,
     TOPIC_ID,
@@ -185,7 +186,7 @@ async def test_a_full_disk_refuses_takes_back_and_resumes(disk: Disk) -> None:
         assert rejected == [(1, ErrorCode.KAFKA_STORAGE_ERROR)]
         assert (log.log_end_offset, log.durable_offset) == (1, 1)
         assert log.producers[9].batches[-1].base_sequence == 0, "the producer may send that batch again"
-        with pytest.raises(ApiError, match="disk is full"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "disk is full"):
             append(log)
         assert await offsets(log) == [0], "reads go on"
         file.appending = lambda: None
@@ -226,9 +227,8 @@ async def test_a_failed_sync_is_the_end_of_the_log(disk: Disk) -> None:
 async def test_nothing_of_an_older_leader_epoch_is_appended(disk: Disk) -> None:
     async with disk.log() as log:
         append(log, epoch=7)
-        with pytest.raises(ApiError, match="rejects records of epoch 6") as refused:
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "epoch 7", "epoch 6"):
             append(log, epoch=6)
-        assert refused.value.code is ErrorCode.KAFKA_STORAGE_ERROR
         assert log.log_end_offset == 1
         append(log, epoch=7)
 
@@ -239,9 +239,8 @@ async def test_a_disk_that_does_not_give_records_back_is_named(disk: Disk, monke
         await written(log)
     async with disk.log() as log:  # whose records are in no memory
         monkeypatch.setattr(type(log.segments.active.file), "read_now", lambda *_: broken_disk())
-        with pytest.raises(ApiError, match="cannot be read") as refused:
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "read", "Errno 5"):
             log.reader.read_now(0, 1000, 1)
-        assert refused.value.code is ErrorCode.KAFKA_STORAGE_ERROR
 
 
 @pytest.fixture
@@ -344,5 +343,5 @@ async def test_closing_log_fails_pending_checkpoint_with_error(disk: Disk) -> No
         waiting = asyncio.create_task(log.make_stable())
         await asyncio.sleep(0)
         log.close()
-        with pytest.raises(ApiError, match="closed"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "closed"):
             await waiting

@@ -17,8 +17,9 @@ from sprawl.storage.files.segment import DamagedError
 from sprawl.storage.log.recovery import recover
 from sprawl.storage.log.syncing import LogSync
 from sprawl.storage.manager import INDEX_DIRECTORY, LogManager
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import headers
+from tests.api_errors import raises_code
 from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, config, offsets, written
 from tools.harness.waiting import eventually
 
@@ -103,10 +104,9 @@ async def test_damage_before_other_batches_is_marked_and_nothing_is_cut(disk: Di
         assert await offsets(log) == list(range(log.log_end_offset))
         assert 0 < log.log_end_offset < 10
         for offset in (log.log_end_offset, 9):  # a consumer that was there must not hear that it is out of range
-            with pytest.raises(ApiError, match="damaged") as refused:
+            with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "damaged"):
                 await log.reader.read(offset, 100, 10)
-            assert refused.value.code is ErrorCode.KAFKA_STORAGE_ERROR
-        with pytest.raises(ApiError, match="damaged"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "damaged"):
             append(log)
     assert after.segments[-1].stat().st_size == size
 
@@ -141,7 +141,7 @@ async def test_a_reader_is_not_shown_offsets_of_elsewhere(disk: Disk) -> None:
     data[0] ^= 8
     disk.segments[0].write_bytes(data)
     async with disk.log() as log:
-        with pytest.raises(ApiError, match="damaged"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "damaged"):
             await offsets(log)
         assert log.damaged is not None
 
@@ -152,10 +152,10 @@ async def test_damage_after_a_clean_stop_is_found_by_the_reader(disk: Disk) -> N
             append(log, size=1_000)
     disk.flip(disk.segments[-1], 5_500)
     async with disk.log() as log:
-        with pytest.raises(ApiError, match="damaged"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "damaged"):
             await offsets(log)
         assert log.damaged is not None
-        with pytest.raises(ApiError, match="damaged"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "damaged"):
             append(log)
 
 

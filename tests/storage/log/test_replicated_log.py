@@ -7,8 +7,9 @@ import random
 import pytest
 
 from sprawl.storage.log.log import Log
-from sprawl_protocol.errors import ApiError
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers, stamp
+from tests.api_errors import raises_code
 from tests.storage.conftest import SETTINGS, Disk, Faulty, append, disk_full, offsets, written
 
 
@@ -162,7 +163,7 @@ async def test_replicated_batch_is_rolled_back_if_disk_is_full(disk: Disk) -> No
         log.write_pending()
         assert (log.log_end_offset, log.epochs.entries) == (2, ((0, 0),))
         assert len(log.producers[7].batches) == 1
-        with pytest.raises(ApiError, match="full"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "disk is full"):
             replicate(log, (2, 2, 4))
 
 

@@ -10,6 +10,7 @@ from sprawl.storage.log.log import Log
 from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers
+from tests.api_errors import raises_code
 from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, Faulty, append, broken_disk, config, offsets, written
 from tests.storage.log.test_replicated_log import replicate
 from tools.simulated_runtime import SimulatedNode, Simulation
@@ -114,9 +115,9 @@ async def test_nothing_is_appended_while_the_log_is_cut(disk: Disk) -> None:
         await filled(log)
         cutting = asyncio.create_task(log.truncation.truncate_to(10))
         await asyncio.sleep(0)
-        with pytest.raises(ApiError, match="being truncated"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "being truncated"):
             append(log)
-        with pytest.raises(ApiError, match="being truncated"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "being truncated"):
             replicate(log, (40, 1, 9))
         await cutting
         assert append(log) == 10
@@ -264,7 +265,7 @@ async def test_damage_that_a_reader_finds_is_repaired_with_little_loss(disk: Dis
             await written(log)
     disk.flip(disk.segments[0], 5_500)
     async with disk.log() as log:
-        with pytest.raises(ApiError, match="damaged"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "damaged"):
             await offsets(log)
         assert log.damaged_from == 5
         await log.truncation.truncate_to(5)
@@ -280,7 +281,7 @@ async def test_damage_found_by_the_cut_itself_stops_it(disk: Disk) -> None:
             append(log, size=1_000)
             await written(log)
         disk.flip(disk.segments[0], 5_500)
-        with pytest.raises(ApiError, match="damaged"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "damaged"):
             await log.truncation.truncate_to(8)
         assert (log.damaged_from, log.log_end_offset) == (5, 10)
         await log.truncation.truncate_to(log.damaged_from)
@@ -310,7 +311,7 @@ async def test_a_log_that_cannot_be_cut_is_as_before(disk: Disk) -> None:
         await filled(log)
         assert manager._store is not None
         manager._store.broken = "the disk is full"
-        with pytest.raises(ApiError, match="index"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "index"):
             await log.truncation.truncate_to(10)
         assert (log.failed, *ends(log)) == (None, 40, 40, 40)
         assert await offsets(log) == list(range(40))
@@ -323,7 +324,7 @@ async def test_a_failing_disk_is_the_end_of_the_log(disk: Disk) -> None:
         await filled(log)
         await log.make_stable()
         Faulty(log).syncing = broken_disk
-        with pytest.raises(ApiError, match="cannot be truncated"):
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "truncated", "Errno 5"):
             await log.truncation.truncate_to(10)
         assert log.failed is not None
         with pytest.raises(ApiError):

@@ -3,14 +3,13 @@
 import asyncio
 from dataclasses import replace
 
-import pytest
-
 from sprawl.base.contract.pauses import PauseOptions
 from sprawl.broker.groups.offsets import CommittedOffset
 from sprawl.broker.groups.subscription import NO_PARTITIONS
-from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from sprawl_protocol.messages.parts import TopicPartition
+from tests.api_errors import raises_code
 from tests.broker.groups.coordinator.test_coordinator import T0, refusal_of
 from tests.broker.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, on_virtual_time, settle
 
@@ -45,7 +44,7 @@ class Pausing(Coordinating):
         return await self.member(NO_PARTITIONS, member)
 
     def must_rejoin(self, member):
-        with pytest.raises(ApiError, match="join again"):
+        with raises_code(ErrorCode.REBALANCE_IN_PROGRESS, "group g"):
             self.coordinator.heartbeat(GROUP, member.member_id, None, member.generation)
 
 
@@ -164,10 +163,10 @@ async def test_a_deleted_group_takes_its_pause_along():
 async def test_groups_without_assignments_of_partitions_are_refused():
     async with Pausing() as it:
         await it.commit(1)
-        with pytest.raises(ApiError, match=r"assign\(\)"):
+        with raises_code(ErrorCode.INVALID_REQUEST, "group g", "assign()"):
             await it.pause()
         await it.stable(protocol_type="connect")
-        with pytest.raises(ApiError, match="'connect'"):
+        with raises_code(ErrorCode.INVALID_REQUEST, "group g", "'connect'"):
             await it.pause()
 
 

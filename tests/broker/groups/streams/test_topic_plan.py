@@ -13,6 +13,7 @@ from sprawl.broker.groups.streams.topology import (
     topology_message,
 )
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 from tests.broker.groups.consumer.members import image_of
 
 REGROUPING = StreamsTopology(
@@ -101,5 +102,5 @@ def test_a_topology_is_the_same_after_its_way_through_a_message() -> None:
     assert read_topology(topology_message(REGROUPING)) == REGROUPING
     broken = topology_message(REGROUPING)
     broken.subtopologies[1].copartition_groups[0].source_topics = [9]
-    with pytest.raises(ApiError, match=r"\[9\], but there are only 1"):
+    with raises_code(ErrorCode.STREAMS_INVALID_TOPOLOGY, "copartition", "[9]", "1"):
         read_topology(broken)

@@ -19,6 +19,7 @@ from sprawl.broker.tiers.catalog.segments import LOG
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.capabilities import Capability
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 from tests.broker.tiers.restore.test_restore_simulated import DISKLESS, lose_disk_and_restore, write
 from tests.broker.tiers.world import SECOND, tell
 from tools.simulate.clients import TOPIC, check, read_whole
@@ -116,22 +117,22 @@ def test_reset_loses_what_its_plan_lists_and_the_new_bucket_can_be_restored():
 
 
 @pytest.mark.parametrize(
-    ("settings", "configs", "reason"),
+    ("settings", "configs", "facts"),
     [
-        (SOON | {"diskless.storage.system.enable": "true"}, DISKLESS, "diskless topics"),
-        (WITH_SECOND, {}, "second region may still have the lost records"),
+        (SOON | {"diskless.storage.system.enable": "true"}, DISKLESS, ["diskless", "orders"]),
+        (WITH_SECOND, {}, ["second region", "sprawl.tier.replica.url"]),
     ],
     ids=["diskless", "second region"],
 )
-def test_reset_is_rejected_if_it_would_destroy_more_than_the_bucket_has_lost(settings, configs, reason):
+def test_reset_is_rejected_if_it_would_destroy_more_than_the_bucket_has_lost(settings, configs, facts):
     async def story(world):
         await world.start(configs=configs)
         await write(world, 0, 80)
         await asyncio.sleep(6)
-        with pytest.raises(ApiError, match="still has the cluster's bucket"):
+        with raises_code(ErrorCode.INVALID_REQUEST, "broker 1", "memory://bucket", "sprawl.tier.url"):
             await order(world, "reset_bucket", execute=True)
         await restart_with(world, Bucket("new"))
-        with pytest.raises(ApiError, match=reason):
+        with raises_code(ErrorCode.INVALID_REQUEST, *facts):
             await order(world, "reset_bucket", execute=True)
         assert not world.bucket.objects
 
@@ -166,7 +167,7 @@ def test_second_region_is_bound_too_and_is_refilled_after_its_reset():
         first = world.bucket
         await restart_with(world, replace(world.second_bucket, name="by another URL"))
         assert world.tiering(1).backup.no_bucket, "the second region's bucket is not the first's"
-        with pytest.raises(ApiError, match="has a backup"):
+        with raises_code(ErrorCode.INVALID_REQUEST, "memory://by another URL", "backup"):
             await order(world, "reset_bucket", execute=True)
 
         world.second_bucket = Bucket("new")
@@ -241,7 +242,7 @@ def test_cluster_reclaims_its_bucket_from_restores_that_never_started():
         await world.start(configs=DISKLESS)
         seen = await write(world, 0, 20)
         await asyncio.sleep(5)
-        with pytest.raises(ApiError, match="no restore has taken"):
+        with raises_code(ErrorCode.INVALID_REQUEST, "memory://bucket", "restore", "tier status"):
             await order(world, "reclaim_bucket", execute=True)
         for _ in range(2):
             await drill(world, force=True)
@@ -274,7 +275,7 @@ def test_bucket_is_not_reclaimed_once_the_restored_cluster_has_started(has_backu
         member.machine.disk = former_disk
         former_disk.lose_power()
         await restart_with(world, world.bucket)
-        with pytest.raises(ApiError, match="has been started"):
+        with raises_code(ErrorCode.INVALID_REQUEST, "memory://bucket", "started", "tier reset"):
             await order(world, "reclaim_bucket", execute=True)
 
     tell(9, story, settings=SOON)
