@@ -41,12 +41,12 @@ A = TypeVar("A")
 EARLIEST: Final = -2
 LATEST: Final = -1
 _BY_NAME: Final = 12
-"""Last version of Fetch and Produce with names of topics."""
+"""Last version of Fetch and Produce that uses topic names."""
 _BY_ID: Final = 13
-"""First version with their ids, which tell a topic from a later one of the same name."""
+"""First version that uses topic IDs, which distinguish a topic from a re-created one."""
 FETCHED_BYTES: Final = 1024 * 1024
 _FULL_PARTITIONS: Final = 4
-"""Number of partitions from which one response may have as many bytes as allowed."""
+"""The response size limit, as a multiple of the per-partition limit."""
 _WRITE_SECONDS: Final = 10.0
 LED_ELSEWHERE: Final = frozenset(
     {
@@ -58,9 +58,9 @@ LED_ELSEWHERE: Final = frozenset(
         ErrorCode.OFFSET_NOT_AVAILABLE,
     }
 )
-"""Errors after which a client waits a moment, finds the leaders, and asks again."""
+"""Errors after which a client backs off, refreshes the leaders, and retries."""
 _WRITE_AGAIN: Final = LED_ELSEWHERE | {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID}
-"""A leader may not know yet of a new topic."""
+"""Retriable produce errors. A leader may not have the metadata of a new topic yet."""
 AGAIN_AFTER: Final = 0.2
 
 
@@ -79,14 +79,14 @@ _NO_LEADER: Final = Leader(-1)
 
 
 class BrokerRequests(Protocol):
-    """The way to brokers."""
+    """Sends requests to individual brokers."""
 
     async def ask(self, message: Request, answer: type[R], broker: int, /, *, version: int | None = None) -> R:
-        """Asks a broker, with this version or an older one. Raises `ClientError`, `ApiError`."""
+        """Sends a request to a broker, with this version or an older one. Raises `ClientError`, `ApiError`."""
 
 
 class ClusterRequests(BrokerRequests, Protocol):
-    """The way to a cluster."""
+    """Sends requests to a cluster, and looks up its leaders."""
 
     async def leaders(self, topic: str) -> tuple[UUID | None, dict[int, Leader]]:
         """Returns the topic's id, if the cluster has ids, and the leader of each partition.
@@ -96,7 +96,10 @@ class ClusterRequests(BrokerRequests, Protocol):
 
 
 class TopicClient:
-    """Call `find` first, and again after an error of `LED_ELSEWHERE`. All methods raise the exceptions of `cluster`."""
+    """A client for one topic.
+
+    Call `find` first, and again after an error of `LED_ELSEWHERE`. All methods raise the exceptions of `cluster`.
+    """
 
     def __init__(
         self,
@@ -105,7 +108,7 @@ class TopicClient:
         topic_id: UUID | None = None,
         leaders: Mapping[int, Leader] | None = None,
     ) -> None:
-        """`topic_id` and `leaders` are for callers that know them, and need not `find` them."""
+        """Creates a client for one topic. A caller that passes `topic_id` and `leaders` need not call `find`."""
         self._cluster = cluster
         self.name = name
         self.id = topic_id
@@ -117,7 +120,7 @@ class TopicClient:
         self.id, self.leaders = await self._cluster.leaders(self.name)
 
     async def refresh(self) -> None:
-        """Finds new partitions and leaders. Raises `ApiError` for a later topic of the same name."""
+        """Finds new partitions and leaders. Raises `ApiError` if the topic has been re-created."""
         topic_id, leaders = await self._cluster.leaders(self.name)
         if self.leaders and topic_id != self.id:
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"{self.name} was deleted and created again")
@@ -178,10 +181,10 @@ class TopicClient:
         transactional_id: str | None = None,
         wait_limit: float = 0.0,
     ) -> PartitionProduceResponse:
-        """Does the same, and returns the answer, which may be an error.
+        """Like `write`, but returns the response, which may be an error.
 
-        `wait_limit`: seconds in which it asks again while the leader changes. Batches that a broker may have written
-        are not sent again.
+        It retries for `wait_limit` seconds while the leader changes, but never resends batches that a broker may have
+        written.
         """
         data = PartitionProduceData(index=partition, records=batches)
         clock = asyncio.get_running_loop()
@@ -226,7 +229,7 @@ async def offsets_of(
 ) -> dict[Place, ListOffsetsPartitionResponse]:
     """Returns an offset or an error for each partition.
 
-    `which`: `EARLIEST`, `LATEST`, or a time in milliseconds, for the first record that is as new; -1 if there is none.
+    `which`: `EARLIEST`, `LATEST`, or a time in milliseconds, for the first record at or after it; -1 if there is none.
     `committed`: without records of open transactions. `unless`: exceptions of `cluster` that count as a missing leader.
     """
 
@@ -283,7 +286,7 @@ async def fetch_of(
     ids = topic_ids or {}
     names = {topic_id: name for name, topic_id in ids.items()}
     nodes = len({leader.node for leader in leaders.values()})
-    wait = wait_ms if nodes == 1 else min(wait_ms, wait_ms // 10 * nodes)  # the slowest answer delays the others
+    wait = wait_ms if nodes == 1 else min(wait_ms, wait_ms // 10 * nodes)  # the slowest response delays the others
 
     async def ask(node: int, topics: Mapping[str, list[int]]) -> dict[Place, PartitionData]:
         request = FetchRequest(
@@ -339,7 +342,7 @@ async def _ask_leaders(
     ask: Callable[[int, Mapping[str, list[int]]], Awaitable[dict[Place, A]]],
     unless: tuple[type[Exception], ...],
 ) -> dict[Place, A]:
-    """Asks all leaders at once, each for all its partitions, by topic."""
+    """Sends one request to each leader concurrently, with all its partitions grouped by topic."""
     by_leader: defaultdict[int, defaultdict[str, list[int]]] = defaultdict(lambda: defaultdict(list))
     for (topic, partition), leader in leaders.items():
         by_leader[leader.node][topic].append(partition)
@@ -363,5 +366,5 @@ def check(code: int, what: str) -> None:
 
 
 def error_code(code: int) -> ErrorCode:
-    """Newer clusters have codes that this version does not know."""
+    """Converts a number to an `ErrorCode`, tolerating the unknown codes of newer clusters."""
     return ErrorCode(code) if code in ErrorCode._value2member_map_ else ErrorCode.UNKNOWN_SERVER_ERROR

@@ -100,7 +100,10 @@ class BearerRules:
 
 
 def bearer_rules(own: BearerConfig, names: Callable[[str], str], *, insecure: bool) -> BearerRules:
-    """`names` returns the full name under which a key was set. Raises `ConfigError`."""
+    """Validates the OAUTHBEARER settings, and returns the rules for tokens.
+
+    `names` returns the full name under which a key was set. Raises `ConfigError`.
+    """
     if not own.sasl_oauthbearer_expected_audience and not own.sasl_oauthbearer_allow_unverified_audience:
         raise _missing("audience", "this cluster's audience", names)
     if not own.sasl_oauthbearer_expected_issuer and not own.sasl_oauthbearer_allow_unverified_issuer:
@@ -129,7 +132,7 @@ def _missing(what: str, value: str, names: Callable[[str], str]) -> ConfigError:
 
 
 def _checked_url(own: BearerConfig, key: str, *, insecure: bool) -> str:
-    """Raises `ConfigError`."""
+    """Returns the JWKS URL if it is valid and allowed. Raises `ConfigError`."""
     url = own.sasl_oauthbearer_jwks_endpoint_url or ""
     try:
         parts = urlsplit(url)
@@ -240,8 +243,11 @@ def logins_on(
     *,
     insecure: bool,
 ) -> ListenerLogins:
-    """`own` holds the settings of this listener. `settings` returns those of one mechanism on it, `names` the full name
-    under which a key was set. Raises `ConfigError`."""
+    """Validates and returns a listener's SASL configuration. Raises `ConfigError`.
+
+    `own` holds the listener's settings, `settings` returns those of one mechanism, and `names` returns the full name
+    under which a key was set.
+    """
     enabled = own.sasl_enabled_mechanisms
     key = "sasl.enabled.mechanisms"
     unknown = [mechanism for mechanism in enabled if mechanism not in MECHANISMS]
@@ -280,7 +286,7 @@ def _users(jaas: str, endpoint: ListenerEndpoint, names: Callable[[str], str]) -
             passwords = {
                 name.removeprefix(_USER): value for name, value in module.options.items() if name.startswith(_USER)
             }
-            users = passwords | users  # as in Kafka, the first entry that has the user counts
+            users = passwords | users  # as in Kafka, the first entry that has the user wins
     if not users:
         raise ConfigError(
             names("sasl.jaas.config"),
@@ -342,7 +348,7 @@ class AccessConfig:
 
     @property
     def refuses_first_acl(self) -> bool:
-        """True if no client has any right, so that no client can create the first ACL either."""
+        """True if no client has any permission, so that no client can create the first ACL either."""
         return self.has_authorizer and not self.super_principals and not self.allow_everyone_if_no_acl_found
 
     @property

@@ -408,12 +408,14 @@ class BrokerConfig(
     given: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
     """Every key that was set, known or not, as text."""
     sources: Mapping[str, str] = field(default_factory=dict, repr=False, compare=False)
-    """Source of each setting, in words."""
+    """Human-readable source of each setting."""
 
     @classmethod
     def of(cls, given: Mapping[str, str], sources: Mapping[str, str] | None = None) -> BrokerConfig:
-        """Parse and check. Keys that are not here are kept in `given` and otherwise ignored. Blanks around a value do
-        not count, as in Kafka. Raises `ConfigError`."""
+        """Parses and validates settings.
+
+        Unknown keys are kept in `given`, and otherwise ignored. Values are trimmed, as in Kafka. Raises `ConfigError`.
+        """
         given = {key: text.strip() for key, text in given.items()}
         if given.get("sprawl.diskless.node", "").lower() == "true":
             given = {**WITHOUT_VOLUME, **given}
@@ -429,9 +431,10 @@ class BrokerConfig(
         return BrokerConfig.of(merged, {**self.sources, **dict.fromkeys(changes, "the cluster's metadata")})
 
     def for_listener(self, name: str) -> BrokerConfig:
-        """Returns the settings as they are for one listener, or for a SASL mechanism there (`LISTENER.MECHANISM`).
+        """Returns the effective settings of one listener, or of one of its SASL mechanisms (`LISTENER.MECHANISM`).
 
-        Raises `ConfigError`."""
+        Raises `ConfigError`.
+        """
         own = settings_of_listener(self.given, name)
         sources = {key: self.sources.get(f"listener.name.{name.lower()}.{key}", "") for key in own}
         return replace(
@@ -442,7 +445,7 @@ class BrokerConfig(
         )
 
     def asks_for_certificate(self, endpoint: ListenerEndpoint) -> str:
-        """Returns `ssl.client.auth` as it is for a listener. SASL_SSL goes by the listener's own setting only."""
+        """Returns a listener's effective `ssl.client.auth`. SASL_SSL uses only the listener-prefixed setting."""
         if not endpoint.uses_sasl:
             return self.for_listener(endpoint.name).ssl_client_auth
         return settings_of_listener(self.given, endpoint.name).get("ssl.client.auth", "none")
@@ -452,7 +455,7 @@ class BrokerConfig(
         return endpoint.uses_sasl or self.asks_for_certificate(endpoint) == REQUIRED
 
     def check(self) -> None:
-        """Checks that the settings fit together. Raises `ConfigError`."""
+        """Checks that the settings are consistent. Raises `ConfigError`."""
         if self.log_dirs == ():
             raise self._error("log.dirs", "is empty: specify a directory, or remove the setting.")
         if len(self.log_dirs or self.log_dir) != 1:
@@ -491,7 +494,7 @@ class BrokerConfig(
 
     @property
     def id(self) -> int:
-        """`node.id`, or `broker.id` where only that is set."""
+        """The broker's ID: `node.id`, or `broker.id` if only that is set."""
         if "node.id" not in self.given and self.broker_id >= 0:
             return self.broker_id
         return self.node_id
@@ -502,7 +505,7 @@ class BrokerConfig(
 
     @property
     def names_replicas(self) -> bool:
-        """False if the replicas of new topics follow the number of machines."""
+        """False if the replication factor of new topics follows the number of hosts."""
         return "default.replication.factor" in self.given
 
     @property
@@ -530,7 +533,7 @@ class BrokerConfig(
 
     @cached_property
     def controller_listeners(self) -> tuple[ListenerEndpoint | ConfigError, ...]:
-        """Has the problem in place of a listener that stays closed, because the node can serve clients without it."""
+        """The controller listeners. An unusable one is replaced by its error, because the broker can run without it."""
         names = {name.upper() for name in self.controller_listener_names}
         return tuple(self._controller_listener(listener) for listener in self.listeners if name_of(listener) in names)
 
@@ -623,7 +626,7 @@ class BrokerConfig(
         return self.sources.get(HTTP_LISTENER) == BY_DEFAULT
 
     def without_http(self) -> BrokerConfig:
-        """Returns settings that tell clients of no HTTP address either, because another program may have it."""
+        """Returns a copy that neither binds nor advertises an HTTP address, because another program may own it."""
         return self.changed(sprawl_http_listener="", given={**self.given, HTTP_LISTENER: ""})
 
     @cached_property
@@ -642,7 +645,7 @@ class BrokerConfig(
 
     @property
     def exposed(self) -> tuple[str, ...]:
-        """Returns the listeners that other machines reach and that lack protection, each with what it lacks."""
+        """Returns the unprotected listeners that other hosts can reach, each with the protection that it lacks."""
         reached = [endpoint for endpoint in self.all_endpoints if not is_loopback(endpoint.host)]
         found = {each.name: lack_of(each, self.knows_clients_of(each)) for each in reached}
         for http in self.http_listeners:
@@ -665,22 +668,26 @@ class BrokerConfig(
 
     @property
     def registry_needs_login(self) -> bool:
-        """Returns True if other machines reach an HTTP address, or if every Kafka client has to log in.
+        """Returns True if other hosts can reach an HTTP address, or if every Kafka client has to log in.
 
-        An identity provider does not close the registry's own address, because serializers cannot log in there."""
+        An identity provider does not enforce authentication on the registry's own address, because serializers cannot
+        log in there.
+        """
         if not self.sprawl_insecure and not all(is_loopback(listener.host) for listener in self.http_listeners):
             return True
         return all(self.knows_clients_of(endpoint) for endpoint in self.endpoints)
 
     @property
     def http_path_prefix(self) -> str:
-        """Returns the path under which a proxy shows this node, without a slash at its end."""
+        """Returns the path prefix under which a proxy serves this broker, without a trailing slash."""
         return self.sprawl_http_path_prefix.rstrip("/") or (self.redirect_prefix if self.sprawl_openid_issuer else "")
 
     @property
     def http_asks_for_certificate(self) -> str:
-        """Returns `ssl.client.auth` as it is for HTTP. Probes have no certificates, so only the setting of the HTTP
-        listener itself can require one."""
+        """Returns the effective `ssl.client.auth` for HTTP.
+
+        Probes have no certificates, so only the setting of the HTTP listener itself can require one.
+        """
         general = self.for_listener(HTTP).ssl_client_auth
         own = settings_of_listener(self.given, HTTP).get("ssl.client.auth")
         return own or ("none" if general == "none" else "requested")
@@ -704,7 +711,7 @@ class BrokerConfig(
 
     @property
     def request_memory_bytes(self) -> int:
-        """`queued.max.request.bytes` with its default worked out."""
+        """The effective value of `queued.max.request.bytes`."""
         if self.queued_max_request_bytes > 0:
             return self.queued_max_request_bytes
         return max(self.sprawl_memory_bytes // 4, self.socket_request_max_bytes)
@@ -716,7 +723,7 @@ class BrokerConfig(
 
     @property
     def drain_seconds(self) -> float:
-        """Time of a stop for handing over leaders, and again for answering requests. The rest is for closing files."""
+        """Shutdown time for leadership handover, and again for pending requests. The remainder is for closing files."""
         return 0.4 * self.sprawl_shutdown_timeout_ms / 1000
 
     def value_of(self, name: str) -> Any:
@@ -730,7 +737,7 @@ class BrokerConfig(
 
 
 def _parsed(given: Mapping[str, str], sources: Mapping[str, str], prefix: str = "") -> dict[str, Any]:
-    """Returns typed values by attribute. `prefix` stood before the keys. Raises `ConfigError`."""
+    """Returns typed values by attribute. `prefix` has been stripped from the keys. Raises `ConfigError`."""
     values: dict[str, Any] = {}
     for name, text in given.items():
         definition = BROKER_DEFINITIONS.get(name)
@@ -746,4 +753,4 @@ def _parsed(given: Mapping[str, str], sources: Mapping[str, str], prefix: str = 
 
 
 BROKER_DEFINITIONS: Final[Mapping[str, Definition]] = definitions_of(BrokerConfig)
-"""The broker keys declared here, by name: those that act, and the defaults of topic settings."""
+"""The broker keys declared here, by name: those that have an effect, and the defaults of topic settings."""

@@ -26,7 +26,7 @@ SESSION_TIMEOUT: Final = "consumer.session.timeout.ms"
 HEARTBEAT_INTERVAL: Final = "consumer.heartbeat.interval.ms"
 ASSIGNMENT_INTERVAL: Final = "consumer.assignment.interval.ms"
 ASSIGNOR_OFFLOAD: Final = "consumer.assignor.offload.enable"
-"""Settings that a single group may have too. A broker's have the prefix `group.`."""
+"""Settings that a group can override. The broker-level keys have the prefix `group.`."""
 
 _JAVA_PACKAGE: Final = "org.apache.kafka.coordinator.group.assignor"
 _ASSIGNORS: Final = {
@@ -68,7 +68,10 @@ class GroupSettingChecks:
         return int(own.get(name, getattr(self, attribute(f"group.{name}"))))
 
     def _out_of_limits(self, own: Mapping[str, str], *names: str) -> tuple[str, str] | None:
-        """The reasons begin with the words that Kafka's tools print. Some settings have only one limit."""
+        """Checks values against their limits, with reasons that begin like Kafka's.
+
+        Some settings have only one limit.
+        """
         for name in names:
             kind, _, rest = name.replace(".num.", ".").partition(".")
             low, high, value = f"group.{kind}.min.{rest}", f"group.{kind}.max.{rest}", self._of_group(own, name)
@@ -171,7 +174,7 @@ class ConsumerGroupConfig(GroupSettingChecks):
 
     @property
     def consumer_group_timeouts(self) -> tuple[int, int]:
-        """Session timeout and heartbeat interval, which were found to be within their limits at the start."""
+        """Session timeout and heartbeat interval, which were validated at startup."""
         return self.group_consumer_session_timeout_ms, self.group_consumer_heartbeat_interval_ms
 
     def consumer_group_problem(self, own: Mapping[str, str] = MappingProxyType({})) -> tuple[str, str] | None:

@@ -99,7 +99,7 @@ class Synonym:
 
 @dataclass(frozen=True, slots=True)
 class Definition:
-    """One key."""
+    """The definition of one setting."""
 
     name: str
     type: ConfigType
@@ -113,7 +113,7 @@ class Definition:
     dynamic: bool = False
     """True if a running broker takes a new value (Kafka's update mode "cluster-wide")."""
     topic_key: str = ""
-    """The topic key that has its default from this key of a broker."""
+    """The topic setting whose default comes from this broker setting."""
     enum: builtins.type[Enum] | None = None
 
     @property
@@ -146,7 +146,10 @@ class Definition:
 
 
 def canonical(definitions: Mapping[str, Definition], texts: Mapping[str, str]) -> dict[str, str]:
-    """Returns each value in its one spelling, such as `true` for ` True`. Unknown keys and invalid values stay."""
+    """Returns each value in canonical form, such as `true` for ` True`.
+
+    Unknown keys and invalid values are unchanged.
+    """
     spelled = dict(texts)
     for name in texts.keys() & definitions.keys():
         with suppress(InvalidValueError):
@@ -155,7 +158,7 @@ def canonical(definitions: Mapping[str, Definition], texts: Mapping[str, str]) -
 
 
 def text_of(value: Value) -> str | None:
-    """The value as Kafka writes it in DescribeConfigs answers."""
+    """The value as Kafka writes it in DescribeConfigs responses."""
     if value is None:
         return None
     if isinstance(value, bool):
@@ -203,7 +206,7 @@ def parse_value(kind: ConfigType, text: str) -> Value:
 
 
 def split_list(text: str) -> tuple[str, ...]:
-    """Comma-separated items, blanks around them dropped, each once."""
+    """Splits a comma-separated list, trims the items, and removes duplicates."""
     if not text.strip():
         return ()
     return tuple(dict.fromkeys(item.strip() for item in text.split(",")))
@@ -224,7 +227,7 @@ def setting(
     enum: type[Enum] | None = None,
     topic_key: str = "",
 ) -> Any:
-    """Declare a field of a settings dataclass. `enum`: the text becomes a member of it."""
+    """Declares a field of a settings dataclass. With `enum`, the value is converted to a member of that enum."""
     if enum is not None and allowed is None:
         allowed = one_of(*(str(member.value) for member in enum))
     text = default.value if isinstance(default, Enum) else default

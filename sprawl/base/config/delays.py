@@ -9,7 +9,7 @@ DELIVER_TO: Final = "sprawl.deliver.to"
 DELIVER_AFTER: Final = "sprawl.deliver.after.ms"
 LONGEST_DELAY_MS: Final = 10 * 366 * 86_400_000
 PROGRESS_GROUP: Final = "sprawl-delays-"
-"""Beginning of the names of the groups whose offsets tell which records of a delay topic are delivered."""
+"""Prefix of the groups whose offsets track which records of a delay topic have been delivered."""
 
 
 def target_of(settings: Mapping[str, str]) -> str:

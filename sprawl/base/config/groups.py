@@ -199,7 +199,7 @@ GROUP_DEFINITIONS: Final[Mapping[str, Definition]] = {
 
 
 def validate_group_config(name: str, value: str) -> None:
-    """Raises `ApiError`."""
+    """Checks the name and value of a group setting. Raises `ApiError`."""
     definition = GROUP_DEFINITIONS.get(name)
     if definition is None:
         raise ApiError(ErrorCode.INVALID_CONFIG, f"Unknown group config name: {name}.")
@@ -219,7 +219,7 @@ _MILLISECONDS: Final = (86_400_000, 3_600_000, 60_000, 1_000)
 
 
 def duration_ms(text: str) -> int | None:
-    """Parses an ISO 8601 duration such as `PT1H30M` or `P2D`, as Java's `Duration` does. None if it is none."""
+    """Parses an ISO 8601 duration such as `PT1H30M` or `P2D`, as Java's `Duration` does. None if it is invalid."""
     matched = _DURATION.fullmatch(text)
     if matched is None:
         return None

@@ -96,7 +96,7 @@ class HttpConfig:
 
 
 def _address_range(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
-    """Raises `ValueError`."""
+    """Parses an IP address or a CIDR range. Raises `ValueError`."""
     return ipaddress.ip_network(text, strict=False)
 
 
@@ -119,7 +119,7 @@ class AlertSilence:
 
     @classmethod
     def parse(cls, text: str) -> AlertSilence:
-        """Raises `ValueError`."""
+        """Parses `NAME@TIME` or `NAME/SUBJECT@TIME`. Raises `ValueError`."""
         what, _, until = text.strip().rpartition("@")
         name, _, subject = what.partition("/")
         if not name:
@@ -145,15 +145,15 @@ class MaskedField:
     """A field that the console and the HTTP API hide, as the setting `sprawl.masked.fields` names it."""
 
     topic: str
-    """Name of the topic. A `*` at the end stands for all names that begin so."""
+    """Topic name. A trailing `*` makes it a prefix."""
     part: str
     """`key`, `value` or `headers`."""
     steps: tuple[str, ...] = ()
-    """Names of the fields below it. None: the whole part."""
+    """Path of the field within the part; empty for the whole part."""
 
     @classmethod
     def parse(cls, text: str) -> MaskedField:
-        """Raises `ValueError`."""
+        """Parses `TOPIC:PATH`. Raises `ValueError`."""
         topic, found, path = text.strip().rpartition(":")
         part, *steps = path.split(".")
         if not found or not topic or part not in _PARTS or not all(steps):

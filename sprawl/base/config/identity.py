@@ -32,7 +32,7 @@ LOCK_FILE: Final = ".lock"
 """File that a running node locks. The name is Kafka's."""
 SECRET_FILE: Final = "cluster.secret"  # noqa: S105 - a file name
 CACHE_FILE: Final = "cache-of-object-store"
-"""File that marks a data directory which a start may replace, because everything is in the object store."""
+"""Marks a data directory that may be replaced at startup, because all its data is in the object store."""
 _SECRET_BYTES: Final = 32
 _MIN_SECRET_BYTES: Final = 16
 _NEXT: Final = "next:"
@@ -60,7 +60,7 @@ def secrets_in(text: bytes, path: str) -> tuple[bytes, ...]:
     try:
         parts = "".join(decode_text(text).split()).removeprefix(_NEXT).split(_NEXT)
         secrets = [base64.b64decode(part, validate=True) for part in parts]
-    except ValueError:  # of the encoding, of what is no ASCII, or of base64
+    except ValueError:  # invalid encoding, non-ASCII text, or invalid base64
         secrets = [b""]
     if min(map(len, secrets)) < _MIN_SECRET_BYTES:
         raise ConfigError(
@@ -73,7 +73,7 @@ def secrets_in(text: bytes, path: str) -> tuple[bytes, ...]:
 
 
 def check_cluster_id(text: str) -> str:
-    """Raises `ConfigError`."""
+    """Returns the text if it is a valid cluster ID. Raises `ConfigError`."""
     if not _ID.fullmatch(text):
         raise ConfigError("cluster id", text, "must be 22 characters of A-Z, a-z, 0-9, _ and -.")
     return text
@@ -85,7 +85,9 @@ def identity_in(state: SmallState) -> Identity | None:
 
 
 def establish(state: SmallState, runtime: Runtime, *, node_id: int | None = None, cluster_id: str = "") -> Identity:
-    """The identity in `state`, made if there is none. `node_id` and `cluster_id` must agree with it if they are given.
+    """Returns the identity in `state`, and creates it if necessary.
+
+    `node_id` and `cluster_id` must match it if they are given.
 
     Raises `ConfigError`.
     """
@@ -115,7 +117,7 @@ def establish(state: SmallState, runtime: Runtime, *, node_id: int | None = None
 COPY_FILE: Final = STATE_FILE + ".copy"
 _DAMAGED: Final = ".damaged"
 _JOURNAL: Final = "-journal"
-"""SQLite's own: it must not be taken for that of the next file of the name."""
+"""Suffix of SQLite's journal, which must not be applied to a new database with the same name."""
 _ROW: Final = frozenset({"value", "generation", "crc32c"})
 
 
@@ -124,7 +126,7 @@ def has_state(runtime: Runtime, directory: str) -> bool:
 
 
 def open_kept_twice(runtime: Runtime, directory: str) -> KeptTwice:
-    """Raises `OSError` if neither file can be read."""
+    """Opens the state file and its copy, and replaces a damaged one. Raises `OSError` if neither file can be read."""
     files = runtime.files
     paths = [f"{directory}/{name}" for name in (STATE_FILE, COPY_FILE)]
     opened: dict[str, SmallState] = {}
@@ -159,19 +161,20 @@ _WITHOUT: Final = (
 class KeptTwice(SmallState):
     """Stores the small state of a node (`node.sqlite`) in two files, because one may be damaged, lost or outdated.
 
-    Values are JSON, by name. A value is durable in both files once it is set. Each has a growing number and a checksum:
+    Values are JSON, by name. A value is durable in both files once it is set. Each has a generation number and a
+    checksum:
 
         {"value": {"epoch": 7, ...}, "generation": 41, "crc32c": 1234567890}
 
-    The newest undamaged value counts, name by name. Code uses a value only after both files have it, so either file
-    is enough. The next start repairs the other file. If both are unreadable, the node does not start, because a voter
-    that has forgotten its vote must not vote again.
+    For each name, the newest intact value wins. Code uses a value only after both files have it, so either file is
+    enough. The next start repairs the other file. If both are unreadable, the node does not start, because a voter that
+    has forgotten its vote must not vote again.
     """
 
     __slots__ = ("_copies", "_rows")
 
     def __init__(self, first: SmallState, second: SmallState) -> None:
-        """Raises `OSError`."""
+        """Reconciles both copies, using the newest intact value of each entry. Raises `OSError`."""
         self._copies = (second, first)
         """The two copies in the order of writing."""
         self._rows: dict[str, dict[str, Any]] = {}

@@ -252,10 +252,10 @@ def inert_definitions() -> Mapping[str, Definition]:
 
 
 def custom_definition(name: str) -> Definition | None:
-    """A broker's key that no setting has, or a limit or certificate of one listener. Kafka keeps the former for
-    plug-ins, and never tells their values.
+    """Returns the definition for an unknown broker key, or for a per-listener limit or certificate.
 
-    None for Sprawl's own prefix: such a key can only be a typing error.
+    Kafka keeps unknown keys for plugins, and never reveals their values. Returns None for a key with Sprawl's own
+    prefix, which can only be a typo.
     """
     if name.startswith("sprawl."):
         return None
@@ -334,9 +334,9 @@ _BEGINNINGS: Final = {
 
 
 def explain(key: str) -> str | None:
-    """Explains a key that is no setting of Kafka 4.4, but of an older version, another vendor or a Java plugin.
+    """Explains a key that belongs to an older Kafka than 4.4, to another vendor, or to a Java plugin.
 
-    A file that has served a Kafka for years is full of them. Returns None if nothing is known of the key.
+    Long-lived configuration files have many such keys. Returns None for an unrecognized key.
     """
     reason = _FOREIGN_KEYS.get(key)
     return reason or next((why for beginning, why in _BEGINNINGS.items() if key.startswith(beginning)), None)

@@ -20,12 +20,12 @@ _JAVA_NAMES: Final = {
     "ssl.key.pem": "ssl.keystore.key",
 }
 _OF_THIS_MACHINE: Final = "probe"
-"""Value of `ssl.ca.location` for the authorities that this machine trusts."""
+"""Value of `ssl.ca.location` that selects the system's trusted CAs."""
 _IDENTIFICATION: Final = "ssl.endpoint.identification.algorithm"
 
 
 def java_settings(given: Mapping[str, str]) -> dict[str, str]:
-    """Returns all settings by the names of Java's clients. A setting with such a name counts for more."""
+    """Returns all settings under the Java clients' names. If both names are set, Java's takes precedence."""
     translated = {
         _JAVA_NAMES[name]: value
         for name, value in given.items()

@@ -16,7 +16,7 @@ from sprawl.base.config.definitions import ConfigError, split_list
 
 HTTP_LISTENER: Final = "sprawl.http.listener"
 BY_DEFAULT: Final = "default"
-"""Source of an HTTP address that no setting names. A node goes on without such an address if it cannot have it."""
+"""Source of the default HTTP address. If a broker cannot bind that address, it continues without it."""
 REGISTRY_LISTENER: Final = "sprawl.schema.registry.listener"
 HTTP: Final = "http"
 """The name of the HTTP listener: `listener.name.http.ssl.keystore.location` sets its certificate."""
@@ -75,7 +75,7 @@ class Seed:
 
 
 def address(host: str, port: int) -> str:
-    """`host:port`, with brackets around an IPv6 address."""
+    """Formats `host:port`, with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
@@ -105,9 +105,11 @@ def endpoints_of(
     between_nodes: str = "",
     sources: Mapping[str, str] | None = None,
 ) -> tuple[ListenerEndpoint, ...]:
-    """`knows_clients` returns True if every client of a listener has to log in, by SASL or by its certificate.
-    The listener named `between_nodes` comes first, because nodes connect to the first one. `sources` tells where the
-    settings come from, by key. Raises `ConfigError`."""
+    """Validates the listener settings, and returns the endpoints. Raises `ConfigError`.
+
+    `knows_clients` returns True if a listener authenticates every client, by SASL or mTLS. The listener named
+    `between_nodes` comes first, because brokers connect to the first one. `sources` maps each key to its origin.
+    """
     origins = sources or {}
     source, advertised_source = origins.get("listeners", ""), origins.get("advertised.listeners", "")
     protocols = _protocols(protocol_map, origins.get("listener.security.protocol.map", ""))
@@ -177,7 +179,7 @@ def has_logins(listeners: str, protocol_map: str, client_auth: str) -> bool:
 
 
 def lack_of(endpoint: ListenerEndpoint, knows_clients: bool) -> str:
-    """Returns the protection that a listener lacks, in words; empty if it lacks none."""
+    """Describes the protection that a listener lacks, or returns an empty string."""
     if not endpoint.encrypted:
         return "does not encrypt" if knows_clients else "neither encrypts nor authenticates"
     return "" if knows_clients else "accepts clients without authentication"
@@ -206,7 +208,7 @@ def http_address(
 
 
 def seeds_of(texts: Iterable[str], source: str = "") -> tuple[Seed, ...]:
-    """Raises `ConfigError`."""
+    """Parses `host:port` seeds, and removes duplicates. Raises `ConfigError`."""
     seeds: list[Seed] = []
     for text in texts:
         match = _SEED.fullmatch(text)
@@ -246,7 +248,7 @@ def _protocols(text: str, source: str) -> dict[str, str]:
 
 
 CONNECTION_LIMITS: Final = ("max.connections", "max.connection.creation.rate")
-"""Limits of a single listener, beside those of the whole node. They can be changed while the node runs."""
+"""Dynamic per-listener limits, which apply in addition to the broker-wide ones."""
 TLS_STORES: Final = (
     "ssl.keystore.type",
     "ssl.keystore.location",

@@ -53,7 +53,7 @@ class Loaded:
 
     @property
     def warning(self) -> str:
-        """All notices as one text; empty if every key acts."""
+        """All notices as one text; empty if every key has an effect."""
         if not self.notices:
             return ""
         count = "1 setting has" if len(self.notices) == 1 else f"{len(self.notices)} settings have"
@@ -68,8 +68,10 @@ def load(
     host_name: Callable[[], str] | None = None,
     placeholders: Placeholders | None = None,
 ) -> Loaded:
-    """`file` is (path, text). Later sources win. `host_name`: asked only if it is to be advertised. Raises
-    `ConfigError`."""
+    """Builds the configuration from the file, the environment and the arguments, in rising precedence.
+
+    `file` is (path, text). `host_name` is called only if the name must be advertised. Raises `ConfigError`.
+    """
     chosen, replaced = choose(() if file is None else parse_file(*file))
     for key, value, variable in settings_of(environment or {}):
         chosen[key] = Setting(key, value, variable)
@@ -101,7 +103,7 @@ def choose(settings: Iterable[Setting]) -> tuple[dict[str, Setting], list[Notice
 
 
 def configured(chosen: Mapping[str, Setting]) -> BrokerConfig:
-    """Raises `ConfigError`."""
+    """Checks the keys for misspellings, and builds the configuration. Raises `ConfigError`."""
     for setting in chosen.values():
         _check_spelling(setting)
     return BrokerConfig.of(
@@ -111,14 +113,14 @@ def configured(chosen: Mapping[str, Setting]) -> BrokerConfig:
 
 
 def filled_in(setting: Setting, placeholders: Placeholders) -> Setting:
-    """Raises `ConfigError`."""
+    """Resolves the placeholders in a setting, unless it is a command. Raises `ConfigError`."""
     if setting.key.endswith(".command"):
         return setting
     return replace(setting, value=placeholders.replaced(setting.key, setting.value, setting.source))
 
 
 def parse_pair(text: str) -> Setting:
-    """`key=value` of `--set`. Raises `ConfigError`."""
+    """Parses the `key=value` argument of `--set`. Raises `ConfigError`."""
     key, separator, value = text.partition("=")
     if not separator or not key.strip():
         raise ConfigError("--set", text, "must be key=value, such as log.retention.hours=24.", "the command line")
@@ -131,7 +133,10 @@ def is_toml(path: str) -> bool:
 
 
 def parse_file(path: str, text: str, wrong: list[ConfigError] | None = None) -> Iterator[Setting]:
-    """Raises `ConfigError`, or adds it to `wrong` and continues if possible."""
+    """Yields the settings of a TOML or properties file.
+
+    Raises `ConfigError`, or adds it to `wrong` and continues if possible.
+    """
     if is_toml(path):
         try:
             document = tomllib.loads(text)
@@ -185,7 +190,7 @@ def _toml_text(key: str, value: Any, path: str) -> str:
 
 
 def _check_spelling(setting: Setting) -> None:
-    """Refuses values that are valid but hardly intended. Raises `ConfigError`."""
+    """Rejects values that are valid but probably unintended. Raises `ConfigError`."""
     definition = BROKER_DEFINITIONS.get(plain_key(setting.key) or setting.key)
     if definition is None or setting.key.endswith(".command"):
         return
@@ -279,12 +284,12 @@ class Placeholders:
     """
 
     def __init__(self, environment: Mapping[str, str], read: Callable[[str], str]) -> None:
-        """`read` returns the text of a file. It raises `ConfigError`."""
+        """Takes the sources of values. `read` returns the text of a file, or raises `ConfigError`."""
         self._environment = environment
         self._read = read
 
     def replaced(self, key: str, text: str, source: str) -> str:
-        """Raises `ConfigError`."""
+        """Returns the text with its `${...}` placeholders resolved. Raises `ConfigError`."""
         if "${" not in text:
             return text
         return _PROVIDED.sub(lambda reference: self._value(reference, key, source), text)
@@ -331,7 +336,7 @@ _SERVICE_ADDRESS: Final = re.compile(r"(tcp|udp|sctp)://.*")
 def settings_of(environment: Mapping[str, str]) -> Iterator[tuple[str, str, str]]:
     """Reads environment variables: `KAFKA_*` as Kafka's container image does, `KAFKA_CFG_*` and `SPRAWL_*`.
 
-    Yields (key, value, variable), those that win last. Kafka's image appends its variables to a properties file, so a
+    Yields (key, value, variable), in rising precedence. Kafka's image appends its variables to a properties file, so a
     backslash in a value of `KAFKA_*` begins an escape. Raises `ConfigError`.
     """
     for prefix, variable, value in sorted(_ours(environment)):
@@ -343,7 +348,7 @@ def settings_of(environment: Mapping[str, str]) -> Iterator[tuple[str, str, str]
 
 
 def _decoded(key: str, value: str, variable: str) -> str:
-    """Raises `ConfigError`."""
+    """Decodes the backslash escapes in an environment variable. Raises `ConfigError`."""
     try:
         return parse_value(value)
     except PropertiesError as problem:
@@ -362,7 +367,7 @@ def _ours(environment: Mapping[str, str]) -> Iterator[tuple[int, str, str]]:
 
 
 def kafka_key(name: str) -> str:
-    """`LOG_RETENTION_MS` is `log.retention.ms`; two underscores mean one, three mean a dash."""
+    """Converts `LOG_RETENTION_MS` to `log.retention.ms`. Two underscores become one, and three become a dash."""
     parts = re.split(r"(_+)", name.lower())
     marks = {"_": ".", "__": "_", "___": "-"}
     return "".join(marks.get(part, part) for part in parts)
@@ -374,7 +379,7 @@ _TOGETHER: Final = (
     {"group.min.session.timeout.ms", "group.max.session.timeout.ms"},
     {"log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"},
 )
-"""Settings that are wrong together."""
+"""Sets of settings whose errors depend on each other."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -387,16 +392,16 @@ class Checked:
 
 
 def check_file(path: str, text: str, *, insecure: bool = False, placeholders: Placeholders | None = None) -> Checked:
-    """Checks a whole settings file, and reports all errors at once, while a start stops at the first.
+    """Checks a whole settings file and reports all errors, whereas startup stops at the first.
 
-    Runs the check of a start, removes the setting that caused the error, and checks the rest again. `insecure`: as
-    `sprawl start --insecure` takes the file.
+    It runs the startup validation, removes the setting that failed, and repeats. `insecure` has the effect of
+    `sprawl start --insecure`.
     """
     settings: list[Setting] = []
     errors: list[ConfigError] = []
     try:
         settings.extend(parse_file(path, text, errors))
-    except ConfigError as problem:  # of a TOML file nothing can be read then
+    except ConfigError as problem:  # a TOML syntax error makes the whole file unreadable
         errors.append(problem)
     if insecure:
         settings.append(Setting("sprawl.insecure", "true", "--insecure"))
@@ -427,7 +432,7 @@ def _errors(chosen: Mapping[str, Setting]) -> Iterator[ConfigError]:
             configured(left)
         except ConfigError as problem:
             if problem.key in chosen and problem.key not in left:
-                return  # the default does not fit either, which is no second error
+                return  # the default fails too, which is not a second error
             yield problem
             rest = _without(left, problem)
             if rest == left:

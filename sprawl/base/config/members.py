@@ -27,11 +27,11 @@ from sprawl.base.config.listeners import (
 
 MEMBER_SOURCE = "--nodes"
 _REPLACED = ("log.dir", "broker.id")
-"""Other names for keys that are set for each node."""
+"""Synonyms of the keys that are set per broker."""
 
 
 def members_of(config: BrokerConfig, nodes: int, host: str) -> tuple[BrokerConfig, ...]:
-    """`host` is the label of this machine where none was set. Raises `ConfigError`."""
+    """Derives the configuration of each broker on this host. `host` is the default host label. Raises `ConfigError`."""
     if nodes < 1:
         raise ConfigError(MEMBER_SOURCE, str(nodes), "must be at least 1.")
     if config.http is not None and config.http_is_optional and not _has_room(config, config.http.port, nodes):
@@ -60,7 +60,7 @@ def with_first_id(config: BrokerConfig, node_id: int) -> BrokerConfig:
 
 
 def _has_room(config: BrokerConfig, http_port: int, nodes: int) -> bool:
-    """Returns True if the HTTP ports of all nodes exist, and are none of their other ports."""
+    """Returns True if the HTTP ports of all nodes are valid, and differ from their other ports."""
     others = [address.port for address in (*config.all_endpoints, config.registry_http) if address is not None]
     return http_port + nodes <= 2**16 and all(abs(port - http_port) >= nodes for port in others)
 
@@ -78,7 +78,7 @@ def handover(config: BrokerConfig) -> bytes:
 
 
 def taken_over(line: bytes) -> BrokerConfig:
-    """The settings of such a line. Raises `ConfigError`."""
+    """Parses the line that `handover` returned. Raises `ConfigError`."""
     settings = json.loads(line)
     return BrokerConfig.of(
         {key: value for key, (value, _) in settings.items()}, {key: source for key, (_, source) in settings.items()}
@@ -133,7 +133,7 @@ class _MemberAddresses:
 
 
 def _addresses(config: BrokerConfig, nodes: int, endpoints: Iterable[ListenerEndpoint]) -> list[_MemberAddresses]:
-    """Raises `ConfigError` if two nodes would have the same address."""
+    """Assigns addresses to each broker. Raises `ConfigError` if two brokers would share one."""
     addresses = [_MemberAddresses.of(config, endpoints, k, nodes) for k in range(nodes)]
     taken: set[tuple[str, int]] = set()
     for one in addresses:
@@ -174,7 +174,7 @@ def _member(config: BrokerConfig, k: int, addresses: list[_MemberAddresses], hos
 
 
 def reachable_host(host: str) -> str:
-    """An address of this machine for one that means all of them."""
+    """Replaces a wildcard address with a local address that can be connected to."""
     try:
         ip = ipaddress.ip_address(host or "0.0.0.0")  # noqa: S104 - named in order to be replaced
     except ValueError:

@@ -9,12 +9,15 @@ from typing import Final
 
 _STANDARD_INPUT: Final = ("-", "/dev/stdin", "/dev/fd/0")
 _streams: dict[tuple[int, int], bytes] = {}
-"""Content of the pipes that were read, by device and number."""
+"""Content of the pipes that were read, by device and inode."""
 
 
 def read_file(path: str) -> bytes:
-    """Returns the content of a file. `-` is standard input. A pipe, such as `<(...)`, is empty the second time: later
-    calls return what the first one found. Raises `OSError`, also for a pipe that is empty at once."""
+    """Returns the content of a file, or of standard input for `-`.
+
+    A pipe such as `<(...)` can be read only once, so its content is cached. Raises `OSError`, also for a pipe that is
+    empty on the first read.
+    """
     from_input = path in _STANDARD_INPUT
     with os.fdopen(os.dup(0), "rb") if from_input else Path(path).open("rb") as file:
         about = os.fstat(file.fileno())

@@ -55,7 +55,7 @@ class OpenIdConfig:
 
     @property
     def redirect_prefix(self) -> str:
-        """Returns the path that stands before the console's own paths in `sprawl.openid.redirect.url`."""
+        """Returns the path that precedes the console's own paths in `sprawl.openid.redirect.url`."""
         return urlsplit(self.sprawl_openid_redirect_url).path.removesuffix(CALLBACK)
 
 
@@ -76,9 +76,9 @@ class OpenIdRules:
 def openid_rules(
     own: OpenIdConfig, sasl: SaslConfig, listeners: Iterable[BearerRules], *, insecure: bool
 ) -> OpenIdRules | None:
-    """`listeners`: the rules for the tokens of Kafka clients, if there are any. Returns None without a provider.
+    """Validates the OpenID Connect settings, and returns the rules, or None without a provider.
 
-    Raises `ConfigError`.
+    `listeners` has the rules for the tokens of Kafka clients, if any. Raises `ConfigError`.
     """
     issuer = own.sprawl_openid_issuer
     if not issuer:
@@ -106,7 +106,7 @@ def openid_rules(
 
 
 def _check(key: str, url: str, *, insecure: bool) -> None:
-    """Raises `ConfigError`."""
+    """Checks that a URL is valid, and uses HTTPS unless it is loopback or `insecure` is set. Raises `ConfigError`."""
     try:
         parts = urlsplit(url)
         host, _ = parts.hostname or "", parts.port

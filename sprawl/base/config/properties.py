@@ -20,7 +20,7 @@ class PropertyLine:
 
 
 class PropertiesError(ValueError):
-    """Text that is not a properties file; says the line."""
+    """A syntax error in a properties file. The message has the line number."""
 
 
 _BLANKS: Final = " \t\f"
@@ -33,7 +33,7 @@ _ESCAPES: Final = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 
 
 def parse_properties(text: str) -> Iterator[PropertyLine]:
-    """Raises `PropertiesError`."""
+    """Yields the entries of a Java properties file. Raises `PropertiesError`."""
     for entry in entries_and_errors(text):
         if isinstance(entry, PropertiesError):
             raise entry
@@ -41,7 +41,7 @@ def parse_properties(text: str) -> Iterator[PropertyLine]:
 
 
 def entries_and_errors(text: str) -> Iterator[PropertyLine | PropertiesError]:
-    """A line that is wrong does not keep the others from being read."""
+    """Yields an entry or an error for each line, so that an invalid line does not hide the others."""
     for number, line in _logical_lines(text):
         _, key, value, _ = _ENTRY.split(line, maxsplit=1)
         try:
@@ -56,7 +56,7 @@ def parse_value(text: str) -> str:
 
 
 def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
-    """Lines without comments and blank ones, continued ones joined; numbered from 1."""
+    """Yields lines with their numbers from 1, joining continuations and skipping comments and blank lines."""
     held, start = "", 0
     lines = text.replace("\r\n", "\n").replace("\r", "\n").split("\n")
     for number, raw in enumerate(lines, 1):

@@ -13,14 +13,14 @@ from sprawl.base.config.definitions import INT, STRING, Allowed, at_least, setti
 
 UNLIMITED: Final = 2**31 - 1
 OPEN_FILES: Final = "the open file limit"
-"""Source of a `max.connections` that leaves files for segments. No later change may exceed it."""
+"""Source of a `max.connections` that reserves file descriptors for segments. No dynamic value may exceed it."""
 _HOST_NAME: Final = re.compile(r"(?:[A-Za-z0-9_-]+\.)*(?![0-9]+\.?$)[A-Za-z0-9_-]+\.?", re.ASCII)
 """A name that ends in a number would be a mistyped address."""
 
 
 @lru_cache(maxsize=16)
 def counts_by_host(text: str) -> dict[str, int] | None:
-    """Returns None if the text is malformed. Addresses of IPv6 contain colons, so the last one counts."""
+    """Parses `host:count` pairs, split at the last colon because of IPv6. Returns None if the text is malformed."""
     counts: dict[str, int] = {}
     for item in filter(None, (part.strip() for part in text.split(","))):
         host, _, count = (part.strip() for part in item.rpartition(":"))
@@ -33,7 +33,7 @@ def counts_by_host(text: str) -> dict[str, int] | None:
 
 @lru_cache(maxsize=4096)
 def usual_address(text: str) -> str | None:
-    """Returns an IP address in the form of sockets; None if `text` is not an address."""
+    """Returns an IP address as sockets report it; None if `text` is not an address."""
     try:
         address = ip_address(text.partition("%")[0])
     except ValueError:

@@ -20,7 +20,7 @@ WARM_UP_REPLICAS: Final = "streams.num.warmup.replicas"
 RACK_TAGS: Final = "streams.rack.aware.assignment.tags"
 TASK_OFFSET_INTERVAL: Final = "streams.task.offset.interval.ms"
 RECOVERY_LAG: Final = "streams.acceptable.recovery.lag"
-"""Settings that a single group may have too. A broker's have the prefix `group.`."""
+"""Settings that a group can override. The broker-level keys have the prefix `group.`."""
 STICKY: Final = "sticky"
 NO_WARM_UP: Final = "streams groups have no warm-up tasks, as in Apache Kafka 4.4"
 

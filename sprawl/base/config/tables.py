@@ -16,7 +16,7 @@ TABLES_FILE: Final = "tables.json"
 """File in the data directory that lists the tables that are deleted together with their topics."""
 TABLE_MODE: Final = "sprawl.table.mode"
 OTHER_TABLES: Final = ("automq.table.topic.", "redpanda.iceberg.")
-"""Beginnings of the same settings in other products."""
+"""Prefixes of the equivalent settings in other products."""
 _TYPES: Final = {
     "boolean": ("bool",),
     "int": ("integer", "int4", "int32", "smallint", "tinyint", "int2"),
@@ -39,7 +39,7 @@ _COLUMN: Final = re.compile(
 _COLUMN_ENDS: Final = re.compile(r",(?![^()]*\))")
 """Commas outside of parentheses."""
 _NO_NAME: Final = re.compile(r"[\"'`;:=()\[\]{}<>]")
-"""Characters that are in a name by mistake."""
+"""Characters that indicate a mistake in a column name."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -80,7 +80,7 @@ def column_types(text: str) -> dict[str, str]:
 
 
 def column_problem(text: str) -> str:
-    """Returns the reason why `text` has no types of columns; empty if it has."""
+    """Returns the reason why `text` is not a valid list of column types, or an empty string."""
     try:
         column_types(text)
     except ValueError as problem:

@@ -76,7 +76,7 @@ CLIENT_METRICS_DEFINITIONS: Final[Mapping[str, Definition]] = {
 
 
 def check_client_metrics_config(name: str, value: str) -> None:
-    """Raises `ApiError`, with Kafka's error codes."""
+    """Validates a client metrics setting. Raises `ApiError`, with Kafka's error codes."""
     definition = CLIENT_METRICS_DEFINITIONS.get(name)
     if definition is None:
         known = ", ".join(CLIENT_METRICS_DEFINITIONS)
@@ -106,7 +106,7 @@ def client_patterns(items: Iterable[str]) -> dict[str, Any]:
 
 
 def _check_items(text: str) -> None:
-    """Refuses empty and repeated items, which other lists ignore. Raises `ValueError`."""
+    """Rejects empty and repeated items, which other lists ignore. Raises `ValueError`."""
     items = [item.strip() for item in text.split(",")] if text.strip() else []
     if "" in items:
         raise ValueError("an item is empty")

@@ -16,7 +16,7 @@ _MARKS: Final = (
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
-"""UTF-32's before UTF-16's, which it begins with."""
+"""Byte-order marks. UTF-32 comes first, because its mark begins with that of UTF-16."""
 
 
 class EncodingError(ValueError):
@@ -35,7 +35,7 @@ def decode_text(raw: bytes, *, properties: bool = False) -> str:
 
 
 def encoding_at(beginning: bytes) -> str:
-    """The codec for a file that begins so; it drops the mark."""
+    """Returns the codec for a file that begins with these bytes. The codec strips the byte-order mark."""
     _, encoding = _marked(beginning)
     return "utf-8-sig" if encoding == "utf-8" else encoding.rpartition("-")[0]
 
@@ -47,7 +47,7 @@ class TextStream:
         self._decoder: codecs.IncrementalDecoder | None = None
         self._begun = False
         self._held = b""
-        """The beginning of what may be a mark."""
+        """Buffered bytes that may be the start of a byte-order mark."""
 
     def feed(self, piece: bytes, *, last: bool = False) -> bytes:
         """Returns the text decoded so far. Raises `EncodingError`."""

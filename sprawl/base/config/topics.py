@@ -47,20 +47,21 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 log = logging.getLogger("sprawl.config.topics")
 
 WAIT_FREE_PART: Final = 0.10
-"""Free part of the disk below which retention waits for no group."""
+"""Fraction of free disk space below which retention stops waiting for groups."""
 TRAFFIC_DROP_LEVEL: Final = "sprawl.traffic.drop.level"
 WAIT_BYTES: Final = "sprawl.retention.wait.bytes"
 WAIT_GROUPS: Final = "sprawl.retention.wait.groups"
 FOREVER: Final = 2**63 - 1
 _DISKLESS_SEGMENT_BYTES: Final = 64 * 1024 * 1024
-"""Largest segment of a diskless topic. A new leader reads as many bytes of each partition."""
+"""Largest segment of a diskless topic. A new leader reads up to this many bytes per partition."""
 
 
 SET_BY_USERS: Final = one_of(*(each.value for each in (Durability.FSYNC, Durability.DISK, Durability.MEMORY)))
 
 
 class _Derives:
-    """Gives settings with slots a `__dict__` too, where `cached_property` keeps what is asked for with each batch."""
+    """Adds a `__dict__` to a slotted settings class, so that `cached_property` can cache values that each
+    batch needs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -452,7 +453,7 @@ class TopicConfig(_Derives):
 
     @cached_property
     def roll_ms(self) -> int:
-        """Age at which a segment is closed."""
+        """Age at which a segment is rolled."""
         return min(self.segment_ms, self.max_compaction_lag_ms) if self.compacts else self.segment_ms
 
     @cached_property
@@ -467,12 +468,12 @@ class TopicConfig(_Derives):
 
     @cached_property
     def closing_ms(self) -> int:
-        """Age at which a segment is closed although no further record comes."""
+        """Age at which a segment is rolled even if no further record arrives."""
         return min(self.roll_ms, self.diskless_segment_ms) if self.diskless_enable else self.roll_ms
 
     @cached_property
     def has_short_ages(self) -> bool:
-        """True if segments are synced or closed after less than ten minutes, so that each second counts."""
+        """True if segments are synced or rolled after less than ten minutes, which requires precise timing."""
         return min(self.flush_ms, self.closing_ms) < 600_000
 
     @property
@@ -528,7 +529,7 @@ class TopicConfig(_Derives):
 
     @classmethod
     def of(cls, overrides: Mapping[str, str], broker: TopicDefaults | None = None) -> TopicConfig:
-        """The topic's own values over the broker's. Raises `ApiError(INVALID_CONFIG)`."""
+        """Applies a topic's overrides to the broker's defaults. Raises `ApiError(INVALID_CONFIG)`."""
         return cls.over({name: parse_topic_setting(name, text) for name, text in overrides.items()}, broker)
 
     @classmethod
@@ -551,7 +552,7 @@ _UNITS: Final = {"minutes": MINUTES, "hours": HOURS}
 
 
 def _default(topic_key: str, value: Any = ..., kind: ConfigType | None = None) -> Any:
-    """A broker's key for the default of a topic key, with the same type and value, unless others are given."""
+    """Declares the broker setting for a topic setting's default. Its type and value are the same unless given."""
     topic = _OWN[topic_key]
     if value is ...:
         value = topic.default if topic.enum is None else topic.enum(topic.default)
@@ -636,7 +637,7 @@ TOPIC_DEFINITIONS: Final[Mapping[str, Definition]] = {
 
 
 def parse_topic_setting(name: str, text: str) -> Any:
-    """Raises `ApiError(INVALID_CONFIG)`."""
+    """Returns the typed value of a topic setting. Raises `ApiError(INVALID_CONFIG)`."""
     definition = TOPIC_DEFINITIONS.get(name)
     if definition is None:
         near = difflib.get_close_matches(name, TOPIC_DEFINITIONS, n=1)

@@ -133,7 +133,7 @@ class PasswordLogin(Struct):
 
 
 class ProviderAnswer(Struct):
-    """The parameters with which an identity provider sends a browser back."""
+    """The query parameters of an identity provider's redirect."""
 
     code: str
     state: str

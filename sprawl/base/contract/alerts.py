@@ -81,7 +81,7 @@ def _merged(alerts: Sequence[Alert]) -> Alert:
 
 
 def alert_subject(subject: Subject) -> str:
-    """Returns the name by which silences and webhooks know a subject."""
+    """Returns the name by which silences and webhooks identify a subject."""
     if subject.type is SubjectType.BROKER:
         return f"broker {subject.name}"
     return f"{subject.name}/{subject.part}" if subject.part else subject.name

@@ -41,7 +41,7 @@ class NodeCall(Generic[Q, A]):
     _: KW_ONLY
     answered_by: AnsweredBy = EVERY_NODE
     seconds: float | None = None
-    """Timeout. Default: 2 s if several nodes are asked, 10 s for one node, 30 s for the controller."""
+    """Timeout. Default: 2 s if several brokers are called, 10 s for one broker, 30 s for the controller."""
     channel: str = ""
     """Name of the connection. A slow call needs its own, because calls on one connection wait for each other."""
     cancellable: bool = False
@@ -49,9 +49,9 @@ class NodeCall(Generic[Q, A]):
     cancelled.
     """
     variant: tuple[str, str | bool] | None = None
-    """A field of the query's JSON with its value, which tell apart calls that were released under one name."""
+    """A JSON field of the query and its value, which distinguish calls that were released under one name."""
     needs_metadata: bool = True
-    """False for calls that a starting node answers before it knows the cluster's topics and ACLs."""
+    """False for calls that a starting broker serves before it has loaded the cluster's topics and ACLs."""
 
     @property
     def full_name(self) -> str:
@@ -61,12 +61,12 @@ class NodeCall(Generic[Q, A]):
         return query if self.variant is None else dict([self.variant]) | msgspec.to_builtins(query)
 
     def parse_query(self, json_value: object) -> Q:
-        """Raises `msgspec.ValidationError`."""
+        """Converts JSON to the call's request type. Raises `msgspec.ValidationError`."""
         query: Q = msgspec.convert(json_value, self._types[0], str_keys=True)
         return query
 
     def parse_answer(self, json_value: object) -> A:
-        """Raises `msgspec.ValidationError`."""
+        """Converts JSON to the call's response type. Raises `msgspec.ValidationError`."""
         answer: A = msgspec.convert(json_value, self._types[1], str_keys=True)
         return answer
 
@@ -79,8 +79,8 @@ class NodeCall(Generic[Q, A]):
 class NodeAnswers(Generic[A_co]):
     by_node: dict[int, A_co]
     silent: list[int]
-    """Nodes without an answer: they are down, overloaded, or too old for the call."""
+    """Brokers that did not respond, because they are offline, overloaded, or too old for the call."""
 
     def rows(self: NodeAnswers[Iterable[Row]]) -> list[Row]:
-        """Joins answers that are lists."""
+        """Concatenates the responses, which must be lists."""
         return [row for answer in self.by_node.values() for row in answer]

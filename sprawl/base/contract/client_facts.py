@@ -16,7 +16,7 @@ HTTP_CLIENT_ID: Final = "http"
 
 
 class ClientName(Struct, frozen=True, array_like=True, gc=False):
-    """Tells consumers apart, because a fetch names no group."""
+    """Identifies a consumer, because a Fetch request contains no group ID."""
 
     id: str
     host: str
@@ -37,7 +37,7 @@ class ClientFactKind(StrEnum):
     RELEASED = "released"
     DEAD_LETTERED = "dead-lettered"
     DROPPED = "dropped"
-    """A share group has given up records after their last delivery, without a dead letter."""
+    """A share group has discarded records after their last delivery attempt, without a dead letter."""
     OTHER = "other"
 
     @classmethod
@@ -47,7 +47,7 @@ class ClientFactKind(StrEnum):
 
 
 class ClientFact(Struct, frozen=True):
-    """An act of a node towards a client. Fields that do not apply are empty."""
+    """Something that a broker did to a client, such as a denial or throttling. Fields that do not apply are empty."""
 
     kind: ClientFactKind
     client: ClientName | None = None

@@ -19,7 +19,7 @@ class CureKind(StrEnum):
     REWIND = "rewind"
     """Moves the group back to records that it has skipped."""
     REJOIN = "rejoin"
-    """Makes the owner of a partition join anew."""
+    """Makes the owner of a partition rejoin the group."""
 
 
 class SkippedOffsets(Struct, frozen=True):
@@ -29,7 +29,7 @@ class SkippedOffsets(Struct, frozen=True):
 
 
 class Cure(Struct, frozen=True, omit_defaults=True):
-    """Names an aim. The changes are computed when the cure runs."""
+    """The goal of a fix. The actual changes are computed when the fix is applied."""
 
     kind: Annotated[str, "Later releases may add kinds.", Spec(choices=tuple(map(str, CureKind)))]
     topic: Annotated[str, Spec(1, 249)]

@@ -60,7 +60,7 @@ class UndeleteQuery(OneTopic):
 
 class KeptLogsQuery(Struct):
     offset: int
-    """The node answers once it has applied the metadata up to this offset."""
+    """The broker responds once it has applied the metadata up to this offset."""
     topic_id: UUID | None
     """None: all topics."""
 
@@ -76,7 +76,7 @@ class KeptLog(Struct, frozen=True):
 
     @property
     def end(self) -> tuple[int, int]:
-        """Is greater for a log with newer records."""
+        """Returns a sort key that is greater for a log with newer records."""
         return self.last_epoch, self.end_offset
 
 

@@ -57,7 +57,7 @@ class WaitingRecord(Struct):
 
 class WaitingQuery(OneGroup):
     maximum: int = field(name="most")
-    """Records of each partition."""
+    """Maximum number of records per partition."""
 
 
 class ListedLetter(Struct):
@@ -94,7 +94,7 @@ class DueQuery(Struct):
     maximum: int = field(name="most")
     """Number of hours."""
     now: bool
-    """True delivers the records at once."""
+    """True delivers the records immediately."""
 
 
 class DuePartition(Struct):

@@ -15,7 +15,7 @@ from msgspec import Struct, field
 
 
 class Level(StrEnum):
-    """The gravity of a problem, the worst first."""
+    """The severity of a problem, most severe first."""
 
     CRITICAL = "critical"
     """Clients are affected, or will be by the next failure."""
@@ -118,7 +118,7 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
 
     @property
     def evidence(self) -> str:
-        """`cause` as a sentence. A leading name or setting keeps its spelling."""
+        """The `cause`, formatted as a sentence. A leading name or setting keeps its spelling."""
         first_word = self.cause.partition(" ")[0]
         is_name = not first_word.isalpha() or any(first_word in (about.name, about.part) for about in self.subjects)
         text = self.cause if is_name else self.cause[:1].upper() + self.cause[1:]

@@ -122,7 +122,7 @@ class TotalLag(Struct):
 
 
 class SentLag(TotalLag, array_like=True):
-    """A `TotalLag` between nodes."""
+    """The inter-broker encoding of a `TotalLag`."""
 
 
 class LagPoint(Struct):
@@ -234,7 +234,7 @@ BEFORE_SEEK: Final = NodeCall[OneGroup, list[tuple[UUID, int, int]]]("before-see
 """Returns topic id, partition and the offset before the last seek; -1: none."""
 LAGS: Final = NodeCall[NoQuery, list[SentLag]]("lags", variant=("with_unknown", True))
 EARLIER_LAGS: Final = NodeCall[NoQuery, list[tuple[str, int, float]]]("lags")
-"""Returns group, records and seconds to the first releases, which take no fourth value."""
+"""Returns group, records and seconds. It serves the first releases, which cannot parse a fourth value."""
 LAG_HISTORY: Final = NodeCall[OneGroup, list[tuple[float, int, float]]]("lag-history")
 """Returns time, records and seconds."""
 LAG_SECONDS: Final = NodeCall[OneGroup, list[tuple[str, int, float]]]("lag-seconds")

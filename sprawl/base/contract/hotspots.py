@@ -230,7 +230,8 @@ class SamplesQuery(Struct):
 class SampledKey(Struct):
     key: bytes
     headers: list[tuple[str, bytes]] | None
-    """Those of one record with this key, because they may name its schema or its original topic; None: too large."""
+    """The headers of one record with this key, because they may name its schema or its original topic;
+    None: too large."""
     records_share: float
     bytes_share: float
 

@@ -21,7 +21,7 @@ class LinkQuery(Struct, frozen=True):
     link_name: str
 
     def changed_topics(self) -> Sequence[str] | None:
-        """Returns the topics that the audit names for this order; None if the order changes nothing."""
+        """Returns the topics for this command's audit record, or None if the command changes nothing."""
         return ()
 
 
@@ -54,7 +54,7 @@ class HomeOrder(LinkQuery, frozen=True):
 
 
 class MirrorProblem(Struct, frozen=True):
-    """A leader's report that its mirror is stale, or cannot go on."""
+    """A leader's report that its mirror is stale, or cannot continue."""
 
     topic: str
     reason: str
@@ -62,7 +62,7 @@ class MirrorProblem(Struct, frozen=True):
 
 class MinEpochs(Struct, frozen=True):
     epochs: list[tuple[UUID, int, int]]
-    """Topic id, partition, and the lowest leader epoch that will do."""
+    """Topic id, partition, and the minimum leader epoch."""
 
 
 class KnownLink(Struct):
@@ -71,7 +71,7 @@ class KnownLink(Struct):
     name: str
     settings: dict[str, str]
     topics: dict[str, str]
-    """The reason is empty while the topic follows."""
+    """Maps each topic to a reason, which is empty while the topic is being mirrored."""
     stale: dict[str, str]
     refusals: dict[str, str]
     promoted: list[str]
@@ -103,7 +103,7 @@ RAISE_EPOCHS: Final = NodeCall[MinEpochs, None]("links", variant=("order", "rais
 
 
 class PreparePartitions(Struct, frozen=True):
-    """Asks a leader to prepare partitions for a change of their home. The answer has an item for each."""
+    """Asks a leader to prepare partitions for a change of their home. The response has one item per partition."""
 
     link_name: str
     topic_id: UUID
@@ -126,7 +126,7 @@ class ReadyToPromote(Struct, frozen=True):
     end: int
     """End of the partition, here and at the source."""
     transactional: bool
-    """True if the partition knows a producer with transactions."""
+    """True if the partition has state for a transactional producer."""
     problem: Literal[""] = ""
 
 
@@ -150,7 +150,7 @@ Ready = TypeVar("Ready", ReadyToPromote, ReadyToReturn, WayBackOpen)
 
 
 class LowProducer(Struct, frozen=True):
-    """A producer whose id another cluster may give out, too (`features/links/producer_ids.py`)."""
+    """A producer whose ID another cluster may also allocate (`features/links/producer_ids.py`)."""
 
     topic: str
     id: int
@@ -168,13 +168,13 @@ class WrittenEnd(Struct, frozen=True):
 Readiness = ReadyToPromote | ReadyToReturn | WayBackOpen | NotReady
 _LEADERS: Final = "link-promotion"
 PREPARE: Final = NodeCall[PreparePartitions, Sequence[object]](_LEADERS, seconds=15)
-"""Each item of the answer is a `Readiness`. JSON does not tell which, so the asking node calls `parse_readiness`."""
+"""Each item of the response is a `Readiness`. The JSON has no type tag, so the caller uses `parse_readiness`."""
 LOW_PRODUCERS: Final = NodeCall[NoQuery, list[LowProducer]](_LEADERS, variant=("question", "producers"), seconds=15)
 WRITTEN_ENDS: Final = NodeCall[LinkQuery, list[WrittenEnd]](_LEADERS, variant=("question", "written"), seconds=15)
 
 
 def parse_readiness(item: object, ready: type[Ready]) -> Ready | NotReady:
-    """Reads a leader's answer for one partition. Raises `msgspec.ValidationError`."""
+    """Parses a leader's response for one partition. Raises `msgspec.ValidationError`."""
     refusal = msgspec.convert(item, NotReady)
     return refusal if refusal.problem else msgspec.convert(item, ready)
 
@@ -191,16 +191,16 @@ class FollowedPartition(CopiedPartition, frozen=True):
     seconds: float
     """Time for which records have been missing."""
     direct: float | None
-    """Records a second that producers write at the source."""
+    """Records/s that producers write at the source."""
 
 
 class LeftBehind(Struct, frozen=True):
     """Records that another producer has written to the former source."""
 
     first: int
-    """Offset there of the first of them."""
+    """Offset of the first such record at the former source."""
     count: int | None
-    """Their number; None: all from there on."""
+    """Number of such records; None if all records from `first` onward are affected."""
 
     def __str__(self) -> str:
         if self.count is None:

@@ -73,21 +73,21 @@ class FindingKind(StrEnum):
 class FindingWeight(NamedTuple):
     matters: bool
     stops: frozenset[MoveStep] = frozenset()
-    """Steps that are refused without `--force`, and that `link describe` does not propose."""
+    """Steps that are rejected without `--force`, and that `link describe` does not propose."""
     alerts_after: float = math.inf
-    """Seconds after which the finding alerts. Infinite if no operator must act, or if another alert says so."""
+    """Seconds after which the finding alerts. Infinite if no operator must act, or if another alert covers it."""
 
 
 _SOON: Final = 15.0
-"""For findings that need an operator. The link removes a shorter difference by itself."""
+"""Alert delay for issues that need an operator. The link resolves shorter-lived differences by itself."""
 _IF_IT_LASTS: Final = 300.0
-"""For findings that mostly end by themselves, such as those during an election."""
+"""Alert delay for issues that are usually transient, such as those during an election."""
 _MOVE: Final = frozenset({MoveStep.MOVE_CLIENTS})
 _PROMOTE: Final = frozenset({MoveStep.PROMOTE})
 _RETURN: Final = frozenset({MoveStep.RETURN})
 _DELETE: Final = frozenset({MoveStep.DELETE})
 WEIGHTS: Final[Mapping[FindingKind, FindingWeight]] = {
-    # A link to a source that is off can be deleted. The other steps fail by themselves without the source.
+    # A link to a source that is offline can be deleted. The other steps fail by themselves without the source.
     FindingKind.SOURCE_UNREACHABLE: FindingWeight(True, _MOVE),
     FindingKind.NOT_VERIFIED: FindingWeight(True, _MOVE),
     FindingKind.UNCHECKED: FindingWeight(True, _MOVE | _PROMOTE | _DELETE, _IF_IT_LASTS),
@@ -95,7 +95,7 @@ WEIGHTS: Final[Mapping[FindingKind, FindingWeight]] = {
     FindingKind.WRONG_ADDRESS: FindingWeight(False),
     FindingKind.TOPIC_NOT_COPIED: FindingWeight(True, _MOVE | _DELETE, _SOON),
     FindingKind.TOPIC_PENDING: FindingWeight(True, _MOVE | _DELETE, _IF_IT_LASTS),
-    # A promotion refuses stopped topics, and waits for missing records, by itself.
+    # A promotion has its own checks, which reject stopped topics and wait for missing records.
     FindingKind.TOPIC_STOPPED: FindingWeight(True, _MOVE),
     FindingKind.RECORDS_BEHIND: FindingWeight(True, _MOVE),
     FindingKind.TOPIC_ONLY_HERE: FindingWeight(True, alerts_after=_SOON),
@@ -115,9 +115,10 @@ WEIGHTS: Final[Mapping[FindingKind, FindingWeight]] = {
     FindingKind.NOTE: FindingWeight(False),
 }
 _OF_UNREADABLE_GROUP: Final = FindingWeight(True, _MOVE | _DELETE, _SOON)
-"""A group whose topics are unknown, such as another team's, stops no promotion: the link can still copy it later."""
+"""A group whose topics are unknown, such as another team's, does not block a promotion: the link can still copy it
+later."""
 _OF_UNCHECKED_GROUP: Final = FindingWeight(True, _MOVE | _DELETE, _IF_IT_LASTS)
-"""Stops no promotion, for the same reason."""
+"""Does not block a promotion, for the same reason."""
 _NOT_COMPARED: Final = {
     FindingKind.SOURCE_UNREACHABLE,
     FindingKind.NOT_VERIFIED,
@@ -141,7 +142,7 @@ class LinkChoice(msgspec.Struct, frozen=True):
     """Marks a finding that an operator may accept. It matters until then, and never alerts."""
 
     facts: str
-    """All that the operator accepts. With other facts, the finding matters again."""
+    """The exact facts that the operator accepts. If they change, the finding matters again."""
     stops: tuple[MoveStep, ...] = ()
 
 
@@ -246,7 +247,7 @@ class AspectOutcomes(msgspec.Struct, frozen=True):
 
 
 class NodeFindings(msgspec.Struct):
-    """A node's answer about the groups that it coordinates, and the partitions that it writes back."""
+    """A broker's findings about the groups that it coordinates, and the partitions that it writes back."""
 
     findings: list[LinkFinding]
     groups: int
@@ -268,12 +269,12 @@ class LinkVerification(msgspec.Struct):
     unread: list[RecordRange] = []
     """Records that were not compared yet."""
     compared: int = 0
-    """Number of records that both sides have alike."""
+    """Number of records that are identical in both clusters."""
     topics: int = 0
     groups: int = 0
     mirrors: list[str] = []
     promoted: list[str] = []
-    """Topics whose home is here by now, also by a failover."""
+    """Topics whose home is now this cluster, after a promotion or a failover."""
     resumed: int = 0
     """Number of offsets that `unread` leaves out, because an interrupted comparison has found them equal."""
     all_compared_ms: int | None = None

@@ -172,7 +172,7 @@ class WaitingRequest(Struct, kw_only=True):
 
 
 class NodeLoad(Struct, kw_only=True):
-    """None: unknown. For latencies: there was no such request."""
+    """A broker's load. None means unknown or, for a latency, that there was no such request."""
 
     busy: Annotated[float | None, "Fraction of time in which the event loop was busy, from 0 to 1."] = None
     cores: Annotated[float | None, "Fraction of a CPU core that the event loop has used."] = None
@@ -374,10 +374,10 @@ def rehearsal_text(seconds: float | None) -> str:
 
 
 LOAD: Final = NodeCall[NoQuery, NodeLoad | None]("load")
-"""Returns None if nothing watches the node."""
+"""Returns None if the broker's load is not monitored."""
 TRAFFIC: Final = NodeCall[TrafficQuery, list[tuple[float, float, float] | None]]("traffic")
 KEPT_TRAFFIC: Final = NodeCall[TrafficQuery, list[tuple[float, float, float] | None]]("kept-traffic")
-"""Returns bytes in, bytes out and records in per millisecond between each two times; None before the first sample."""
+"""Returns bytes in, bytes out and records in per millisecond for each interval; None before the first sample."""
 DISK: Final = NodeCall[NoQuery, DiskFigures]("disk")
 BACKUP: Final = NodeCall[NoQuery, NodeBackup | None]("backup")
 """Returns None without a cloud tier."""

@@ -28,7 +28,7 @@ class StopVerdict(IntEnum):
 
     YES = 200
     UNKNOWN = 409
-    """The node cannot tell, and waiting does not help."""
+    """The broker cannot decide, and retrying does not help."""
     WAIT = 503
 
 
@@ -63,7 +63,7 @@ HANDOVER: Final = NodeCall[HandedPartitions, HandedPartitions | None](
 )
 """Asks a leader to drain partitions. Returns those that it could not drain in time, if any."""
 RESERVE_NODE_IDS: Final = NodeCall[WantedNodeIds, int]("reserve-node-ids")
-"""Returns the first id for a joining machine."""
+"""Returns the first node ID for a joining host."""
 PROBE: Final = NodeCall[PaddedProbe, PaddedProbe]("probe", seconds=2, channel="probe", needs_metadata=False)
 UNREACHABLE_BROKERS: Final = NodeCall[UnreachableBrokers, None](
     "unreachable", answered_by=CONTROLLER, seconds=0.5, channel="unreachable"
@@ -73,9 +73,9 @@ DEPART: Final = NodeCall[DepartingBroker, None]("depart", answered_by=CONTROLLER
 GRANT_STOP: Final = NodeCall[DepartingBroker, StopAnswer](
     "grant-stop", answered_by=CONTROLLER, seconds=3, channel="depart"
 )
-"""Reserves the next stop for the host of a broker, or tells a reason to wait."""
+"""Reserves the next stop for the host of a broker, or returns a reason to wait."""
 LOADING: Final = NodeCall[NoQuery, str]("loading", seconds=1, channel="loading")
-"""Names what clients need, and a node still loads after its start; empty if there is nothing."""
+"""Returns what a starting broker must still load for clients, or an empty string."""
 RELAY: Final = NodeCall[NoQuery, None]("relay", needs_metadata=False)
 """Turns its connection into a relay."""
 RELAY_WITH_WINDOWS: Final = NodeCall[NoQuery, None]("relay-with-windows", needs_metadata=False)

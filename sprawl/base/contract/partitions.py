@@ -27,7 +27,7 @@ class ListedPartition(NamedPartition):
 
 
 class StoredReplica(Struct):
-    """Size, lag and directory are None if the broker does not tell them."""
+    """Size, lag and directory are None if the broker does not report them."""
 
     broker: int
     leader: bool

@@ -67,7 +67,7 @@ class ReceivedRecords(Struct):
     partition: int
     member_id: str
     types: list[tuple[int, int]]
-    """Offsets in their order, each with Kafka's number for its acknowledgement."""
+    """Ascending offsets, each with Kafka's acknowledge type."""
 
 
 class ReceiptsQuery(Struct):

@@ -110,7 +110,7 @@ class FoundRecord(ShownRecord):
 class LeftOutCause(StrEnum):
     TOO_LARGE = "too_large"
     DAMAGED = "damaged"
-    """A producer has written a batch that no consumer can read. Brokers do not look into all batches."""
+    """A producer has written a batch that no consumer can read. Brokers do not inspect all batches."""
     UNDECODED = "undecoded"
     """A condition needs the fields of the record, which cannot be decoded now."""
 

@@ -81,8 +81,8 @@ class RestoreReport(Struct):
     moment: str | None = None
     """The last time at which all backed-up topics were complete. None if that is unknown, or no record is lost."""
     moment_set_by: str | None = None
-    """The partition that was complete for the shortest time. None if no record is lost."""
+    """The partition that became incomplete first, and so determines `moment`. None if no record is lost."""
     commits_rewound: Sequence[DrawnBack] = ()
-    """Offsets that return to the moment. Their groups read the records between again."""
+    """Offsets that are rewound to `moment`. Their groups reprocess the records in between."""
     groups_that_may_skip: Sequence[str] = ()
     """Groups that keep a later offset, so that results of their work may be lost."""

@@ -29,4 +29,4 @@ class SecretRotation(Struct):
 
 NODE_SECRETS: Final = NodeCall[NoQuery, NodeSecrets]("node-secrets", channel="secrets", needs_metadata=False)
 SESSION_VOUCHERS: Final = NodeCall[NoQuery, list[str]]("session-vouchers", channel="secrets", needs_metadata=False)
-"""Proves the signing secret for each connection with the node that asks."""
+"""Proves the signing secret for each connection with the calling broker."""

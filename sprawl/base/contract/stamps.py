@@ -48,4 +48,4 @@ class ShownPast(Struct, frozen=True):
 
 
 WITNESS: Final = NodeCall[ShownPast, DirectoryStamp | None]("witness", needs_metadata=False)
-"""Returns the newest stamp that the answering node has of that directory."""
+"""Returns the newest stamp that the called broker has of that directory."""

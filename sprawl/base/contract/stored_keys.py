@@ -17,7 +17,7 @@ StoragePlace = Literal["disk", "journal", "tier", "trash", "second region", "tab
 
 
 class StoredValues(Struct):
-    """The records with a value and the same bytes as key, in one place."""
+    """The non-tombstone records in one location that have the same key bytes."""
 
     place: StoragePlace
     partition: int
@@ -37,9 +37,9 @@ class KeyInFiles(Struct):
 class StoredKeyQuery(Struct):
     topic: str
     key: bytes
-    """As it was typed."""
+    """The key as the user entered it."""
     forms: list[bytes]
-    """Other bytes of the same key. The caller may know a registry that the nodes do not."""
+    """Other encodings of the same key. The caller may use a schema registry that the brokers do not."""
     seconds: float
     only_table: bool = False
 

@@ -146,7 +146,7 @@ class CompactedQuery(Struct):
 
 
 COMPACTED_UNTIL: Final = NodeCall[CompactedQuery, list[int]]("compacted-until")
-"""Answers, for each partition, the offset before which the node's disk has no replaced record."""
+"""Returns, for each partition, the offset below which the broker's disk has no superseded record."""
 
 
 class LocalRangesQuery(Struct):

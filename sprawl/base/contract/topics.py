@@ -56,7 +56,7 @@ class TopicDescription(TopicFacts, kw_only=True):
 
 
 class TopicDetails(TopicFacts, kw_only=True):
-    """The answer of `GET /v1/topics/{topic}`."""
+    """The response of `GET /v1/topics/{topic}`."""
 
     internal: _Internal
     partitions: int
@@ -71,7 +71,7 @@ class TopicDetails(TopicFacts, kw_only=True):
 
 
 class DescribedPartition(Struct, kw_only=True):
-    """A row of `topic describe`. Offsets are None if the leader does not answer."""
+    """A row of `topic describe`. Offsets are None if the leader does not respond."""
 
     id: int
     leader: int
@@ -144,7 +144,7 @@ class ActiveTopic(TopicSummary, kw_only=True):
 
 
 class TopicTiers(Struct):
-    """A row of `tier usage`. A record may be in several tiers. None: a leader does not tell."""
+    """A row of `tier usage`. A record may be in several tiers. None: a leader did not report the value."""
 
     name: str
     memory_bytes: int | None
@@ -280,7 +280,7 @@ SEGMENTS: Final = NodeCall[SegmentsQuery, list[LocatedSegment]]("segments")
 
 
 WANTED_REPLICAS: Final = 3
-"""The replicas of a topic that names no number, once there are so many machines."""
+"""The default replication factor, once the cluster has that many hosts."""
 
 
 class GrowthOrder(Struct, omit_defaults=True):

@@ -12,7 +12,7 @@ from sprawl.base.contract.calls import NodeCall
 
 @dataclass(frozen=True, slots=True)
 class RetentionFacts:
-    """The segment of one record, as the leader sees it."""
+    """The leader's retention data for the segment that contains a record."""
 
     segment_end: int
     newest_ms: int
@@ -28,14 +28,14 @@ class RetentionFacts:
     room_bytes: int = 0
     """Bytes after which `segment.bytes` closes it."""
     waits_for: tuple[str, ...] = ()
-    """Groups that the topic names for its retention to wait for."""
+    """Groups that the topic's retention is configured to wait for."""
     wait_bytes: int | None = None
     """Size of the log up to which retention waits for them; None if it does not wait."""
 
 
 @dataclass(frozen=True, slots=True)
 class TombstoneSpan:
-    """Neighbouring tombstones that compaction has seen."""
+    """Adjacent tombstones that compaction has processed."""
 
     last_offset: int
     dated_ms: int
@@ -57,7 +57,7 @@ class TombstoneFacts:
 
 @dataclass(frozen=True, slots=True)
 class ReaderReset:
-    """A consumer asked for a deleted offset, and went on at the oldest record or at the end."""
+    """A consumer requested a deleted offset, and was reset to the earliest or latest offset."""
 
     client: str
     offset: int
@@ -66,14 +66,14 @@ class ReaderReset:
 
 @dataclass(frozen=True, slots=True)
 class NextRecord:
-    """The first record from an offset on that is no transaction marker and is not aborted."""
+    """The first record at or after an offset that is neither a transaction marker nor aborted."""
 
     offset: int
     """If there is none, the offset up to which the leader has read."""
     time_ms: int | None
     """None if there is none."""
     markers_until: int
-    """The offset behind the markers that come before any other batch."""
+    """The offset after the leading run of transaction markers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ class OpenTransaction:
 
 @dataclass(frozen=True, slots=True)
 class UnreadFacts:
-    """The answer of a leader about the records from one offset on. Nodes send it to each other as JSON."""
+    """A leader's report on the records from one offset onward, sent between brokers as JSON."""
 
     stable: int
     """The last stable offset."""

@@ -20,7 +20,7 @@ class VerdictKind(StrEnum):
     PAUSED = "paused"
     PAUSED_BY_OPERATOR = "paused-by-operator"
     UNKNOWN = "unknown"
-    """Facts are missing, or fit no cause."""
+    """Data is missing, or matches no known cause."""
     OPEN_TRANSACTION = "open-transaction"
     SLOW_POLL = "slow-poll"
     CRASH_LOOP = "crash-loop"
@@ -98,7 +98,7 @@ class SuspectOffsets(Struct, frozen=True):
 
 
 class VerdictCause(Struct, frozen=True):
-    """One reason for which a group is behind."""
+    """One reason why a group is lagging."""
 
     kind: VerdictKind
     cause: Annotated[str, "The evidence, phrased to follow the group's name in a sentence."] = field(name="message")
@@ -137,7 +137,7 @@ class GroupMemberChange(Struct, frozen=True):
 
 
 class Verdict(Diagnosis, frozen=True, kw_only=True):
-    """A coordinator's `cause` has no key and no transactional id, because readers need further rights for these."""
+    """A lag diagnosis. A coordinator's `cause` omits keys and transactional IDs, which require further permissions."""
 
     kind: Annotated[VerdictKind, "Later releases may add kinds."]
     level: Annotated[Level, "A `warning` raises an alert."]

@@ -49,7 +49,7 @@ from sprawl.base.runtime import Buffer, Runtime
 _MARK: Final = "sprawl_mark"
 _CHECKSUM: Final = "sprawl_crc32c"
 _CONTINUED: Final = "?"
-"""Begins and divides the token of the next page: the key behind which the list begins, and Azure's marker."""
+"""Prefix and separator of a continuation token, which has the key to start after, and Azure's marker."""
 _ONE_REQUEST: Final = 1 << 32
 _OPTIONS: Final[dict[str, Any]] = {
     "retry_total": 0,
@@ -90,7 +90,7 @@ class AzureBlobs:
         return ObjectInfo(key, len(data), answer["etag"], self._clock.wall_ms(), crc32c, mark)
 
     async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[bytes, ObjectInfo]:
-        """The info of a range ends with the range."""
+        """Reads an object or a range. For a range, the reported size is the range's end."""
         is_whole = not start and size is None
         try:
             async with self._asking(key) as blob:
@@ -109,7 +109,10 @@ class AzureBlobs:
             return _info(key, await blob.get_blob_properties())
 
     async def list(self, prefix: str, after: str | None, limit: int) -> Page:
-        """A list begins at a marker of Azure, or at the prefix. So pages before the key `after` are dropped."""
+        """Lists one page.
+
+        Azure can only start at its own marker or at the prefix, so pages before `after` are skipped.
+        """
         behind, marker = after or "", None
         if behind.startswith(_CONTINUED):
             _, behind, marker = behind.split(_CONTINUED, 2)
@@ -161,7 +164,7 @@ class AzureBlobs:
         return ObjectInfo(upload.key, size, answer["etag"], self._clock.wall_ms(), crc32c, mark)
 
     async def abort_upload(self, upload: Upload) -> None:
-        """Azure has no request for this."""
+        """Does nothing, because Azure has no abort request."""
 
     async def uploads(self, prefix: str) -> Sequence[Upload]:
         return ()
@@ -304,7 +307,7 @@ class AzureBlobs:
 
 
 class _BehindTheEnd(StoreError):
-    """The range begins behind the last byte."""
+    """The range begins past the last byte."""
 
 
 def _headers(condition: Condition) -> dict[str, Any]:

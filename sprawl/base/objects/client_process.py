@@ -22,7 +22,7 @@ log = logging.getLogger("sprawl.objects.client_process")
 
 
 class _Calls:
-    """Calls under way, by the numbers that the node gave them."""
+    """In-flight calls, by the numbers that the broker assigned."""
 
     def __init__(self) -> None:
         self._tasks: dict[int, asyncio.Task[None]] = {}

@@ -51,7 +51,7 @@ class ClientProxy:
         self._waiting: dict[int, asyncio.Future[Any]] = {}
 
     async def open(self) -> None:
-        """Raises `WrongCredentials` if the profile is unknown."""
+        """Starts the client process. Raises `WrongCredentials` if the profile is unknown."""
         try:
             await self._running()
         except StoreUnavailable as problem:

@@ -26,8 +26,7 @@ from sprawl.base.objects.errors import StoreError, StoreUnavailable
 from sprawl.base.runtime import Buffer
 
 READY: Final = 0
-"""Number of the first message, which comes without a call: the process can serve calls, or has an error. Calls have
-numbers from 1."""
+"""Number of the unsolicited first message, which reports readiness or a startup error. Calls are numbered from 1."""
 _BYTES: Final = "bytes"
 _KINDS: Final[dict[str, type[Any]]] = {
     kind.__name__: kind
@@ -53,7 +52,7 @@ def pack(value: Any) -> tuple[Any, Buffer]:
 
 
 def unpack(packed: Any, body: bytearray) -> Any:
-    """Sequences come back as tuples."""
+    """Decodes a message. Sequences become tuples."""
     if isinstance(packed, list):
         return tuple(unpack(each, body) for each in packed)
     if not isinstance(packed, dict):
@@ -84,5 +83,5 @@ def _error(kind: str, what: str, do: str, outcome_unknown: bool) -> StoreError:
     if kind == StoreUnavailable.__name__:
         return StoreUnavailable(what, do, outcome_unknown=outcome_unknown)
     error: StoreError = getattr(errors, kind).__new__(getattr(errors, kind))
-    StoreError.__init__(error, what, do)  # `NotFound` makes its text from less
+    StoreError.__init__(error, what, do)  # the constructor of `NotFound` takes fewer arguments
     return error

@@ -40,11 +40,11 @@ class ObjectInfo:
     """Differs when the bytes differ. Used for `if_match`."""
     modified_ms: int
     crc32c: int | None = None
-    """None if the store has no checksum of the whole content, as of objects that another program put."""
+    """None if the store has no checksum of the whole content, as for objects that another program put."""
     mark: str = ""
     """The `mark` of the put."""
     expiry: str = ""
-    """The store's words if a lifecycle rule will delete the object. Only S3 announces that."""
+    """The store's expiration notice if a lifecycle rule will delete the object. Only S3 reports it."""
     is_archived: bool = False
     """True in the archive tiers of S3 Intelligent-Tiering, which only `head` reports."""
 
@@ -95,7 +95,7 @@ class VersionPage:
 
 @dataclass(frozen=True, slots=True)
 class Upload:
-    """A multipart upload under way."""
+    """A multipart upload in progress."""
 
     key: str
     id: str
@@ -113,7 +113,7 @@ class UploadedPart:
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """Lets a put take effect only if it holds. Without a field set it always holds."""
+    """The precondition of a put. If no field is set, the put is unconditional."""
 
     if_absent: bool = False
     if_match: str | None = None
@@ -140,7 +140,10 @@ class HasPlace(Protocol):
 
 
 class Backend(Protocol):
-    """One attempt each; raises the errors of `sprawl.base.objects.errors`. Keys are checked before they get here."""
+    """A store's raw operations.
+
+    Each makes one attempt, and raises the errors of `sprawl.base.objects.errors`. Keys have already been validated.
+    """
 
     @property
     def url(self) -> str:
@@ -155,10 +158,10 @@ class Backend(Protocol):
     async def put(self, key: str, data: Buffer, crc32c: int, condition: Condition, mark: str) -> ObjectInfo: ...
 
     async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[Content, ObjectInfo]:
-        """Returns `size` bytes from `start` on, or all; fewer where the object ends, none behind its end.
+        """Returns `size` bytes from `start` on, or all; fewer where the object ends, none past its end.
 
         The info may lack mark and time. For a range it may also lack crc32c, and its size may be the range's end.
-        Raises `PreconditionFailed` if the object has another etag than `etag`.
+        Raises `PreconditionFailed` if the object no longer has this `etag`.
         """
         ...
 
@@ -175,11 +178,14 @@ class Backend(Protocol):
         ...
 
     async def delete_many(self, keys: Sequence[str]) -> None:
-        """Raises `Unsupported` if one request cannot delete several objects."""
+        """Deletes several objects in one request. Raises `Unsupported` if the store has no bulk delete."""
         ...
 
     async def begin_upload(self, key: str, mark: str, condition: Condition = ALWAYS) -> Upload:
-        """`complete_upload` gets the same condition. Stores differ in the request that has it."""
+        """Starts a multipart upload.
+
+        `complete_upload` gets the same condition, because stores differ in which request carries it.
+        """
         ...
 
     async def put_part(self, upload: Upload, number: int, offset: int, data: Buffer, crc32c: int) -> UploadedPart:
@@ -228,7 +234,7 @@ class Policy:
     """For one request with all its retries; an upload makes many requests."""
     attempt: float = 20.0
     timeout_factor: float = 5.0
-    """Completions and large puts may take so many times longer, because all of an object's bytes move."""
+    """Timeout multiplier for upload completions and large puts, which transfer a whole object."""
     min_pause: float = 0.1
     max_pause: float = 5.0
     requests_at_once: int = 16
@@ -236,7 +242,7 @@ class Policy:
     parts_in_memory: int = 8
     """For all uploads together."""
     damaged_tries: int = 3
-    """After so many damaged answers in a row the object itself counts as damaged."""
+    """Number of consecutive corrupt responses after which the object itself counts as corrupt."""
 
 
 @dataclass(slots=True)

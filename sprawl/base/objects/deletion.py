@@ -22,14 +22,14 @@ class DeletesObjects(Protocol):
 
 
 async def delete_objects(store: DeletesObjects, keys: Sequence[str], confirm: ConfirmHistory) -> None:
-    """Raises as `confirm`."""
+    """Deletes objects in batches. Calls `confirm` before each batch, and propagates its errors."""
     for first in range(0, len(keys), DELETED_AT_ONCE):
         await confirm()
         await store.delete_many(keys[first : first + DELETED_AT_ONCE])
 
 
 async def delete_old_version(store: ObjectStore, version: OldVersion, confirm: ConfirmHistory) -> None:
-    """Raises as `confirm`."""
+    """Deletes a noncurrent object version. Calls `confirm` first, and propagates its errors."""
     await confirm()
     await store.delete_version(version)
 

@@ -57,7 +57,7 @@ _LOCK_PAUSE: Final = 0.01
 
 class Directory:
     parts_at_once: Final = 1
-    """Each part is appended behind the one before it."""
+    """Each part is appended to the previous one."""
 
     def __init__(self, root: str, runtime: Runtime) -> None:
         self._root = root.rstrip("/") or "/"
@@ -191,7 +191,7 @@ class Directory:
             await self._runtime.in_thread(remove)
 
     async def _discard(self, upload: Upload) -> None:
-        """Removes the draft after an error, which the caller raises again. A draft that stays is in `uploads`."""
+        """Removes the temporary file after an error, which the caller re-raises. `uploads` lists any leftover."""
         with contextlib.suppress(StoreError):
             await self.abort_upload(upload)
 
@@ -239,7 +239,7 @@ class Directory:
             raise NotFound(f"{key} in {self.url}") from None
 
     async def _read(self, file: File, start: int, size: int) -> bytes:
-        """Reads piece by piece, so that other tasks get their turn."""
+        """Reads in chunks, so that other tasks can run in between."""
         pieces = []
         for at in range(start, start + size, _PIECE):
             pieces.append(await file.read(at, min(_PIECE, start + size - at)))
@@ -379,7 +379,10 @@ TRAILER_BYTES: Final = _LAYOUT.size + _OWN.size
 @dataclass(frozen=True, slots=True)
 class Trailer:
     """Ends an object's file: 8 magic bytes, the object's size, the mark of its put, the object's CRC-32C, and that of
-    the trailer. So the object and its facts appear at once."""
+    the trailer.
+
+    The object and its metadata therefore appear atomically.
+    """
 
     size: int
     mark: str
@@ -402,7 +405,7 @@ class Trailer:
 
 @contextlib.contextmanager
 def translated(url: str, key: str) -> Iterator[None]:
-    """Raises a `StoreError` with the next step in place of an `OSError`."""
+    """Converts an `OSError` into a `StoreError` that suggests a fix."""
     try:
         yield
     except FileNotFoundError as error:

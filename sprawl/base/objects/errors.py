@@ -47,15 +47,15 @@ class NotFound(StoreError):
 
 
 class PreconditionFailed(StoreError):
-    """The condition of a put does not hold: the object is there already, or is another than the expected one."""
+    """A put's precondition failed: the object already exists, or has an unexpected ETag."""
 
 
 class AccessDenied(StoreError):
-    """The store knows the credentials, but does not allow them this request."""
+    """The credentials are valid, but not authorized for this request."""
 
 
 class WrongCredentials(StoreError):
-    """The credentials are missing, or the store refuses them."""
+    """The credentials are missing, or the store rejects them."""
 
 
 class NoSuchBucket(StoreError):
@@ -63,7 +63,7 @@ class NoSuchBucket(StoreError):
 
 
 class ForeignBucket(StoreError):
-    """The place belongs to another cluster."""
+    """The location belongs to another cluster."""
 
 
 class BucketTaken(ForeignBucket):
@@ -71,7 +71,7 @@ class BucketTaken(ForeignBucket):
 
 
 class ClockSkew(StoreError):
-    """The store refuses requests, because this machine's clock differs too much from its own."""
+    """The store rejects requests, because this host's clock differs too much from its own."""
 
 
 class Unsupported(StoreError):
@@ -96,9 +96,9 @@ def wrong_checksum(key: str, url: str, actual: int, wanted: int) -> Corrupt:
 
 
 class StoreUnavailable(StoreError):
-    """The store did not answer, or asked for a pause.
+    """The store did not respond, or throttled the request.
 
-    `outcome_unknown`: the store may have carried out the request. If it is false, the store has not.
+    If `outcome_unknown` is set, the store may have executed the request. Otherwise it has not.
     """
 
     def __init__(self, what: str, do: str = "", *, outcome_unknown: bool = True) -> None:

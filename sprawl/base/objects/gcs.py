@@ -58,15 +58,15 @@ _MARK: Final = "sprawl-mark"
 _BINARY: Final = "application/octet-stream"
 _THREADS: Final = 32
 _TIMEOUT: Final = (5.0, 60.0)
-"""Seconds to connect, and without a byte."""
+"""Connect timeout and read timeout, in seconds."""
 _ONCE: Final = {"retry": None, "timeout": _TIMEOUT}
 _QUANTUM: Final = 256 * 1024
-"""Each request of an upload but the last has a multiple of so many bytes."""
+"""Every part of an upload except the last must be a multiple of this size."""
 _INCOMPLETE: Final = 308
 _CANCELLED: Final = 499
 _BEHIND_THE_END: Final = 416
 _CONTINUED: Final = "?"
-"""Begins and divides a continuation token: the key after which the listing starts, and Google's page token."""
+"""Prefix and separator of a continuation token: the key after which the listing starts, and Google's page token."""
 _NONCURRENT: Final = "noncurrent"
 _SOFT_DELETED: Final = "soft-deleted"
 _MAX_SOFT_DELETE_MS: Final = 90 * 86_400_000
@@ -89,7 +89,7 @@ class GoogleCloudStorage:
         self._for_tokens = requests.Session()
         self._bucket: Any = None
         self._last_parts: dict[str, bytes] = {}
-        """By the ids of their uploads. A short part would complete its upload, and so waits for the checksum."""
+        """Final parts by upload ID. Sending a short part would complete the upload, so it is held for the checksum."""
 
     async def put(self, key: str, data: Buffer, crc32c: int, condition: Condition, mark: str) -> ObjectInfo:
         def send(blob: Any) -> ObjectInfo:
@@ -105,7 +105,10 @@ class GoogleCloudStorage:
             raise self._no_bucket() from None
 
     async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[bytes, ObjectInfo]:
-        """The info of a range ends with the range, because the library does not tell the object's size."""
+        """Reads an object or a range.
+
+        For a range, the reported size is its end, because the library omits the total.
+        """
         is_whole = not start and size is None
 
         def read(blob: Any) -> tuple[bytes, ObjectInfo] | None:
@@ -340,7 +343,7 @@ class GoogleCloudStorage:
                 return PreconditionFailed(f"{key} in {self.url} already exists, or has changed")
             case 429:  # also for the second write of one object within a second
                 return StoreUnavailable(answered, outcome_unknown=False)
-            case 400 if "CRC32C" not in message:  # else the bytes were damaged on their way
+            case 400 if "CRC32C" not in message:  # otherwise the bytes were corrupted in transit
                 return Unsupported(answered, "Check the bucket's settings, such as Requester Pays")
         return StoreUnavailable(answered)
 
@@ -361,7 +364,7 @@ def _storage_client(credentials: Any, session: Any) -> Any:
 
 
 def _accepted(answer: Any, also: int) -> Any:
-    """Returns a successful answer, or one with the status `also`. Raises `GoogleAPICallError`."""
+    """Returns a successful response, or one with the status `also`. Raises `GoogleAPICallError`."""
     if answer.status_code not in (200, 201, 204, also):
         raise from_http_response(answer)
     return answer

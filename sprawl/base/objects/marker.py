@@ -51,7 +51,7 @@ class Marker:
 
     @classmethod
     def parse(cls, raw: Content, where: str) -> Self:
-        """Raises `Corrupt`, `Unsupported`."""
+        """Parses the marker's JSON. Raises `Corrupt`, `Unsupported`."""
         try:
             fields = json.loads(raw)
             if fields["format"] != _FORMAT:
@@ -96,12 +96,18 @@ async def marker_etag(store: ObjectStore) -> str | None:
 
 
 async def write_marker(store: ObjectStore, marker: Marker, etag: str | None) -> None:
-    """Raises `PreconditionFailed` if the marker has changed since `marker_etag` returned `etag`, and `StoreError`."""
+    """Writes the marker conditionally.
+
+    Raises `PreconditionFailed` if the marker has changed since `marker_etag` returned `etag`, and `StoreError`.
+    """
     await store.put(MARKER, marker.pack(), if_absent=etag is None, if_match=etag)
 
 
 async def reject_other_cluster(store: ObjectStore, cluster_id: str) -> None:
-    """Raises `ForeignBucket` if another cluster owns the store, and `StoreError`."""
+    """Checks the owner in the store's marker.
+
+    Raises `ForeignBucket` if another cluster owns the store, and `StoreError`.
+    """
     marker = await read_marker(store)
     if marker is not None and marker.cluster_id != cluster_id:
         raise owned_by_other_cluster(store.url, marker.cluster_id, cluster_id)

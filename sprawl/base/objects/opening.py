@@ -17,7 +17,10 @@ OpenStore = Callable[[str, Runtime], Awaitable[ObjectStore]]
 
 
 async def open_store(url: str, runtime: Runtime, policy: Policy | None = None) -> ObjectStore:
-    """For a node. Raises `BadUrl`, and `WrongCredentials` if the environment names an unknown profile."""
+    """Opens a store for a broker.
+
+    Raises `BadUrl`, and `WrongCredentials` if the environment names an unknown profile.
+    """
     location = parse_url(url)
     if isinstance(location, DirectoryAt):
         return ObjectStore(Directory(location.path, runtime), runtime, policy)
@@ -29,7 +32,7 @@ async def open_store(url: str, runtime: Runtime, policy: Policy | None = None) -
 
 
 async def open_store_here(url: str, runtime: Runtime, policy: Policy | None = None) -> ObjectStore:
-    """For a command, whose event loop may block. Raises as `open_store`."""
+    """Opens a store in this process, for a command whose event loop may block. Raises the errors of `open_store`."""
     location = parse_url(url)
     if isinstance(location, DirectoryAt):
         return await open_store(url, runtime, policy)

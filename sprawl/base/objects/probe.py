@@ -39,10 +39,10 @@ R = TypeVar("R")
 
 
 async def probe(store: ObjectStore, trial: str) -> None:
-    """`trial`: a random word, a new one for each call."""
+    """Checks that the store supports the required operations. `trial` must be a new random token for each call."""
     key = f"{TRIALS}{trial}"
-    await store.list(limit=1)  # a request whose refusals name their cause: credentials, bucket, clock
-    await store.delete(key)  # no such object exists, but the store checks the right to delete
+    await store.list(limit=1)  # this request's errors identify the cause: credentials, bucket or clock
+    await store.delete(key)  # no such object exists, but the store checks the permission to delete
     await _try_out(store, key)
     await check_conditions(store, trial)
 
@@ -70,7 +70,7 @@ async def check_conditions(store: ObjectStore, trial: str) -> None:
     store.record_probe(conditional_writes=conditional_writes, listing_order=order)
     if order == "none":
         problem = Unsupported(f"{store.url} does not list its objects in order", UNRELIABLE_LISTINGS)
-    with contextlib.suppress(StoreError):  # the tier removes old trials that stay
+    with contextlib.suppress(StoreError):  # the tier removes leftover probe objects
         await store.delete_many(keys)
     if problem is not None:
         raise problem
@@ -114,7 +114,7 @@ async def _unless_refused(put: Callable[[], Awaitable[ObjectInfo]]) -> ObjectInf
 
 
 async def _all(work: Iterable[Awaitable[R]]) -> list[R]:
-    """Ends when all have ended, and then raises the first error."""
+    """Waits until all operations have finished, and then raises the first error."""
     results = await asyncio.gather(*work, return_exceptions=True)
     found = list[R]()
     for result in results:
@@ -136,9 +136,11 @@ async def _listing_order(store: ObjectStore, prefix: str, keys: Sequence[str]) -
 
 
 async def reject_same_place(first: ObjectStore, second: ObjectStore, trial: str) -> None:
-    """Raises `Unsupported` if two URLs lead to one place, for example by two profiles with the same endpoint.
+    """Checks that two stores are different locations, and raises `Unsupported` otherwise.
 
-    `trial` is as for `probe`."""
+    Two URLs can point to one location, for example through two profiles with the same endpoint. `trial` is as for
+    `probe`.
+    """
     key = f"{TRIALS}{trial}"
     await second.put(key, b"second")
     try:
@@ -165,7 +167,7 @@ async def _try_out(store: ObjectStore, key: str) -> None:
         content = [await store.get(each) for each in (key, large)]
         await store.delete_many([key, large])
     except StoreError:
-        with contextlib.suppress(StoreError):  # the tier removes old trials that stay
+        with contextlib.suppress(StoreError):  # the tier removes leftover probe objects
             await store.delete_many([key, large])
         raise
     if content != [b"second", b"parts"]:

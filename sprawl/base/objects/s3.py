@@ -46,7 +46,8 @@ _CHECKSUM: Final = "sprawl-crc32c"
 """Metadata with the checksum, for stores that keep none of their own."""
 _ALGORITHM: Final = "CRC32C"
 _MINIO: Final = "MinIO"
-"""Lists the uploads of one whole key, or, without a prefix, all since its own start. Other prefixes find nothing."""
+"""MinIO lists uploads only for an exact key or, without a prefix, all since it started. Other prefixes
+match nothing."""
 _SEAWEEDFS: Final = "SeaweedFS"
 _SEAWEEDFS_MARGIN: Final = 1000
 """Extra keys that each listing requests and discards. SeaweedFS counts empty directories against `MaxKeys`, and
@@ -64,9 +65,10 @@ class S3:
     parts_at_once: Final = 4
 
     def __init__(self, bucket: str, prefix: str, runtime: Runtime, *, profile: str = "") -> None:
-        """`prefix` is empty or ends with a slash. Blocks for a while: call it in a thread.
+        """Creates the S3 client. This blocks, so call it in a thread.
 
-        Raises `WrongCredentials` if `profile`, or the one that the environment names, is unknown.
+        `prefix` is empty or ends with a slash. Raises `WrongCredentials` if `profile`, or the profile in the
+        environment, is unknown.
         """
         self._bucket = bucket
         self._prefix = prefix
@@ -295,7 +297,7 @@ class S3:
         return [each for each in found if each.key.startswith(prefix)]
 
     async def _uploads(self, listed: str, prefix: str) -> tuple[Sequence[Upload], str]:
-        """Returns the uploads, and the name of the server that answered."""
+        """Returns the uploads, and the name of the server that responded."""
         found: list[Upload] = []
         marker: dict[str, Any] = {}
         while True:
@@ -387,8 +389,10 @@ class S3:
 
     @contextlib.asynccontextmanager
     async def _asking(self, key: str, action: str) -> AsyncIterator[Any]:
-        """Yields the client. If the store refuses its credentials and there are new ones, the request may be
-        repeated."""
+        """Yields the client.
+
+        If the store rejects its credentials and there are new ones, the request may be retried.
+        """
         client = None
         try:
             with self._translated(key, action):

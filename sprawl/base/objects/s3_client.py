@@ -23,7 +23,7 @@ from sprawl.base.runtime import Runtime
 _CONNECTIONS: Final = 32
 _RECHECK_SECONDS: Final = 5.0
 _TRUST: Final = 20.0
-"""Seconds for which new credentials are kept although the store refuses them: some sources make new ones each time."""
+"""Seconds for which rejected credentials are kept after a reload, because some providers issue new ones each time."""
 
 
 class S3Client:
@@ -52,7 +52,7 @@ class S3Client:
         return self._client
 
     async def renewed(self, refused: Any) -> bool:
-        """Returns True if there are other credentials than those that the store refused. Raises botocore's errors."""
+        """Returns True if the credentials now differ from the rejected ones. Raises botocore's errors."""
         async with self._opening:
             if refused is not self._client:
                 return True
@@ -103,12 +103,14 @@ def _checksum_with_md5(request: Any, **_: Any) -> None:
 
 
 _REGION: Final = {"region": ("region", ["AWS_REGION", "AWS_DEFAULT_REGION"], None, None)}
-"""Both names that the AWS command line knows; botocore by itself knows the second one only."""
+"""The AWS CLI supports both variables, whereas botocore by default reads only the second."""
 
 
 def new_session(profile: str = "") -> Any:
-    """Reads files, and so blocks for a while. With a profile, `AWS_ENDPOINT_URL` and similar variables do not count,
-    because a node may use two stores."""
+    """Creates a botocore session, which blocks on file reads.
+
+    With a profile, `AWS_ENDPOINT_URL` and similar variables are ignored, because a node may use two stores.
+    """
     session = AioSession(session_vars=_REGION, profile=profile or None)
     session.register_component("data_loader", _descriptions(session.get_config_variable("data_path")))
     return session
@@ -116,7 +118,7 @@ def new_session(profile: str = "") -> Any:
 
 @cache
 def _descriptions(folders: str | None) -> Any:
-    """Reads the descriptions of S3 and of its endpoints, which takes 0.1 s. All sessions share them."""
+    """Loads botocore's S3 service model and endpoint data, which takes 0.1 s. All sessions share them."""
     loader = create_loader(folders)
     for name in ("service-2", "endpoint-rule-set-1"):
         loader.load_service_model("s3", name)

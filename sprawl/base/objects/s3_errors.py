@@ -62,7 +62,7 @@ _UNKNOWN_CREDENTIALS: Final = frozenset(
     | {"ExpiredTokenException", "InvalidIdentityToken"}  # of the service that gives out temporary credentials
 )
 _WITHOUT_REASON: Final = "400"
-"""Answers to HEAD have no body with a code. S3 answers so to credentials that have expired."""
+"""A HEAD response has no body with an error code. S3 returns this status for expired credentials."""
 _SKEWED: Final = frozenset({"RequestTimeTooSkewed", "RequestExpired", "RequestInTheFuture"})
 _NOT_FOUND: Final = frozenset({"NoSuchKey", "NoSuchUpload", "NoSuchVersion", "InvalidPart", "NotFound", "404"})
 _ELSEWHERE: Final = frozenset(
@@ -83,7 +83,7 @@ _WRONG: Final = frozenset(
     {"InvalidRequest", "InvalidArgument", "InvalidPartOrder", "EntityTooSmall", "EntityTooLarge", "MalformedXML"}
     | {"KeyTooLongError", "InvalidObjectState", "InvalidStorageClass", "QuotaExceeded"}
 )
-"""The store would refuse the same request again."""
+"""Non-retriable error codes."""
 
 
 _DENIED: Final = "AccessDenied"
@@ -167,24 +167,24 @@ _FAILURES: Final[tuple[tuple[tuple[type[Exception], ...], Callable[[Asked, Excep
         ),
     ),
 )
-"""Errors of the client, which got no answer, or none that it understands. The first row that applies counts."""
+"""Client-side errors: no response, or an unparsable one. The first matching row wins."""
 _FAILED: Final = tuple(each for types, _ in _FAILURES for each in types)
 
 
 @dataclass(frozen=True, slots=True)
 class _S3Refusal:
-    """An answer of the store to a request that it did not carry out, or not surely."""
+    """An error response. The store did not execute the request, or may not have."""
 
     asked: Asked
     code: str
     status: int
     said: str
-    """The code and the store's own words."""
+    """The store's error code and message."""
     region: str
-    """Region of the bucket, if the store tells it."""
+    """Region of the bucket, if the store reports it."""
     skew: str
     is_page: bool
-    """True if a web server has answered, and no store."""
+    """True if the response came from a web server rather than an object store."""
 
     @classmethod
     def of(cls, asked: Asked, error: ClientError, now_ms: int) -> Self:
@@ -308,11 +308,11 @@ _ANSWERS: Final[tuple[tuple[Callable[[_S3Refusal], bool], Callable[[_S3Refusal],
         lambda it: Unsupported(f"{it.url} rejected {it.asked.action} on {it.place} ({it.status} {it.said})"),
     ),
 )
-"""The first row that applies counts."""
+"""The first matching row wins."""
 
 
 def _skew(headers: Mapping[str, str], now_ms: int) -> str:
-    """Names the difference to the store's clock."""
+    """Describes the clock skew relative to the store."""
     try:
         date = parsedate_to_datetime(headers["date"])
     except (KeyError, ValueError):

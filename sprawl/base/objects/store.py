@@ -64,7 +64,10 @@ DELETED_AT_ONCE: Final = 1000
 
 
 class ObjectStore:
-    """Each call ends within a deadline, or raises an error of `errors.py`. None returns bytes with a wrong checksum."""
+    """An object store whose calls finish within a deadline or raise an error of `errors.py`.
+
+    No call returns bytes with a wrong checksum.
+    """
 
     def __init__(
         self,
@@ -94,7 +97,7 @@ class ObjectStore:
         return self._backend.url
 
     def channel(self, policy: Policy) -> ObjectStore:
-        """Returns a store with limits of its own, so that its requests wait for no others. Close only the first."""
+        """Returns a store with limits of its own, so that its requests wait for no others. Close only the original."""
         return ObjectStore(self._backend, self._runtime, policy, self.requests, self._observations)
 
     @property
@@ -125,7 +128,10 @@ class ObjectStore:
         if_absent: bool = False,
         if_match: str | None = None,
     ) -> ObjectInfo:
-        """Raises `Corrupt` if `crc32c` is not that of `data`, `PreconditionFailed` if the condition does not hold."""
+        """Writes an object, with retries.
+
+        Raises `Corrupt` if `crc32c` does not match `data`, and `PreconditionFailed` if the condition does not hold.
+        """
         check_key(key)
         condition = Condition(if_absent, if_match)
         actual = checksum(data) if len(data) < MIB else await self._runtime.in_thread(lambda: checksum(data))
@@ -211,7 +217,7 @@ class ObjectStore:
         return info
 
     async def _give_up_others(self, key: str) -> None:
-        """Removes uploads that a first attempt began, although its answer was lost. The object itself is complete."""
+        """Aborts uploads started by an earlier attempt whose response was lost. The object itself is complete."""
         try:
             await self.abort_uploads(key)
         except StoreError as problem:
@@ -338,8 +344,9 @@ class ObjectStore:
     ) -> R:
         """Retries a request with jittered backoff until the policy's deadline.
 
-        `settle` finds the result of an earlier try that succeeded although its answer was lost. HTTP clients and
-        proxies may have made that try on their own. `learnt`: the timeout of each try."""
+        `settle` finds the result of an earlier attempt that succeeded although its response was lost. HTTP clients and
+        proxies may have made that attempt on their own. `learnt` is the adaptive timeout of each attempt.
+        """
         policy, clock = self.policy, self.clock
         deadline = max(policy.deadline * timeout_factor, 0.0 if learnt is None else 2 * learnt.seconds)
         end = clock.monotonic() + deadline
@@ -363,7 +370,7 @@ class ObjectStore:
                 error = unavailable
                 lost_answer = lost_answer or unavailable.outcome_unknown
             except TimeoutError:
-                error = error or StoreUnavailable("it did not respond in time")  # an earlier answer tells more
+                error = error or StoreUnavailable("it did not respond in time")  # an earlier error has more detail
                 lost_answer = True
             except Corrupt as corrupt:
                 damaged += 1
@@ -391,7 +398,7 @@ class ObjectStore:
             await sleep(pause)
 
     async def _attempt(self, attempt: Callable[[], Awaitable[R]], seconds: float, learnt: AdaptiveTimeout | None) -> R:
-        """Raises `TimeoutError`, and as `attempt`."""
+        """Runs one attempt, and updates the adaptive timeout. Raises `TimeoutError`, and the errors of `attempt`."""
         began = self.clock.monotonic()
         try:
             async with asyncio.timeout(seconds):
@@ -418,7 +425,7 @@ class ObjectStore:
         return info if info.mark == mark else None
 
     async def _give_up(self, upload: Upload, seconds: float) -> None:
-        """An upload that stays behind is in `uploads`, and the tier aborts it later."""
+        """Aborts an upload, best effort. A leftover appears in `uploads`, and the tier aborts it later."""
         with suppress(StoreError, TimeoutError):
             async with asyncio.timeout(seconds):
                 await self.abort_upload(upload)
@@ -435,8 +442,11 @@ class ObjectStore:
 
 
 class AdaptiveTimeout:
-    """Adapts the timeout of large requests. A short one finds a store that hangs. But over a slow connection, the same
-    bytes would be sent again and again, so the timeout grows after each failure."""
+    """An adaptive timeout for large requests.
+
+    A short timeout detects a hung store, but would resend the same bytes forever over a slow connection, so the timeout
+    grows after each failure.
+    """
 
     def __init__(self, minimum: float, maximum: float) -> None:
         self.seconds = minimum
@@ -444,7 +454,7 @@ class AdaptiveTimeout:
         self._maximum = maximum
 
     def missed(self, given: float) -> None:
-        """A try did not end in `given` seconds. Many at once count as one."""
+        """Records that an attempt timed out after `given` seconds. Concurrent timeouts count as one."""
         self.seconds = max(self.seconds, min(self._maximum, 2 * given))
 
     def kept(self, taken: float) -> None:

@@ -20,7 +20,7 @@ PIECE_BYTES: Final = 8 * 1024 * 1024
 
 
 async def list_all(store: ObjectStore, prefix: str, after: str | None = None) -> AsyncIterator[ListedObject]:
-    """Yields the objects below a prefix in the order of their keys, from behind the key `after` on."""
+    """Yields the objects below a prefix in the order of their keys, starting after the key `after`."""
     while True:
         page = await store.list(prefix, after=after)
         for each in page.objects:
@@ -65,9 +65,10 @@ async def stream_version(store: ObjectStore, version: OldVersion, piece_bytes: i
 async def stream(
     store: ObjectStore, key: str, *, crc32c: int | None = None, piece_bytes: int = PIECE_BYTES
 ) -> AsyncIterator[Content]:
-    """`crc32c`: that of the whole object; without it the store's own checksum counts, if it has one.
+    """Yields an object in chunks, and verifies its checksum at the end.
 
-    Raises `NotFound`, and `PreconditionFailed` if the object is replaced meanwhile.
+    `crc32c` covers the whole object, and defaults to the store's own checksum, if any. Raises `NotFound`, and
+    `PreconditionFailed` if the object is replaced during the read.
     """
     info = await store.head(key)
     wanted = info.crc32c if crc32c is None else crc32c

@@ -21,7 +21,7 @@ from sprawl.base.runtime import Buffer, Runtime
 MAX_PARTS: Final = 10_000
 """S3's limit."""
 _COPIED_AT_ONCE: Final = 256 * 1024
-"""Bytes between two turns of other tasks. To copy them into new memory takes a fraction of a millisecond."""
+"""Bytes copied before yielding to the event loop, which takes a fraction of a millisecond."""
 
 
 Send = Callable[[str, Callable[[], Awaitable[UploadedPart]]], Awaitable[UploadedPart]]
@@ -32,7 +32,7 @@ async def take(source: AsyncIterable[Buffer], size: int) -> AsyncGenerator[bytes
     """Yields the same bytes in pieces of `size`, the last one smaller or absent. Copies them once at most."""
     gathered = io.BytesIO()  # gives its bytes away without a copy
     async for buffer in source:
-        await sleep(0)  # a source that never waits must not keep all others waiting
+        await sleep(0)  # a source that never blocks must not starve other tasks
         if not gathered.tell() and len(buffer) == size and isinstance(buffer, bytes):
             yield buffer
             continue

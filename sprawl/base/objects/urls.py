@@ -44,7 +44,7 @@ _ALLOWED: Final = "it must be file:///a/directory or s3://bucket/prefix, gs://bu
 
 
 class BadUrl(ValueError):
-    """The text is no address of an object store."""
+    """The text is not a valid object store URL."""
 
 
 @dataclass(frozen=True, slots=True)

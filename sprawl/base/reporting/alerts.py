@@ -34,7 +34,7 @@ class AlertState:
     """False if the alert has stopped firing."""
 
     def text(self, now: float) -> str:
-        """Returns the cause and the step of a firing alert, and the duration of an ended alert."""
+        """Returns the cause and the fix of a firing alert, and the duration of an ended alert."""
         alert = self.alert
         if self.firing:
             return alert.text
@@ -67,8 +67,10 @@ class Alerts:
 
 
 class AudibleAlerts:
-    """Finds the alerts to report to a receiver. It hears of a silenced alert when the silence ends, and of the end of
-    each alert that it knows."""
+    """Selects the alerts to send to a receiver.
+
+    A silenced alert is sent when its silence ends, and a resolution is sent for each alert that the receiver got.
+    """
 
     def __init__(self) -> None:
         self._known: dict[tuple[str, str], AlertState] = {}

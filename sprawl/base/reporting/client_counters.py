@@ -18,7 +18,7 @@ MAX_FACTS: Final = 8
 """Limit for each client, so that one client cannot displace the facts of the others."""
 _KEPT_SECONDS: Final = 86_400.0
 _SERIES_SECONDS: Final = 600.0
-"""Pause after which a fact is counted anew."""
+"""Idle time after which a fact's count restarts."""
 _FENCING: Final = (ErrorCode.FENCED_INSTANCE_ID, ErrorCode.UNRELEASED_INSTANCE_ID)
 _RETRIABLE: Final = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
 
@@ -57,7 +57,7 @@ class ClientCounters:
         self.observe(ClientFact(kind, name, group[:LONGEST_NAME], topic[:LONGEST_NAME], error))
 
     def member_refused(self, client: ProducingClient, group: str, error: ErrorCode) -> None:
-        """Takes the error of a join or a heartbeat. Most are part of an ordinary rebalance."""
+        """Records a join or heartbeat error that fences the member. Most others are part of an ordinary rebalance."""
         if error in _FENCING:
             self.record_request(ClientFactKind.FENCED, client, group=group)
 

@@ -22,17 +22,17 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 _WINDOW_SECONDS: Final = 300.0
 _POLLS: Final = 3
-"""Looks in the window that must have seen the event, so that one start of many clients is no harm."""
+"""Number of polls in the window that must see the event, so that many clients starting together are not reported."""
 _MANY: Final = 600
 _FLOOD: Final = 5000
-"""Events in the window that are harm: if they go on, and even if they come at once."""
+"""Events in the window that count as harmful: `_MANY` if they are sustained, and `_FLOOD` even in a single burst."""
 _MAX_CLIENTS: Final = 1000
 _MAX_IDS: Final = 20
 _LONGEST_TEXT: Final = 250
 _DAY: Final = 86_400.0
 _CERTIFICATE_DAYS: Final = 14.0
 _STOPS_AT_A_REFUSAL: Final = "kafka-python"
-"""Its default producer drops all further records after one refusal, so the broker never sees a second one."""
+"""Its default producer drops all further records after one rejection, so the broker never sees a second one."""
 _NUMBER: Final = re.compile(r"(?<=-)\d+$")
 
 _REFUSALS: Final[Mapping[ErrorCode, str]] = {
@@ -51,7 +51,7 @@ _REFUSALS: Final[Mapping[ErrorCode, str]] = {
     ErrorCode.INVALID_REQUIRED_ACKS: "set acks to all, 1 or 0",
     ErrorCode.UNSUPPORTED_COMPRESSION_TYPE: "upgrade the producer, or change its compression.type",
 }
-"""The next step for each refusal of a topic that a retry does not cure."""
+"""The fix for each non-retriable produce error."""
 _PRODUCER_REFUSALS: Final[Mapping[ErrorCode, str]] = {
     ErrorCode.PRODUCER_FENCED: (
         "give each running producer its own transactional.id. If the ID is already unique, transactions are timing "
@@ -65,7 +65,7 @@ _PRODUCER_REFUSALS: Final[Mapping[ErrorCode, str]] = {
     ErrorCode.GROUP_AUTHORIZATION_FAILED: "add an ACL that allows this user to read the group whose offsets it commits",
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "add an ACL that allows this user to write to its topics",
 }
-"""The same for refusals of the producer itself, by a transaction coordinator."""
+"""The fix for each error with which a transaction coordinator rejects the producer itself."""
 
 
 class HarmKind(StrEnum):
@@ -78,7 +78,7 @@ class HarmKind(StrEnum):
 
 
 class Validity(NamedTuple):
-    """The life of a certificate, in seconds since 1970."""
+    """The validity period of a certificate, in seconds since 1970."""
 
     begins: float
     expires: float
@@ -96,9 +96,9 @@ class _HarmKey(NamedTuple):
 @dataclass(slots=True)
 class _HarmCounts:
     new: int = 0
-    """Events since the last look."""
+    """Events since the last poll."""
     polls: deque[tuple[float, int]] = field(default_factory=deque)
-    """Time and events of the looks in the window that had any."""
+    """Time and event count of each poll in the window that saw events."""
     client_ids: Counter[str] = field(default_factory=Counter)
     may_have_stopped: bool = False
 
@@ -133,9 +133,10 @@ class ClientHarm:
             counts.may_have_stopped = software == _STOPS_AT_A_REFUSAL
 
     def producer_refused(self, client: ProducingClient, transactional_id: str, code: ErrorCode) -> None:
-        """Counts a refused producer id, or a refused step of a transaction.
+        """Counts a rejected producer ID request or transaction request.
 
-        Fencing counts for each id, because a rolling restart fences each of a host's producers once."""
+        Fencing is counted per ID, because a rolling restart fences each of a host's producers once.
+        """
         if code in (ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_EPOCH):
             self._count(HarmKind.REFUSED, client, "", ErrorCode.PRODUCER_FENCED, transactional_id[:_LONGEST_TEXT])
         elif code in _PRODUCER_REFUSALS:
@@ -148,9 +149,10 @@ class ClientHarm:
         self._count(HarmKind.CONNECTIONS, client)
 
     def has_certificate(self, client: ProducingClient, validity: Validity, now: float) -> None:
-        """Notes the certificate of a client that is connected, or just was. `now` is in seconds since 1970.
+        """Records the certificate of a client that is connected, or just was. `now` is in seconds since 1970.
 
-        A certificate that lives for hours is renewed by a program, so only the last fifth of its life counts."""
+        A certificate that lives for hours is renewed automatically, so only the last fifth of its life counts.
+        """
         key, expires = (str(client.principal), client.client_host), validity.expires
         warns_from = expires - min(_CERTIFICATE_DAYS * _DAY, (expires - validity.begins) / 5)
         known = self._certificates.get(key)

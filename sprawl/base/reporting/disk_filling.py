@@ -49,7 +49,7 @@ class _DiskSample:
     at: float
     free: int
     other: int
-    """Use of the disk without the limited logs, apart from a constant."""
+    """Disk usage without the retention-limited logs, up to a constant offset."""
 
 
 class DiskFilling:
@@ -119,7 +119,10 @@ def _other_rate(early: _DiskSample, late: _DiskSample) -> float:
 
 
 def _until_used(free: float, growing: Sequence[tuple[float, float]]) -> float:
-    """Returns the seconds until `free` bytes are used. `growing` has the end and the rate of each use, by its end."""
+    """Returns the seconds until `free` bytes are used.
+
+    `growing` has each growth's end time and rate, sorted by end time.
+    """
     rates = [0.0]
     for _, rate in reversed(growing):
         rates.append(rates[-1] + rate)

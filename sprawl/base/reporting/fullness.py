@@ -19,33 +19,34 @@ from typing import Final
 from sprawl.base.reporting.producer_traffic import BATCH_BYTES, FULL_BATCH_BYTES, REQUEST_BYTES, ProducerCounts
 
 FULL_BUSY: Final = 0.9
-"""Busy part at which a node is full whose clients cannot gather their records."""
+"""Busy fraction at which a broker is saturated if its clients cannot batch their records."""
 _QUEUEING_BUSY: Final = 0.8
-"""A node that is less busy has time left, so a long latency has another cause than its traffic."""
+"""Busy fraction below which a broker has spare time, so that high latency is not caused by its traffic."""
 _WAITS_OF_A_RECORD: Final = 3.0
 """A record also waits in its producer for earlier requests, and for its consumer's fetch."""
 _PRODUCING_PART: Final = 0.65
-"""Most time that a node can give to the start of produce requests. Sockets, syncs and readers take the rest."""
+"""Maximum fraction of time for starting produce requests. Sockets, fsyncs and reads take the rest."""
 _MAX_WITHOUT_DELAY: Final = 0.7
 MOSTLY_REPLICATION: Final = 0.5
 """Share of the load above which the broker's own produce rate is no basis for estimating its capacity."""
 _MIN_TELLING: Final = 0.3
-"""The time of an emptier node goes into its own work, more than into its traffic."""
+"""Below this load, a broker's time goes mostly to fixed overhead rather than to traffic."""
 _MAXIMUM: Final = 2.0
-"""The latency of a node that falls behind grows without end, and does not tell by how much."""
+"""Cap on the load. An overloaded broker's latency grows without bound, and does not measure the excess."""
 
 
 def record_latency(wait: float, answer: float, pause: float, in_sockets: float) -> float:
-    """Estimates the time from a producer to its consumer. A paced record waits for half a pause on average."""
+    """Estimates end-to-end latency. A paced record waits for half a pause on average."""
     return pause / 2 + in_sockets + _WAITS_OF_A_RECORD * wait + answer
 
 
 def fullness(
     busy: float, latency: float, lone: float, producers: Sequence[ProducerCounts], seconds: float, within: float
 ) -> float:
-    """Returns 1 for a node that just keeps the latency `within`.
+    """Returns the load, which is 1 for a broker that just meets the latency target `within`.
 
-    `producers` have sent their counts in `seconds`. Requests with lone batches took the part `lone` of that time."""
+    The counts of `producers` cover `seconds`. `lone` is the fraction of that time spent on single-batch requests.
+    """
     by_time = busy / FULL_BUSY
     late = latency / within
     # Below the limit, the latency grows about with the square of the traffic.
@@ -57,9 +58,10 @@ def fullness(
 
 
 def _by_lone_batches(lone: float, producers: Sequence[ProducerCounts]) -> float:
-    """Returns the rate as a part of that at which batches take all of `_PRODUCING_PART`.
+    """Returns the rate as a fraction of the rate at which batches take all of `_PRODUCING_PART`.
 
-    Batches grow more slowly than records, because `linger.ms` adds records to each in proportion to the rate."""
+    Batches grow more slowly than records, because `linger.ms` adds records to each in proportion to the rate.
+    """
     batch_records = sum(counts.records for counts in producers) / max(sum(counts.batches for counts in producers), 1)
     return min(1 - max(batch_records, 1.0) * (1 - lone / _PRODUCING_PART), _MAX_WITHOUT_DELAY)
 
@@ -78,13 +80,13 @@ def highest_rate(rate: float, full: float, replication_share: float) -> float | 
 
 
 def usual_delay(delays: Collection[float]) -> float | None:
-    """Returns the mean without the longest tenth, because one stall does not make a node full."""
+    """Returns the mean without the slowest 10%, because a single stall is not an overload."""
     usual = sorted(delays)[: len(delays) - len(delays) // 10]
     return sum(usual) / len(usual) if usual else None
 
 
 class UsedCapacity:
-    """Adds up the node's fullness over time, for the balancer. CPU time counts while the fullness is unknown."""
+    """Integrates the broker's load over time, for the balancer. CPU time is used while the load is unknown."""
 
     def __init__(self, cpu_seconds: Callable[[], float | None], now: Callable[[], float]) -> None:
         self.fullness: float | None = None
@@ -95,7 +97,7 @@ class UsedCapacity:
         self._total = 0.0
 
     def seconds(self) -> float | None:
-        """Returns a total that grows by one in each second in which the node is just full; None if unknown."""
+        """Returns a counter that grows by one per second at 100% load, or None if unknown."""
         cpu = self._cpu_seconds()
         if cpu is None:
             return None

@@ -31,11 +31,11 @@ class GroupLag:
     seconds: float | None
     """Age of the oldest record that the group has yet to read; None: unknown."""
     unknown: int = 0
-    """Partitions whose leader did not answer."""
+    """Partitions whose leader did not respond."""
 
 
 class Series:
-    """Samples of several values at growing times."""
+    """A time series with several values per sample."""
 
     __slots__ = ("_columns", "times")
 
@@ -92,7 +92,7 @@ class NodeHistory:
         """None if nothing watches this node."""
 
     def record_traffic(self, at: float, topics: Mapping[str, Counts]) -> None:
-        """Takes the counts of each topic. A count that went back belongs to a new topic of the same name."""
+        """Records each topic's counters. A counter that decreased belongs to a re-created topic."""
         for name, counts in topics.items():
             before = self._counted.get(name, (0.0, 0.0, 0.0))
             if any(now < then for now, then in zip(counts, before, strict=True)):
@@ -113,7 +113,7 @@ class NodeHistory:
         unknown: Mapping[str, int],
         resting: Container[str] = (),
     ) -> None:
-        """Takes group, topic, partition, records and seconds, and the number of partitions without an answer by group.
+        """Records lags as (group, topic, partition, records, seconds), and each group's count of unknown partitions.
 
         The history leaves a gap where a part is unknown, because a smaller sum would look like progress. The
         `resting` groups keep their last lags.
@@ -142,7 +142,7 @@ class NodeHistory:
                 self._lags.setdefault(group, Series(2)).add(at, (lag.records, lag.seconds))
 
     def rates(self, topic: str | None, times: Iterable[float]) -> list[Counts | None]:
-        """Returns the traffic per second between each two of these times, of a topic or of all.
+        """Returns the traffic per second in each interval between these times, for one topic or for all.
 
         None: before the first sample.
         """
@@ -169,7 +169,7 @@ class NodeHistory:
 
 _MAX_TOPICS: Final = 1000
 _MAX_WRITERS: Final = 50
-"""By topic."""
+"""Limit per topic."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,9 +180,9 @@ class TopicWriter:
 
 
 class TopicWriters:
-    """Remembers which clients have written to each topic lately, for consoles.
+    """Remembers which clients have written to each topic recently, for consoles.
 
-    Clients choose their ids, so the number of names is bounded. The one that wrote least recently makes room.
+    Clients choose their ids, so the number of names is bounded. The one that wrote least recently is evicted.
     """
 
     def __init__(self) -> None:

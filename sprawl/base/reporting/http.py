@@ -33,13 +33,12 @@ log = logging.getLogger("sprawl.observability.http")
 MAX_CONNECTIONS: Final = 64
 """Limit of connections that wait for a request or for the rest of one."""
 MAX_ANSWERS: Final = 64
-"""Limit of ordinary requests that the service answers concurrently. As many long requests may await their admission."""
+"""Limit of ordinary requests that the service handles concurrently. As many long requests may await their admission."""
 MAX_HEADER_BYTES: Final = 32 * 1024
-"""As much as nginx takes. Cookies of other services on the same host come along, and often exceed 8 KiB."""
+"""The same limit as nginx's. Browsers also send the cookies of other services on the host, often over 8 KiB."""
 MAX_BODY_BYTES: Final = 2 * 1024 * 1024
 REQUEST_SECONDS: Final = 10.0
-"""Time limit for receiving the head of a request, for each pause in its body, for staying idle, and for reading an
-answer."""
+"""Timeout for receiving a request's headers, for each gap in its body, for idling, and for sending a response."""
 _NO_CONTENT: Final = 204
 _NOT_ASCII: Final = re.compile(rb"[\x80-\xff]")
 _TEXT: Final = "text/plain; charset=utf-8"
@@ -63,16 +62,16 @@ class HttpRequest:
 
 
 class Service(Protocol):
-    """Answers the requests whose path is not a page."""
+    """Handles the requests whose path is not a page."""
 
     def serves(self, path: str) -> bool: ...
 
     async def answer(self, request: HttpRequest) -> HttpPage:
-        """Returns a page for errors, too."""
+        """Handles a request. Errors are returned as pages, not raised."""
 
 
 def serve_to_all(path: str, headers: Mapping[str, str]) -> None:
-    """Refuses no page."""
+    """Allows every page request."""
 
 
 class _Stage(Enum):
@@ -96,8 +95,11 @@ class StatusServer:
         reject_page: Callable[[str, Mapping[str, str]], HttpPage | None] | None = None,
         is_long: Callable[[str, str], bool] = lambda method, path: False,
     ) -> None:
-        """`reject_page` returns the refusal of a request for a page, or None to serve the page. `is_long` identifies
-        long requests before their authentication, so that even a burst of them leaves the ordinary slots free."""
+        """Creates the server without listening yet.
+
+        `reject_page` returns an error response for a page request, or None to serve the page. `is_long` identifies long
+        requests before their authentication, so that even a burst of them leaves the ordinary slots free.
+        """
         assert reject_page is not None or not pages, "a server with pages must say who may read them"
         self.reject_page = reject_page or serve_to_all
         self.is_long = is_long
@@ -151,7 +153,7 @@ class _Connection(asyncio.Protocol):
         self._client_host = ""
         self._client_certificate: bytes | None = None
         self._unread = 0
-        """Unread bytes of the answer when the last time limit expired."""
+        """Unread bytes of the response when the last time limit expired."""
         self._receiving: tuple[h11.Request, bytearray] | None = None
         """The request for the service, until its body is complete."""
         self._with_body = True
@@ -176,7 +178,7 @@ class _Connection(asyncio.Protocol):
         self._expect_nothing()
         self._transport = None
         if self._answering is not None:
-            # In the next turn of the loop: a task cancelled before it starts would never await the page.
+            # In the next iteration of the loop: a task cancelled before it starts would never await the page.
             asyncio.get_running_loop().call_soon(self._answering.cancel)
 
     def data_received(self, data: bytes) -> None:
@@ -193,20 +195,21 @@ class _Connection(asyncio.Protocol):
 
     @property
     def answering(self) -> bool:
-        """True if the client waits for this node."""
+        """True while the client is waiting for a response."""
         return self._answering is not None
 
     def close(self) -> None:
-        """Closes the connection after the client has read the answer, within the usual time limit.
+        """Closes the connection after the client has read the response, within the usual time limit.
 
         What the client still sends is read and dropped until it stops. Otherwise the system would reset the connection,
-        and the client would lose the answer."""
+        and the client would lose the response.
+        """
         if self._transport is None:
             return
         self._ended = True
         if self._http.their_state not in (h11.SEND_BODY, h11.ERROR):
             self._transport.close()
-        elif self._transport.can_write_eof():  # TLS cannot; the answer tells the client to close
+        elif self._transport.can_write_eof():  # TLS cannot half-close; the response asks the client to close
             self._transport.write_eof()
         self._expect_activity()
 
@@ -228,7 +231,7 @@ class _Connection(asyncio.Protocol):
         unread = 0 if self._transport is None else self._transport.get_write_buffer_size()
         if unread and unread != self._unread:
             self._unread = unread
-            self._expect_activity()  # a large answer on a slow connection
+            self._expect_activity()  # a large response on a slow connection
         elif self._receiving is not None:
             reason = f"request dropped: its body stalled for {REQUEST_SECONDS:g} seconds; send the request again"
             self._reject(h11.RemoteProtocolError(reason, error_status_hint=408))
@@ -294,7 +297,7 @@ class _Connection(asyncio.Protocol):
 
     def _take(self, data: bytes) -> None:
         if self._receiving is None:
-            return  # of a request for a page, which is answered
+            return  # belongs to a page request, which already has its response
         if len(self._receiving[1]) + len(data) > MAX_BODY_BYTES:
             raise _too_large()
         self._receiving[1].extend(data)
@@ -388,7 +391,7 @@ class _Connection(asyncio.Protocol):
 
 
 def _with_encoded_target(data: bytes) -> bytes:
-    """Percent-encodes letters outside ASCII in the request line: h11 refuses them, but curl sends them as typed."""
+    """Percent-encodes non-ASCII characters in the request line: h11 rejects them, but curl sends them as typed."""
     line, end, rest = data.partition(b"\n")
     return _NOT_ASCII.sub(lambda found: b"%%%02X" % found[0][0], line) + end + rest
 

@@ -20,7 +20,7 @@ from typing import Any, Final, TextIO
 log = logging.getLogger("sprawl.observability.logs")
 
 _KEPT_CHARACTERS: Final = 512 * 1024
-"""A few thousand lines. They become one answer of the HTTP API, which must not hold up the event loop."""
+"""A few thousand lines. They become one response of the HTTP API, which must not block the event loop."""
 
 
 def configure(level: str, stream: TextIO | None = None) -> logging.Handler:
@@ -81,7 +81,7 @@ class _Window:
 
 
 class RateLimit(logging.Filter):
-    """Passes `burst` warnings or errors of one place in the code per `window` seconds, and counts the others."""
+    """Passes `burst` warnings or errors from each call site per `window` seconds, and counts the others."""
 
     def __init__(self, *, burst: int = 10, window: float = 10.0) -> None:
         super().__init__()
@@ -110,7 +110,7 @@ class RateLimit(logging.Filter):
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:
-            return  # without an event loop, the count is written with the next record of this place
+            return  # without an event loop, the count is written with the next record from this call site
         loop.call_later(self._seconds, self._close, place, window, record.name, record.levelno)
 
     def _close(self, place: tuple[str, int], window: _Window, name: str, level: int) -> None:
@@ -185,7 +185,7 @@ _SIGNS: Final = (
     "authorization",
     "user_",
 )
-"""Every line that a rule concerns has one of these. To look for them takes a hundredth of the time."""
+"""A prefilter: every line that a rule matches contains one of these, and checking them is 100 times faster."""
 _RULES: Final = (
     (re.compile(r"(://)[^/\s\"'<>]*@"), rf"\1{HIDDEN}@"),
     (re.compile(r"(\bauthorization[\"']?\s*[:=]\s*)[^\r\n\"']+", re.IGNORECASE), rf"\1{HIDDEN}"),

@@ -131,7 +131,7 @@ class MetricTable:
         self._read = read
         self._max_series = max_series
         self.folded = 0
-        """Number of rows without room at the last read."""
+        """Number of rows that exceeded the series limit at the last read."""
 
     def samples(self) -> Iterator[Sample | None]:
         rest: float = 0

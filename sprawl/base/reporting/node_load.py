@@ -29,7 +29,7 @@ _CLIENTS_SHOWN: Final = 10
 
 @dataclass(frozen=True, slots=True)
 class LoopUse:
-    """The event loop in the last seconds; None: unknown."""
+    """Recent utilization of the event loop. None means unknown."""
 
     busy: float | None = None
     cores: float | None = None
@@ -41,7 +41,7 @@ class LoopUse:
 
     @property
     def used(self) -> float | None:
-        """Returns the busy part, or the used part of the CPU limit if that is more."""
+        """Returns the busy fraction, or the used fraction of the CPU limit if that is higher."""
         if self.busy is None or self.cores is None:
             return self.busy
         return max(self.busy, min(self.cores / self.allowed_cores, 1.0))

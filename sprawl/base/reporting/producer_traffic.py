@@ -12,7 +12,7 @@ from typing import Final, Protocol
 
 BATCH_BYTES: Final = 15_000
 REQUEST_BYTES: Final = 25_000
-"""A batch, and the request around it, cost a node as much CPU time as so many bytes of records."""
+"""The CPU cost of a batch and of its request, each expressed in equivalent record bytes."""
 FULL_BATCH_BYTES: Final = 12_000
 """Mean size of batches that Java's `batch.size` limits."""
 MAX_PRODUCERS: Final = 1000
@@ -56,7 +56,7 @@ class ProducerCounts:
 
     @property
     def cost(self) -> int:
-        """Returns the bytes that would cost the node as much in large batches."""
+        """Returns the CPU cost, expressed in equivalent bytes of large batches."""
         return self.size + BATCH_BYTES * self.batches + REQUEST_BYTES * self.requests
 
 

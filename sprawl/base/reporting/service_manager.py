@@ -17,12 +17,12 @@ class HealthStatus:
     ok: bool
     reason: str = ""
     warning: str = ""
-    """A fault that leaves the answer as it is."""
+    """A problem that does not change the result."""
 
 
 class ServiceManager:
     def __init__(self, send: Send | None, watchdog: float | None, live: Callable[[], bool]) -> None:
-        """`send` is None without a service manager. `watchdog` is its timeout in seconds."""
+        """Sets up notifications. `send` is None without a service manager. `watchdog` is its timeout in seconds."""
         self._send = send
         self._every = None if watchdog is None else watchdog / 3
         self._live = live

@@ -32,12 +32,12 @@ _SECONDS: Final = 10.0
 _PAUSE: Final = 30.0
 _TRIES: Final = 5
 _RETRIABLE: Final = frozenset({408, 425, 429})
-"""Statuses that ask for another attempt."""
+"""Retriable HTTP statuses."""
 
 
 class Webhook:
     def __init__(self, url: str, node: str, runtime: Runtime) -> None:
-        """`node` is the name of this node in the messages. Raises `ValueError` if the URL is invalid."""
+        """Validates the URL, and raises `ValueError` if it is invalid. `node` identifies this broker in messages."""
         self._url = urlsplit(url)
         if self._url.scheme not in ("http", "https") or not self._url.hostname:
             raise ValueError("it is not an http or https URL")
@@ -91,7 +91,7 @@ class Webhook:
 
 
 class _RefusedError(ValueError):
-    """The receiver does not accept the message, so that further attempts hardly help."""
+    """The receiver rejected the message, so retries are unlikely to help."""
 
 
 def message(changes: Sequence[AlertState], node: str, now: float, now_ms: int) -> dict[str, Any]:
@@ -136,7 +136,11 @@ def _time(ms: int) -> str:
 
 
 async def post(runtime: Runtime, url: SplitResult, body: bytes) -> None:
-    """Raises `OSError`, `h11.ProtocolError`, `_RefusedError`, and `ValueError` for other statuses than 2xx."""
+    """Posts one message to the webhook.
+
+    Raises `OSError`, `h11.ProtocolError`, `_RefusedError` for a non-retriable 4xx status, and `ValueError` for any
+    other status outside 2xx.
+    """
     headers = []
     if url.username is not None:
         login = f"{unquote(url.username)}:{unquote(url.password or '')}"

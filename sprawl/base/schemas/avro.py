@@ -30,7 +30,7 @@ from sprawl.base.schemas.framing import Framed
 
 class AvroCodec:
     def __init__(self, text: str, references: Sequence[str]) -> None:
-        """`references` come in the order of their dependencies. Raises `SchemaError`."""
+        """Parses an Avro schema. `references` must be in dependency order. Raises `SchemaError`."""
         self._parser = AvroParser(AvroChecks.DECODABLE)
         self._named: dict[AvroNode, AvroType] = {}
         node, _ = self._parser.parse(text, references)
@@ -41,7 +41,7 @@ class AvroCodec:
         self._is_bytes = node.kind == "bytes" and "logicalType" not in node.extra
 
     def decode(self, framed: Framed) -> tuple[Any, str]:
-        """Returns the value, and no message. Raises `SchemaError`."""
+        """Returns the value, and an empty message name. Raises `SchemaError`."""
         if self._is_bytes:
             return bytes_to_json(framed.data), ""
         source = AvroInput(framed.data)
@@ -69,7 +69,7 @@ class AvroCodec:
         return kind.read(AvroInput(bytes(written)))
 
     def encode(self, value: Any, message: str) -> tuple[bytes, bytes]:
-        """Returns no indexes, and the data. Raises `SchemaError`."""
+        """Returns empty message indexes, and the data. Raises `SchemaError`."""
         if message:
             raise SchemaError(f"an Avro schema has no message {message}: only Protobuf schemas contain messages")
         out = bytearray()

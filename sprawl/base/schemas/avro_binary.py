@@ -10,9 +10,9 @@ from sprawl.base.schemas.decoded_size import ITEM_BYTES, LARGEST_DECODED, TooMan
 from sprawl.base.schemas.errors import SchemaError
 
 _LONGEST: Final = 10
-"""Bytes of a 64-bit number."""
+"""Maximum length of a 64-bit varint, in bytes."""
 _WITHOUT_BYTES: Final = 1000
-"""Most items of all lists in a record that may have no bytes of their own."""
+"""Maximum number of zero-length items across all lists of a record."""
 
 
 class AvroInput:
@@ -24,7 +24,7 @@ class AvroInput:
         self._data = data
         self._at = 0
         self._items = len(data) + _WITHOUT_BYTES
-        """Items of lists that may still come. A few bytes must not become a large list."""
+        """Remaining budget of list items, so that a few bytes cannot expand into a huge list."""
         self._room = LARGEST_DECODED
 
     @property
@@ -33,7 +33,7 @@ class AvroInput:
         return len(self._data) - self._at
 
     def take(self, size: int) -> bytes:
-        """Raises `SchemaError`."""
+        """Reads the next `size` bytes. Raises `SchemaError`."""
         if not 0 <= size <= self.left:
             raise SchemaError(f"the data is truncated: expected {size:,} bytes, but only {self.left:,} remain")
         begun = self._at
@@ -54,7 +54,7 @@ class AvroInput:
             raise TooManyValues
 
     def long(self) -> int:
-        """Raises `SchemaError`."""
+        """Reads a zigzag varint. Raises `SchemaError`."""
         number = 0
         for place in range(_LONGEST):
             if self._at >= len(self._data):

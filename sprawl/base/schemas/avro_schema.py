@@ -19,14 +19,14 @@ from sprawl.base.schemas.exact_json import COMPACT, exact_number, with_sorted_ke
 PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _COMMENT: Final = re.compile(r'"(?:[^"\\]|\\.)*"|//[^\n]*|/\*.*?\*/', re.DOTALL)
-"""Matches comments, and strings, which may look as if they had one."""
+"""Matches comments, and also strings, which may contain comment markers."""
 _OWN: Final = frozenset(("aliases", "doc", "fields", "items", "name", "namespace", "size", "symbols", "type", "values"))
 _OWN_OF_FIELD: Final = frozenset(("aliases", "default", "doc", "name", "order", "type"))
 """Attributes that Avro defines. Others are kept as they are."""
 _NOT_FINITE: Final = ("NaN", "Infinity", "-Infinity")
 """Defaults of numbers that JSON cannot write in another way."""
 _SHOWN: Final = 200
-"""Letters of a wrong schema in an error."""
+"""Number of characters of an invalid schema that an error quotes."""
 PART: Final = {"array": "items", "map": "values"}
 
 
@@ -82,8 +82,10 @@ def full_name(name: str, space: str | None) -> str:
 
 
 def read_avro(text: str) -> Any:
-    """Returns the JSON of a schema. A lone name is one, too: `string`. Comments are left out, as in Java.
-    Raises `SchemaError`."""
+    """Returns the JSON of a schema.
+
+    A bare name such as `string` is also a schema. Comments are left out, as in Java. Raises `SchemaError`.
+    """
     if _NAME.fullmatch(text.strip()) and text.strip() not in ("true", "false"):
         return text.strip()
     try:
@@ -93,7 +95,7 @@ def read_avro(text: str) -> Any:
 
 
 def _without_comment(matched: re.Match[str]) -> str:
-    """Keeps strings, and the number of lines for messages about later ones."""
+    """Removes a comment, but preserves strings, and line numbers for error messages."""
     return matched[0] if matched[0][0] == '"' else " " + "\n" * matched[0].count("\n")
 
 
@@ -103,7 +105,7 @@ def write_avro(node: AvroNode, known: frozenset[str]) -> str:
 
 
 def normalized_avro(node: AvroNode, known: frozenset[str]) -> str:
-    """Returns the schema without its author's choices: full names, and attributes in a fixed order."""
+    """Returns the schema in normalized form: full names, and attributes in a fixed order."""
     return write_json(_normalized(node, set(known)), COMPACT)
 
 
@@ -136,7 +138,7 @@ class AvroParser:
             raise SchemaError(problem)
 
     def node(self, schema: Any, space: str) -> AvroNode:
-        """`space` is the namespace around the schema."""
+        """Parses one type of a schema. `space` is the enclosing namespace."""
         if isinstance(schema, str):
             return AvroNode(schema) if schema in PRIMITIVES else self._known(schema, space)
         if isinstance(schema, list):
@@ -257,7 +259,7 @@ def _fits(node: AvroNode, value: Any) -> bool:
 
 
 def _written(node: AvroNode, space: str, done: set[str]) -> Any:
-    """`done` are the named types that stand further in front."""
+    """Returns a type as JSON. `done` has the named types that have already been written."""
     match node.kind:
         case "union":
             return [_written(part, space, done) for part in node.parts]

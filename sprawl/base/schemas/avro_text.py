@@ -31,7 +31,7 @@ _BITS: Final = {"int": 32, "long": 64}
 
 @dataclass(frozen=True, slots=True)
 class JsonText:
-    """The two directions between a value and its JSON."""
+    """A pair of functions that convert a value to JSON and back."""
 
     show: Callable[[Any], Any]
     read: Callable[[Any], Any]
@@ -39,7 +39,7 @@ class JsonText:
 
 
 def text_for(primitive: str, schema: Mapping[str, Any]) -> JsonText:
-    """Returns the text of a primitive type or `fixed`. Unknown logical types count as none, as Avro has it."""
+    """Returns the JSON conversion for a primitive type or `fixed`. Unknown logical types are ignored, as in Avro."""
     plain = _plain(primitive, schema.get("size"))
     logical = schema.get("logicalType")
     name, _, unit = str(logical).rpartition("-")
@@ -68,7 +68,7 @@ def text_for(primitive: str, schema: Mapping[str, Any]) -> JsonText:
 
 
 def _read_text_or_count(read_text: Callable[[str], int], plain: JsonText, time: Any) -> Any:
-    """Takes a count of the type's unit also as text, as a table has it."""
+    """Parses a value, and also accepts a count of the type's unit as text, as it appears in a table."""
     if not isinstance(time, str):
         return plain.read(time)
     return plain.read(int(time)) if time.isdecimal() else read_text(time)
@@ -133,14 +133,14 @@ def _read_float(given: Any) -> float:
 
 
 def _show_float(number: float) -> float | str:
-    """JSON has no word for infinity."""
+    """Formats a float, including non-finite values, for which JSON has no literal."""
     return (
         number if math.isfinite(number) else next(name for name, one in _INFINITE.items() if repr(one) == repr(number))
     )
 
 
 def shortest_float(number: float) -> float:
-    """Returns 0.1 for the 32-bit number that is nearest to it, because its exact value has many digits."""
+    """Returns the shortest decimal for a 32-bit float, such as 0.1, because its exact value has many digits."""
     stored = struct.pack("<f", number)
     shorter = (float(f"{number:.{digits}g}") for digits in (6, 7, 8))
     return next((each for each in shorter if abs(each) < 3.4e38 and struct.pack("<f", each) == stored), number)
@@ -186,7 +186,7 @@ def _show_utc(digits: int, number: int) -> str | int:
 
 
 def _read_moment(digits: int, given: str) -> int:
-    """A moment without a zone is in UTC."""
+    """Parses a timestamp, whose time zone defaults to UTC."""
     found = _MOMENT.fullmatch(given)
     if found is None:
         raise ValueError(f"{given!r} is not a time such as 2026-01-31T12:00:00Z")

@@ -23,10 +23,13 @@ class AvroType(Protocol):
         """Returns the name that the type has as a branch of a union."""
 
     def read(self, source: AvroInput) -> Any:
-        """Raises `SchemaError`."""
+        """Decodes one value. Raises `SchemaError`."""
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
-        """`default`: the value is from the schema, where bytes are letters of ISO 8859-1. Raises `SchemaError`."""
+        """Encodes one value. Raises `SchemaError`.
+
+        `default` marks a default value from the schema, where bytes are written as ISO 8859-1 characters.
+        """
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,7 +173,7 @@ class AvroUnion:
         return {branch.name: value}
 
     def write(self, given: Any, out: bytearray, default: bool = False) -> None:
-        """A default belongs to the first type that takes it."""
+        """Encodes a union. A default value uses the first branch that accepts it."""
         named = None if default else self._named(given)
         if named is not None and not self._plain:
             self._write_named(named, given, out)
@@ -207,7 +210,7 @@ class AvroUnion:
 
     @property
     def _plain(self) -> bool:
-        """True if the value alone says which branch it belongs to: there is one besides null."""
+        """True if the union has only one branch besides null, so that a value needs no branch name."""
         return sum(branch.name != "null" for branch in self.branches) <= 1
 
     def _named(self, given: Any) -> int | None:

@@ -26,14 +26,16 @@ _DEEPEST: Final = 100
 
 class SchemaCodec(Protocol):
     def decode(self, framed: Framed) -> tuple[Any, str]:
-        """Returns a value as JSON has it, and the name of a Protobuf message, otherwise none. Raises `SchemaError`."""
+        """Returns the value as JSON data, and the Protobuf message name, if any. Raises `SchemaError`."""
 
     def check(self, framed: Framed) -> str:
-        """Returns the name of a Protobuf message, otherwise none. Raises `SchemaError`, without values of the record,
-        if the data do not fit."""
+        """Validates the data, and returns the Protobuf message name, if any.
+
+        Raises `SchemaError`, which never contains values of the record.
+        """
 
     def record_names(self) -> list[str]:
-        """Returns the names by which serializers may call the schema's subject."""
+        """Returns the record names from which serializers may derive the schema's subject."""
 
     def encode(self, value: Any, message: str) -> tuple[bytes, bytes]:
         """Returns the indexes of a Protobuf message, and the data. An empty `message` is the first one of the schema.
@@ -48,7 +50,10 @@ class CompiledSchemas:
         self._codecs: dict[tuple[SchemaId, TopicPart | str], SchemaCodec | SchemaError] = {}
 
     async def codec(self, schema: SchemaId, subject: TopicPart | str) -> SchemaCodec:
-        """`subject` tells in which context an id counts. Raises `SchemaError`, `RegistryError`."""
+        """Returns a schema's codec, and caches it.
+
+        `subject` selects the registry context of the ID. Raises `SchemaError`, `RegistryError`.
+        """
         named = schema, subject
         if named not in self._codecs:
             found, references = await self.source(schema, subject)
@@ -69,7 +74,7 @@ class CompiledSchemas:
         return found, await self.references(found)
 
     async def scope(self, schema: SchemaId, place: TopicPart) -> str:
-        """Returns the subject of a topic in whose context an id counts. Raises `RegistryError`."""
+        """Returns the topic's subject whose context resolves a schema ID. Raises `RegistryError`."""
         *first, last = [place.subject()] if isinstance(schema, UUID) else await self.subjects.own(place)
         for subject in first:
             with suppress(UnknownSchema):
@@ -78,7 +83,10 @@ class CompiledSchemas:
         return last
 
     async def latest(self, subject: TopicPart | str, *, at_present: bool = False) -> tuple[str, Schema]:
-        """Returns the name of a subject and its newest schema, or that of some seconds ago. Raises `RegistryError`."""
+        """Returns the name of a subject and its newest schema, which may be a few seconds stale.
+
+        Raises `RegistryError`.
+        """
         *first, last = (
             [subject] if isinstance(subject, str) else await self.subjects.own(subject, at_present=at_present)
         )
@@ -97,8 +105,7 @@ class CompiledSchemas:
         return found.id
 
     async def references(self, schema: Schema) -> dict[str, str]:
-        """Returns schemas by the name that others have for them. Those without references come first. Raises
-        `SchemaError`, `RegistryError`."""
+        """Returns referenced schemas by reference name, in dependency order. Raises `SchemaError`, `RegistryError`."""
         found: dict[str, str] = {}
         begun: set[str] = set()
 
@@ -120,7 +127,7 @@ class CompiledSchemas:
 
 
 def compiled(schema: Schema, references: Mapping[str, str]) -> SchemaCodec | SchemaError:
-    """Returns the reason if no codec is possible, so that the search happens only once."""
+    """Returns a schema's codec, or the error if it cannot be compiled, so that failures can be cached too."""
     try:
         match schema.kind:
             case "AVRO":
@@ -153,7 +160,10 @@ class SchemaEncoder:
         self._runtime = runtime
 
     async def encode(self, topic: str, part: RecordPart, value: Any, name: SchemaName) -> Encoded:
-        """Raises `RegistryError` if the schema cannot be had, `SchemaError` if the value does not fit it."""
+        """Serializes a value, and frames it with its schema ID.
+
+        Raises `RegistryError` if the schema is unavailable, and `SchemaError` if the value does not match it.
+        """
         subject = name.schema if isinstance(name.schema, str) else TopicPart(topic, part)
         schema = await self._schemas.newest(subject) if isinstance(name.schema, str) else name.schema
         codec = await self._schemas.codec(schema, subject)
@@ -167,6 +177,6 @@ class SchemaEncoder:
 @dataclass(frozen=True, slots=True)
 class Decoded:
     value: Any
-    """As JSON has it: dates, decimals and UUIDs are text."""
+    """The value as JSON data: dates, decimals and UUIDs are text."""
     schema: SchemaName
-    """Encodes the same value again."""
+    """The schema with which the value can be encoded again."""

@@ -9,12 +9,14 @@ from sprawl.base.schemas.errors import SchemaError
 
 _MAX_BYTES: Final = 1000
 _MAX_DIGITS: Final = 2400
-"""Digits of a number of so many bytes."""
+"""Number of decimal digits that `_MAX_BYTES` bytes can hold."""
 
 
 def show_decimal(scale: int, data: bytes) -> str:
-    """`data` are the digits as one signed number; the last `scale` of them stand behind the point. A negative
-    `scale` adds zeros. Raises `SchemaError` for numbers that take long to convert."""
+    """Formats a decimal from its unscaled signed integer (`data`) and its scale.
+
+    A negative `scale` appends zeros. Raises `SchemaError` for numbers that would be slow to convert.
+    """
     if len(data) > _MAX_BYTES or abs(scale) > _MAX_DIGITS:
         raise SchemaError(f"a decimal number of {len(data):,} bytes and scale {scale} cannot be shown")
     unscaled = int.from_bytes(data, signed=True) * 10 ** max(-scale, 0)

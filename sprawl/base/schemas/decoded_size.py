@@ -17,7 +17,7 @@ _OBJECT_BYTES: Final = 64
 _FIELD_BYTES: Final = 60
 ITEM_BYTES: Final = 50
 _MAX_BY_JSON: Final = 64
-"""No byte of JSON becomes more bytes of objects."""
+"""Maximum bytes of decoded objects per byte of JSON."""
 
 
 class TooManyValues(SchemaError):
@@ -34,7 +34,10 @@ def object_size(names: Iterable[str]) -> int:
 
 
 def check_json_size(data: bytes) -> None:
-    """Raises `TooManyValues` before JSON is parsed. Counts signs within strings, too, which takes no memory."""
+    """Estimates the decoded size of JSON before parsing, and raises `TooManyValues` if it is too large.
+
+    Punctuation inside strings is counted too, so that the estimate needs no memory.
+    """
     if len(data) * _MAX_BY_JSON > LARGEST_DECODED:
         objects = data.count(b"{") + data.count(b"[")
         size = _OBJECT_BYTES * objects + _FIELD_BYTES * data.count(b":") + ITEM_BYTES * data.count(b",")

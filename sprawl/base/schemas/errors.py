@@ -10,11 +10,11 @@ from sprawl.extras import why_unavailable
 
 
 class SchemaError(ValueError):
-    """The text says why, and never holds a secret."""
+    """A key or value cannot be decoded or encoded. The message gives the reason, and never contains a secret."""
 
 
 class NotFramed(SchemaError):
-    """The data name no schema, so that they have another format."""
+    """The data has no schema ID, and so is in another format."""
 
 
 class SlowPattern(SchemaError):
@@ -22,11 +22,11 @@ class SlowPattern(SchemaError):
 
 
 class RegistryError(SchemaError):
-    """The registry did not answer, or refused."""
+    """The registry did not respond, or rejected the request."""
 
 
 class UnknownSchema(RegistryError):
-    """The registry does not have the schema. Asking again is useless."""
+    """The registry does not have the schema. This error is not retriable."""
 
 
 class ExtraInstalling(SchemaError):
@@ -35,7 +35,7 @@ class ExtraInstalling(SchemaError):
 
 @contextmanager
 def needs_extra(format_name: str) -> Iterator[None]:
-    """Imports stand within the block. Raises `SchemaError` if one fails."""
+    """Wraps imports of optional libraries, and raises `SchemaError` if one fails."""
     try:
         yield
     except ImportError:

@@ -45,8 +45,11 @@ def write_json(
     ensure_ascii: bool = False,
     default: Callable[[Any], Any] | None = None,
 ) -> str:
-    """`default` is as for `json.dumps`. Raises `ValueError` for NaN and infinity unless they are allowed,
-    `RecursionError`."""
+    """Serializes JSON, and preserves the spelling of exact numbers.
+
+    `default` is as for `json.dumps`. Raises `ValueError` for NaN and infinity unless they are allowed,
+    `RecursionError`.
+    """
     write = json.JSONEncoder(
         ensure_ascii=ensure_ascii, separators=separators, allow_nan=allow_nan, default=default
     ).encode
@@ -90,7 +93,7 @@ def bytes_to_json(data: bytes | bytearray | memoryview | None) -> Any:
 
 
 def bytes_of_json(given: Any) -> bytes:
-    """Raises `ValueError`."""
+    """Converts a JSON string or `{"base64": ...}` to bytes. Raises `ValueError`."""
     if isinstance(given, str):
         return given.encode()
     if not isinstance(given, dict) or set(given) != {"base64"}:

@@ -44,7 +44,7 @@ class Framed:
     data: bytes
     """Begins with the indexes of a Protobuf message unless a header has them."""
     header: bytes | None = None
-    """The rest of the header that named the schema. None: the id stood in front of the data."""
+    """The remainder of the schema header; None if the ID was a prefix of the data."""
 
 
 def headers_of(record: Record) -> tuple[Header, ...]:
@@ -52,7 +52,10 @@ def headers_of(record: Record) -> tuple[Header, ...]:
 
 
 def unframe(part: RecordPart, data: bytes, headers: Iterable[Header]) -> Framed:
-    """Raises `NotFramed`. The last header counts, because a record that was passed on may still have its former one."""
+    """Splits a key or value into its schema ID and its payload. Raises `NotFramed`.
+
+    The last schema header wins, because a forwarded record may still carry an earlier one.
+    """
     named = [value for name, value in headers if name == part.header and value]
     if named:
         schema, rest = _split(named[-1])
@@ -62,7 +65,7 @@ def unframe(part: RecordPart, data: bytes, headers: Iterable[Header]) -> Framed:
 
 
 def frame(part: RecordPart, schema: SchemaId, indexes: bytes, data: bytes) -> tuple[bytes, tuple[Header, ...]]:
-    """Returns the data with the id in front of them. A GUID goes into a header, as newer producers do it."""
+    """Prefixes the data with the schema ID. A GUID goes into a header instead, as with newer producers."""
     if isinstance(schema, UUID):
         return data, ((part.header, bytes((_BY_GUID,)) + schema.bytes + indexes),)
     return bytes((_BY_ID,)) + schema.to_bytes(4) + indexes + data, ()

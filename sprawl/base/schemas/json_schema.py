@@ -15,12 +15,12 @@ from sprawl.base.schemas.framing import Framed
 
 class JsonSchemaCodec:
     def __init__(self, text: str, references: Mapping[str, str]) -> None:
-        """`references` are schemas by the name that `$ref` has for them."""
+        """Stores the schema. `references` maps `$ref` names to schemas."""
         self._text = text
         self._references = references
 
     def decode(self, framed: Framed) -> tuple[Any, str]:
-        """Raises `SchemaError`."""
+        """Parses the payload as JSON, without validating it. Raises `SchemaError`."""
         check_json_size(framed.data)
         try:
             return json.loads(framed.data, parse_float=exact_number), ""
@@ -28,7 +28,7 @@ class JsonSchemaCodec:
             raise SchemaError(f"it is not valid JSON: {problem}") from None
 
     def encode(self, value: Any, message: str) -> tuple[bytes, bytes]:
-        """Raises `SchemaError` for a value that the schema does not allow."""
+        """Validates and serializes a value. Raises `SchemaError` for a value that the schema does not allow."""
         if message:
             raise SchemaError(f"a JSON schema has no message {message}: only Protobuf schemas contain messages")
         data = write_json(value, COMPACT).encode()
@@ -78,7 +78,10 @@ class JsonSchemaCodec:
 
     @cached_property
     def _validator(self) -> Any:
-        """Returns the reason if the schema cannot be used, so that it is read only once. Raises `SchemaError`."""
+        """Returns the validator, or the reason why the schema is unusable, so that it is parsed only once.
+
+        Raises `SchemaError`.
+        """
         with needs_extra("JSON Schema"):
             from sprawl.base.schemas.json_schema_validators import json_validator
         try:

@@ -22,7 +22,7 @@ _POINTER: Final = r"(?:/(?:[^~]++|~[01])*+)?"
 
 
 def _host(letters: str = "") -> str:
-    """`letters` are allowed besides those of ASCII."""
+    """Returns the pattern for a host name. `letters` are allowed in addition to ASCII letters."""
     label = rf"(?!-)[A-Za-z0-9{letters}-]{{1,63}}+(?<!-)"
     return rf"(?=.{{1,254}}\Z){label}(?:\.{label})*+\.?"
 
@@ -41,7 +41,7 @@ _is_time: Final = _matching(_TIME)
 
 
 def _is_date(text: str) -> object:
-    """Raises `ValueError` for a day that the month does not have."""
+    """Checks the format of a date. Raises `ValueError` for a day that the month does not have."""
     parts = _DATE.fullmatch(text)
     return parts and date(int(parts[1]) or 2000, int(parts[2]), int(parts[3]))  # year 0 is a leap year, too
 

@@ -30,7 +30,7 @@ def parts_of(schema: Any, root: Any, others: Mapping[str, Any]) -> Iterator[Json
 
 
 def _referred(reference: str, root: Any, others: Mapping[str, Any]) -> tuple[Any, Any]:
-    """Returns a schema, and the document that has it. What only validators find is any value."""
+    """Resolves a `$ref` to a schema and its document. A reference that only validators can resolve allows any value."""
     name, pointer = urldefrag(reference)
     own = root.get("$id", "") if isinstance(root, dict) else ""
     if name and urljoin(own, name) != urldefrag(own).url:

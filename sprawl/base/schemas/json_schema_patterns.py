@@ -16,9 +16,9 @@ from sprawl.base.config.definitions import compile_pattern
 from sprawl.base.schemas.errors import SchemaError, SlowPattern, needs_extra
 
 _SECONDS: Final = 1.0
-"""Longest search for one pattern in a short text."""
+"""Timeout for matching one pattern against a short text."""
 _SECONDS_PER_CHARACTER: Final = 30e-6
-"""The library counts the CPU time of all threads, and waits for the interpreter lock now and then in a long text."""
+"""Extra timeout per character. The library counts all threads' CPU time, and waits for the GIL in a long text."""
 _MAX_PARTS: Final = 10_000
 """`regex` compiles `a{1000}` to a thousand parts, of some hundred bytes each."""
 _ESCAPE: Final = r"\\(?:Q.*?(?:\\E|\Z)|ud[89ab]..\\ud[c-f]..|[upx]\{[^{}]*\}|u[0-9a-f]{4}|c[a-z]|k<\w+>|.)"
@@ -38,7 +38,7 @@ _CLASSES: Final = {
     r"\S": "\\x00-\\x08\\x0e-\\x1f!-\x9f\xa1-\u167f\u1681-\u1fff\u200b-\u2027\u202a-\u202e\u2030-\u205e\u2060-\u2fff"
     "\u3001-\ufefe\uff00-\U0010ffff",
 }
-"""Members of JavaScript's classes. Each engine has other ones."""
+"""Members of JavaScript's character classes, which each engine defines differently."""
 _WORD: Final = "[0-9A-Za-z_]"
 _LINEAR_SPELLINGS: Final = {
     **{escape: f"[{members}]" for escape, members in _CLASSES.items()},
@@ -145,7 +145,7 @@ def _translated(pattern: str, spellings: Mapping[str, str]) -> str:
 
 
 def _translated_member(member: re.Match[str]) -> str:
-    """A dash beside a class such as `\\d` stands for itself."""
+    """Translates a member of a character class. A dash next to a class such as `\\d` is literal."""
     if member[0].startswith("["):
         return _posix_members(member[0])
     escape = member[0].strip("-")
@@ -163,7 +163,10 @@ def _posix_members(name: str) -> str:
 
 
 def _translated_escape(token: str) -> str:
-    """Raises `ValueError`. `\\Q...\\E` and `\\x{...}` are Java's, in which many schemas are tried."""
+    """Translates one regex escape to Python's syntax. Raises `ValueError`.
+
+    `\\Q...\\E` and `\\x{...}` are Java syntax, supported because many schemas are tested in Java.
+    """
     kind, argument = token[:2], token[2:]
     if kind in (r"\u", r"\x") and argument.startswith("{"):
         return re.escape(chr(int(argument[1:-1], 16)))

@@ -30,7 +30,7 @@ _DRAFTS: Final[Mapping[str, Any]] = {
     "draft-04": validators.Draft4Validator,
     "draft-03": validators.Draft3Validator,
 }
-"""By a part of `$schema`, in the order in which they are tried."""
+"""Validators by a substring of `$schema`, in the order in which they are tried."""
 _RECENT_DRAFTS: Final = (validators.Draft202012Validator, validators.Draft201909Validator)
 _RECENT_KEYWORDS: Final = (
     "$defs",
@@ -50,7 +50,7 @@ _PATTERNS_ONLY.checks("regex", SchemaError)(lambda text: not isinstance(text, st
 
 
 def json_validator(text: str, references: Mapping[str, str]) -> Any:
-    """`references` are schemas by the name that `$ref` has for them. Raises `SchemaError`."""
+    """Builds a validator for a schema. `references` maps `$ref` names to schemas. Raises `SchemaError`."""
     draft = _fitting_draft(text)
     others = {name: _resource(reference, _likely_draft(reference)) for name, reference in references.items()}
 
@@ -83,7 +83,7 @@ def _fitting_draft(text: str) -> Any:
             if mistake is None:
                 return draft
             mistakes.append(_cause(mistake))
-            if mistakes[-1].cause is not None:  # a pattern, which older drafts may only overlook
+            if mistakes[-1].cause is not None:  # an invalid pattern, which older drafts would merely overlook
                 break
     except (ValueError, RecursionError) as problem:
         raise SchemaError(f"the JSON schema cannot be used: {problem}") from None
@@ -92,26 +92,26 @@ def _fitting_draft(text: str) -> Any:
 
 
 def _named_draft(text: str) -> Any:
-    """Returns None if `$schema` names none."""
+    """Returns the draft that `$schema` declares, or None."""
     schema = json.loads(text)
     named = str(schema.get("$schema", "")) if isinstance(schema, dict) else ""
     return next((draft for name, draft in _DRAFTS.items() if name in named), None)
 
 
 def _likely_draft(text: str) -> Any:
-    """Pydantic writes the newest draft, and names none."""
+    """Returns the declared draft, or guesses it from the keywords, because Pydantic uses the newest undeclared."""
     usual = "2020-12" if any(f'"{keyword}"' in text for keyword in _RECENT_KEYWORDS) else "draft-07"
     return _named_draft(text) or _DRAFTS[usual]
 
 
 def _cause(mistake: ValidationError) -> ValidationError:
-    """Returns the deepest of the reasons why a part of a schema fits none of the forms that a draft allows."""
+    """Returns the innermost reason why a subschema matches none of the forms that a draft allows."""
     reasons = map(_cause, filter(_matters, mistake.context or ()))
     return max(reasons, key=lambda reason: len(reason.absolute_path), default=mistake)
 
 
 def _matters(mistake: ValidationError) -> bool:
-    """Returns False for a mistake that changes no check, such as a name that `required` has twice."""
+    """Returns False for a schema error that does not affect validation, such as a duplicate in `required`."""
     if mistake.absolute_path and mistake.absolute_path[-1] in _ANNOTATIONS:
         return False
     if mistake.context:
@@ -121,7 +121,7 @@ def _matters(mistake: ValidationError) -> bool:
 
 
 def _without_dialect(part: dict[str, Any]) -> dict[str, Any]:
-    """The library would take a validator of its own for each part that has `$schema`."""
+    """Removes `$schema`, because the library would use its stock validator for each subschema that has it."""
     if isinstance(part.get("$schema"), str):
         del part["$schema"]
     return part
@@ -129,7 +129,10 @@ def _without_dialect(part: dict[str, Any]) -> dict[str, Any]:
 
 @cache
 def _extended(draft: Any, may_be_older: bool) -> Any:
-    """`may_be_older`: the schema or a reference names no recent draft, so the keywords of draft 7 count, too."""
+    """Returns the draft's validator class with Sprawl's keyword implementations.
+
+    `may_be_older` also enables the keywords of draft 7, for a schema or reference that declares no recent draft.
+    """
     library_additional = draft.VALIDATORS["additionalProperties"]
 
     def check_rest(validator: Any, allowed: Any, value: Any, taken: set[str]) -> Iterator[ValidationError]:
@@ -164,7 +167,7 @@ def _extended(draft: Any, may_be_older: bool) -> Any:
 
 
 def _exclusive(name: str, check: Any, validator: Any, bound: Any, value: Any, schema: Any) -> Iterator[ValidationError]:
-    """Also takes the booleans of draft 4, because no older draft looks into `$defs` for them."""
+    """Checks an exclusive bound. It also accepts draft 4's booleans, because older drafts do not inspect `$defs`."""
     if isinstance(bound, bool):
         bound = schema.get(_INCLUSIVE[name]) if bound else None
     if bound is not None:
@@ -188,7 +191,7 @@ def _named_properties(value: Mapping[str, Any], schema: Any) -> set[str]:
 
 
 def _evaluated_properties(validator: Any, value: Mapping[str, Any], schema: Any) -> set[str]:
-    """Returns the names that the schema describes, with the parts of it that the value fits."""
+    """Returns the property names that the schema and its matching subschemas evaluate."""
     if not isinstance(schema, dict):
         return set()
     if "additionalProperties" in schema or "unevaluatedProperties" in schema:
@@ -226,7 +229,7 @@ def _format(validator: Any, name: str, value: Any, schema: Any) -> Iterator[Vali
 
 
 def _multiple_of(validator: Any, step: float, value: Any, schema: Any) -> Iterator[ValidationError]:
-    """Computes with the written digits. The library's binary floats would refuse 19.99 for steps of 0.01."""
+    """Checks `multipleOf` with the decimal digits. The library's binary floats would reject 19.99 for steps of 0.01."""
     if validator.is_type(value, "number") and (abs(value) == math.inf or Fraction(str(value)) % Fraction(str(step))):
         yield ValidationError(f"{value!r} is not a multiple of {step}")
 
@@ -244,7 +247,7 @@ def _pattern_properties(validator: Any, patterns: Any, value: Any, schema: Any) 
 
 
 def _unique_items(validator: Any, must_differ: bool, value: Any, schema: Any) -> Iterator[ValidationError]:
-    """The library compares each object with each other one."""
+    """Checks `uniqueItems`, replacing the library's quadratic comparison of objects."""
     if must_differ and isinstance(value, list) and len(set(map(_hashable, value))) < len(value):
         yield ValidationError("it has duplicate items")
 

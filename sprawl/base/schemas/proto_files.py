@@ -33,14 +33,16 @@ _NAME: Final = "the schema"
 
 class ProtoFiles:
     def __init__(self, text: str, references: Mapping[str, str], *, incomplete: bool = False) -> None:
-        """`references` are files by the name that imports have for them. `incomplete`: types that no file has become
-        empty messages. Raises `SchemaError`."""
+        """Loads a schema and its imports into a descriptor pool. Raises `SchemaError`.
+
+        `references` maps import names to files. With `incomplete`, undefined types become empty messages.
+        """
         self.pool = DescriptorPool()
         self._sources = {**_BUILT_IN, **references}
         self.added: set[str] = set()
         """Names of all files."""
         self.missing: dict[str, str] = {}
-        """Types that no file has, by the file that was made for each."""
+        """Undefined types, by the placeholder file that was generated for each."""
         self._types: set[str] | None = set() if incomplete else None
         """Names of all types."""
         try:
@@ -119,12 +121,12 @@ def read_proto(name: str, text: str) -> FileDescriptorProto:
     if file is None:
         return parse_proto(name, text)
     file.name = name
-    del file.weak_dependency[:]  # their numbers are those of imports that may be left out
+    del file.weak_dependency[:]  # its indexes refer to imports that may be omitted
     return file
 
 
 def descriptor_in(text: str) -> FileDescriptorProto | None:
-    """Returns None for the source of a file."""
+    """Decodes a base64 descriptor, or returns None if the text is `.proto` source."""
     if not _BASE64.fullmatch(text):
         return None
     try:

@@ -52,8 +52,11 @@ _BRACKETS: Final = {"{": "}", "[": "]", "(": ")", "<": ">"}
 
 
 def parse_proto(name: str, source: str, *, strict: bool = False, as_protoc: bool = False) -> FileDescriptorProto:
-    """`name` is what other files import it by. `strict`: refuses fields without a label, which proto2 does not allow.
-    `as_protoc`: the entry type of a map has the position of its field, and not the last one. Raises `SchemaError`."""
+    """Parses `.proto` source into a file descriptor. Raises `SchemaError`.
+
+    `name` is the file's import name. `strict` rejects fields without a label, which proto2 does not allow. `as_protoc`
+    places a map's entry type at the position of its field instead of last.
+    """
     return _ProtoParser(name, source, strict=strict, as_protoc=as_protoc).file()
 
 
@@ -137,10 +140,10 @@ class _ProtoParser:
                     self._field(word, message, entries)
                     if self._as_protoc and entries:
                         message.nested_type.append(entries.pop())
-        # Java's producers count only messages that stand in the source, so that entries of maps come last.
+        # Java producers index only the messages declared in the source, so map entry types come last.
         message.nested_type.extend(entries)
         for each in message.field:
-            if each.proto3_optional:  # has a oneof of its own, behind those in the source
+            if each.proto3_optional:  # gets a synthetic oneof, after the declared ones
                 each.oneof_index = len(message.oneof_decl)
                 message.oneof_decl.add(name=f"_{each.name}")
 
@@ -219,7 +222,7 @@ class _ProtoParser:
     # -- options ------------------------------------------------------------------------------------------------------
 
     def _option(self, options: Message) -> None:
-        """`packed = true;`, or `(custom) = { ... };`"""
+        """Parses an option, such as `packed = true;` or `(custom) = { ... };`."""
         self._set_option(options, list(self._until(";")))
 
     def _field_options(self, each: FieldDescriptorProto) -> None:
@@ -234,7 +237,7 @@ class _ProtoParser:
                     each.options.MergeFrom(options)
 
     def _set_option(self, options: Message, tokens: list[str]) -> None:
-        """Custom options, and those that this version of the library does not know, change no bytes."""
+        """Sets an option. Custom and unknown options can be ignored, because they do not affect the encoding."""
         if len(tokens) > 4 and tokens[0] == "(" and _META_OPTION.fullmatch(tokens[1]):
             self._set_meta(options, tokens[3:])
             return
@@ -248,7 +251,10 @@ class _ProtoParser:
             raise SchemaError(f"{self._file.name}: option {tokens[0]}: {problem}") from None
 
     def _set_meta(self, options: Message, tokens: list[str]) -> None:
-        """`= { tags: "PII" }` or `.tags = "PII"`. Others read the option with the extension that it belongs to."""
+        """Parses a Confluent meta option, such as `= { tags: "PII" }` or `.tags = "PII"`.
+
+        The option is stored in encoded form, and readers decode it with its extension.
+        """
         given = tokens[2:-1] if tokens[0] == "=" else [tokens[0].removeprefix("."), ":", *tokens[2:]]
         try:
             data = text_format.Parse(" ".join(given), _meta_class()()).SerializeToString()
@@ -290,7 +296,7 @@ class _ProtoParser:
         return number
 
     def _until(self, end: str) -> Iterator[str]:
-        """Yields tokens up to `end`, and takes it. Brackets within are kept whole."""
+        """Yields the tokens before `end`, and consumes `end`. Nested brackets are kept whole."""
         depth = 0
         while (token := self._next()) != end or depth:
             depth += (token in _BRACKETS) - (token in _BRACKETS.values())

@@ -32,7 +32,7 @@ _FIRST: Final = (0,)
 
 class ProtobufCodec:
     def __init__(self, text: str, references: Mapping[str, str]) -> None:
-        """`references` are files by the name that imports have for them. Raises `SchemaError`."""
+        """Compiles a Protobuf schema. `references` maps import names to files. Raises `SchemaError`."""
         files = ProtoFiles(text, references)
         self._pool, self._file, self._added = files.pool, files.main, files.added
         self.messages: Final = dict(_places((), self._file.message_types_by_name.values()))
@@ -59,7 +59,7 @@ class ProtobufCodec:
 
     @cached_property
     def _counted_by_protoc(self) -> dict[tuple[int, ...], Descriptor]:
-        """Returns the messages by the indexes of producers that were compiled from this source, and count its maps."""
+        """Returns the messages by the indexes that protoc-generated producers use, which count map entry types."""
         if descriptor_in(self._text) is not None:
             return {}
         file = parse_proto("", self._text, as_protoc=True)
@@ -84,7 +84,10 @@ class ProtobufCodec:
         return value, kind.full_name
 
     def check(self, framed: Framed) -> str:
-        """Most bytes of another message would parse, as unknown fields."""
+        """Validates a message.
+
+        Parsing is not enough, because most bytes of another type would parse as unknown fields.
+        """
         message = self.parse(framed)
         name: str = message.DESCRIPTOR.full_name
         if not message.IsInitialized():
@@ -129,7 +132,7 @@ class ProtobufCodec:
                     yield from self._decimals(inner_kind, one)
 
     def _named(self, name: str) -> tuple[tuple[int, ...], Descriptor]:
-        """Returns the first message if there is no name. Raises `SchemaError`."""
+        """Returns the named message, or the first one if the name is empty. Raises `SchemaError`."""
         for indexes, kind in self.messages.items():
             if name in ("", kind.name, kind.full_name):
                 return indexes, kind
@@ -162,14 +165,14 @@ def _fits(kind: Descriptor | None, data: bytes) -> bool:
 
 
 def _discard_unknown_fields(message: Message) -> bool:
-    """Returns True if the message had some."""
+    """Discards a message's unknown fields, and returns True if it had any."""
     size = message.ByteSize()
     message.DiscardUnknownFields()
     return bool(message.ByteSize() != size)
 
 
 def _read_indexes(source: AvroInput) -> tuple[int, ...]:
-    """Their count comes first. Numbers are written as in Avro."""
+    """Reads the message indexes: their count, then each index, all as zigzag varints."""
     count = source.long()
     if not 0 <= count <= source.left:
         raise SchemaError(f"its Protobuf header has an invalid number of message indexes: {count}")

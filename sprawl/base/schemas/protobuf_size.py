@@ -20,7 +20,7 @@ _ANY_VALUE: Final = "google.protobuf.Any.value"
 
 class ProtobufSizes:
     def __init__(self, kinds: list[Descriptor]) -> None:
-        """`kinds` are the messages of a schema."""
+        """Computes the decoded size of each message type that is reachable from `kinds`."""
         self._sizes: dict[str, int] = {}
         while kinds:
             kind = kinds.pop()
@@ -30,7 +30,10 @@ class ProtobufSizes:
         self._max_by_byte = max([2 * ITEM_BYTES, *self._sizes.values()]) // 2
 
     def check(self, kind: Descriptor, data: bytes) -> None:
-        """Raises `TooManyValues`. Leaves invalid data to the parser."""
+        """Estimates a message's decoded size, and raises `TooManyValues` if it is too large.
+
+        Invalid data is left to the parser.
+        """
         if len(data) * self._max_by_byte <= LARGEST_DECODED:
             return
         room = LARGEST_DECODED
@@ -65,7 +68,7 @@ class ProtobufSizes:
 
 
 def _varint(data: bytes, at: int) -> tuple[int, int]:
-    """Returns a number and its end. One that is cut short or too long ends with the data."""
+    """Returns a varint and its end position, which is the end of the data if it is truncated or too long."""
     number = 0
     for place, byte in enumerate(data[at : at + 10]):
         number |= (byte & 0x7F) << 7 * place

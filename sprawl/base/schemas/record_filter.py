@@ -74,7 +74,7 @@ class RecordFields(Protocol):
     """One record as a filter sees it."""
 
     def field(self, name: str) -> Any:
-        """Returns one of `ROOTS`, as JSON has it. Headers are a mapping."""
+        """Returns one of `ROOTS`, as JSON data. Headers are a mapping."""
 
 
 _Test = Callable[[RecordFields], bool]
@@ -91,7 +91,7 @@ class RecordFilter:
 
     @classmethod
     def parse(cls, text: str) -> RecordFilter:
-        """Raises `FilterError`."""
+        """Compiles a filter expression. Raises `FilterError`."""
         if len(text) > MAX_CHARACTERS:
             raise FilterError(f"the filter has {len(text):,} characters, but the limit is {MAX_CHARACTERS:,}")
         found = _FilterParser(text).whole()
@@ -242,7 +242,7 @@ class _FilterParser:
 
     def _takes(self, sign: str) -> bool:
         word = self._token if self._kind == "name" and self._token.isupper() else ""
-        if (self._kind == "sign" and self._token == sign) or _WORDS.get(word.lower()) == sign:  # AND, as SQL has it
+        if (self._kind == "sign" and self._token == sign) or _WORDS.get(word.lower()) == sign:  # AND, as in SQL
             self._next()
             return True
         return False
@@ -274,14 +274,14 @@ def _constant(value: Any) -> _Operand:
 
 
 def _needle(text: Any) -> bytes:
-    """Returns the text as plain JSON has it; nothing for text that JSON may spell in several ways."""
+    """Returns the text's bytes in plain JSON, or empty bytes if JSON can spell it in several ways."""
     if not isinstance(text, str) or not text.isascii() or not text.isprintable() or set(text) & set('"\\/'):
         return b""
     return text.encode() if _numbers(text) is None else b""
 
 
 def _values(value: Any, steps: list[str | int], at: int) -> Iterator[Any]:
-    """Yields the values behind the steps: several if a list is on the way, null if there are none."""
+    """Yields the values at a path: several if the path crosses a list, and null if there are none."""
     while at < len(steps):
         step = steps[at]
         if isinstance(value, list) and isinstance(step, str):

@@ -25,18 +25,18 @@ from sprawl.base.schemas.framing import SchemaId
 from sprawl.base.schemas.settings import RegistrySettings
 
 SECONDS: Final = 5.0
-"""Longest wait for an answer."""
+"""Request timeout."""
 _AGAIN_AFTER: Final = 30.0
-"""Seconds until a question that failed is asked again, and for which the newest version of a schema is kept."""
+"""Seconds before a failed request is retried, and for which a subject's latest version is cached."""
 _SOON: Final = 2.0
-"""Seconds until a registry is asked again that could not answer for a moment."""
+"""Seconds before a retry after a transient error."""
 _KEPT: Final = 10_000
 _TYPES: Final = "/schemas/types"
 """A path that every registry has."""
 _NOT_EVERYWHERE: Final = ("/schemas/guids/", "/config/")
 """Paths that some registries lack."""
 _ASSOCIATIONS: Final = "/associations/"
-"""Most registries and many proxies lack this path. If the registry is away, the question for the schema shows it."""
+"""Most registries and many proxies lack this path. If the registry is down, the schema request detects that."""
 _MAX_BYTES: Final = 16 * 1024 * 1024
 _REFUSED: Final = {
     401: "rejected the credentials: check basic.auth.user.info or bearer.auth.token",
@@ -48,7 +48,7 @@ _REFUSED: Final = {
 @dataclass(frozen=True, slots=True)
 class Reference:
     name: str
-    """Name that the schema has for it."""
+    """The name under which the referring schema imports it."""
     subject: str
     version: int
 
@@ -60,11 +60,11 @@ class Schema:
     text: str
     references: tuple[Reference, ...]
     id: int | None
-    """None: the registry was asked by id, and does not repeat it."""
+    """None after a lookup by ID, because the response omits it."""
     version: int | None = None
-    """None: the registry was not asked by subject."""
+    """None unless the lookup was by subject."""
     guid: str = ""
-    """Empty if the registry tells none."""
+    """Empty if the registry reports none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,20 +72,23 @@ class _CachedAnswer:
     until: float
     found: Any
     problem: str
-    """Empty if the question was answered."""
+    """Empty if the request succeeded."""
     is_unknown: bool = False
     """The registry does not have the schema."""
 
 
 class RegistryAddress(Protocol):
-    """One way to ask a registry."""
+    """One endpoint of a registry."""
 
     @property
     def name(self) -> str:
-        """Returns what errors call it, without a password."""
+        """Returns the name for error messages, without a password."""
 
     async def get(self, target: str) -> HttpAnswer:
-        """`target`: path and query of Confluent's REST API. Raises `OSError`, `h11.ProtocolError`, `ValueError`."""
+        """Sends a GET request.
+
+        `target` is a path and query of Confluent's REST API. Raises `OSError`, `h11.ProtocolError`, `ValueError`.
+        """
 
 
 _Address = TypeVar("_Address", bound=RegistryAddress)
@@ -99,7 +102,10 @@ class RegistryUrl:
         self._network = runtime.network
 
     async def get(self, target: str) -> HttpAnswer:
-        """Returns status 404 only if it is the registry's. A proxy sends it too, while the registry is away."""
+        """Sends a GET request.
+
+        Returns 404 only if it comes from the registry, and not from a proxy during an outage.
+        """
         answer = await self.ask("GET", target)
         if answer.status != 404 or target.startswith(_ASSOCIATIONS):
             return answer
@@ -126,7 +132,7 @@ def is_retriable(status: int) -> bool:
 
 
 def _error_code(answer: HttpAnswer) -> str:
-    """Returns an empty text if the body is no error of a registry."""
+    """Returns the registry's error code in a response body, or an empty string if there is none."""
     try:
         return str(json.loads(answer.body)["error_code"])
     except (ValueError, KeyError, TypeError, RecursionError):
@@ -136,14 +142,14 @@ def _error_code(answer: HttpAnswer) -> str:
 async def ask_first(
     addresses: Sequence[RegistryUrl], method: str, target: str, body: bytes = b"", seconds: float = 10.0
 ) -> HttpAnswer:
-    """Returns the answer of the first address that has one. Raises `RegistryError`."""
+    """Returns the response of the first address that responds. Raises `RegistryError`."""
     return await first_answer(addresses, lambda address: address.ask(method, target, body), seconds)
 
 
 async def first_answer(
     addresses: Sequence[_Address], ask: Callable[[_Address], Awaitable[HttpAnswer]], seconds: float = 10.0
 ) -> HttpAnswer:
-    """Asks one address after the other until one answers. Raises `RegistryError`."""
+    """Tries each address in order until one responds. Raises `RegistryError`."""
     problems = []
     for address in addresses:
         try:
@@ -158,7 +164,7 @@ class SchemaRegistry:
     def __init__(
         self, registry: RegistrySettings | RegistryAddress, runtime: Runtime, seconds: float = SECONDS
     ) -> None:
-        """`registry`: the settings of one that is reached by HTTP, or another way to ask it."""
+        """Creates a client from the settings of an HTTP registry, or from any other `RegistryAddress`."""
         if isinstance(registry, RegistrySettings):
             self._addresses: list[RegistryAddress] = [RegistryUrl(url, registry, runtime) for url in registry.urls]
         else:
@@ -168,23 +174,26 @@ class SchemaRegistry:
         self._answers: dict[str, _CachedAnswer] = {}
         self._asking = asyncio.Lock()
         self._silent = _CachedAnswer(-math.inf, {}, "")
-        """The last time that no address answered."""
+        """The latest failure in which no address responded."""
 
     async def by_id(self, schema: SchemaId, subject: str) -> Schema:
-        """`subject` tells the registry in which context the id counts.
+        """Returns the schema with this ID. `subject` selects the registry context.
 
-        Raises `RegistryError`; so does `by_subject`.
+        Raises `RegistryError`, as does `by_subject`.
         """
         return await self._ask(schema_path(schema, subject), f"schema {schema}", math.inf)
 
     async def by_subject(self, subject: str, version: int | None = None, *, at_present: bool = False) -> Schema:
-        """Returns the newest version unless one is named. It may be some seconds old, except with `at_present`."""
+        """Returns the given version, or the latest.
+
+        The result may be a few seconds stale, unless `at_present` is set.
+        """
         path = subject_path(subject, version)
         kept = math.inf if version else _AGAIN_AFTER
         return await self._ask(path, f"subject {subject}", kept, at_present=at_present)
 
     async def find(self, path: str, *, is_optional: bool = False, at_present: bool = False) -> Any:
-        """A `FindInRegistry`, whose answers may be some seconds old."""
+        """Implements `FindInRegistry`. Results may be a few seconds stale."""
         answer = await self._answer(path, path.partition("?")[0], _AGAIN_AFTER, at_present=at_present)
         if answer.problem and not answer.is_unknown and (answer is self._silent or not is_optional):
             raise RegistryError(answer.problem)
@@ -245,35 +254,35 @@ _REFERENCES: Final = "referenceFormat=qualified"
 
 
 def schema_path(schema: SchemaId, subject: str) -> str:
-    """Returns where a registry has a schema. `subject`: see `SchemaRegistry.by_id`."""
+    """Returns the REST path of a schema. `subject`: see `SchemaRegistry.by_id`."""
     path = f"guids/{schema}" if isinstance(schema, UUID) else f"ids/{schema}"
     return f"/schemas/{path}?subject={quote(subject, safe='')}&{_REFERENCES}"
 
 
 def versions_path(schema: int, subject: str) -> str:
-    """Returns where a registry lists the subjects and versions of a schema. Karapace has no list of subjects alone."""
+    """Returns the REST path for the subjects and versions of a schema. Karapace has no list of subjects alone."""
     return f"/schemas/ids/{schema}/versions?subject={quote(subject, safe='')}"
 
 
 def subjects_in(versions: Any) -> list[str]:
-    """Returns the subjects in an answer from `versions_path`. Raises `RegistryError` for any other answer."""
+    """Returns the subjects in a response from `versions_path`. Raises `RegistryError` for any other response."""
     if not isinstance(versions, list) or not all(isinstance(item, dict) and "subject" in item for item in versions):
         raise RegistryError("the schema registry returned no list of versions; check its address")
     return list(dict.fromkeys(str(version["subject"]) for version in versions))
 
 
 def subject_path(subject: str, version: int | None = None) -> str:
-    """Returns where a registry has the version of a subject, or the newest one."""
+    """Returns the REST path of a subject's version, or of its latest version."""
     return f"/subjects/{quote(subject, safe='')}/versions/{version or 'latest'}?{_REFERENCES}"
 
 
 def references_of(given: list[dict[str, Any]] | None) -> tuple[Reference, ...]:
-    """Raises `KeyError`, `TypeError`, `ValueError`."""
+    """Parses the JSON list of a schema's references. Raises `KeyError`, `TypeError`, `ValueError`."""
     return tuple(Reference(str(each["name"]), str(each["subject"]), int(each["version"])) for each in given or ())
 
 
 def _schema(found: Mapping[str, Any]) -> Schema:
-    """Raises `KeyError`, `TypeError`, `ValueError` for what is no schema."""
+    """Parses a registry response. Raises `KeyError`, `TypeError` or `ValueError` if it is not a schema."""
     references = references_of(found.get("references"))
     number = found.get("id")
     version = found.get("version")

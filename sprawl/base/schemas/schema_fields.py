@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from google.protobuf.descriptor import Descriptor
 
 _MAXIMUM: Final = 5000
-"""Records and values that are looked into. Types that contain each other would have millions; the rest is JSON."""
+"""Limit on the records and values visited. Mutually recursive types would have millions; the rest becomes JSON."""
 
 
 _KINDS: Final = {
@@ -53,7 +53,7 @@ def messages_of(schema: Schema, references: Mapping[str, str]) -> dict[str, tupl
 
 
 class _FieldLister:
-    """`around`: the records in which a field is. One that contains itself is JSON, and has no fields here."""
+    """Lists fields recursively. `around` has the enclosing records: a recursive record becomes JSON, without fields."""
 
     def __init__(self) -> None:
         self._left = iter(range(_MAXIMUM))

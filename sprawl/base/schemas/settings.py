@@ -34,7 +34,7 @@ class RegistrySettings:
     """Addresses to ask, in this order. They have no password."""
     headers: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     tls: ssl.SSLContext | None = None
-    """None: the authorities of this machine are trusted."""
+    """None trusts the system's CAs."""
 
 
 def is_registry_setting(name: str) -> bool:
@@ -55,7 +55,7 @@ def registry_settings(given: Mapping[str, str]) -> RegistrySettings | None:
 
 
 def _url(text: str) -> SplitResult:
-    """Raises `SchemaError`. The text may have a password, so that errors leave it out."""
+    """Parses a registry URL. Raises `SchemaError`, which omits the URL because it may contain a password."""
     try:
         found = urlsplit(text)
         valid = found.scheme in ("http", "https") and found.hostname and found.port != 0
@@ -67,7 +67,7 @@ def _url(text: str) -> SplitResult:
 
 
 def _login(own: Mapping[str, str], of_url: str | None) -> dict[str, str]:
-    """Returns the headers that log in. Raises `SchemaError`."""
+    """Returns the authentication headers. Raises `SchemaError`."""
     token, user = own.get("bearer.auth.token"), own.get("basic.auth.user.info") or of_url
     source = own.get("bearer.auth.credentials.source", "STATIC_TOKEN")
     if source != "STATIC_TOKEN":
@@ -87,7 +87,7 @@ def _login(own: Mapping[str, str], of_url: str | None) -> dict[str, str]:
 
 
 def _one_line(name: str, secret: str) -> str:
-    """Raises `SchemaError` if the secret cannot stand in a header."""
+    """Returns the trimmed secret. Raises `SchemaError` if it is not valid in an HTTP header."""
     if not secret.strip().isascii() or not secret.strip().isprintable():
         raise SchemaError(f"{name} contains characters that are not valid in a token")
     return secret.strip()

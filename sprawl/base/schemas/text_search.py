@@ -14,7 +14,7 @@ from typing import Final
 _ESCAPES: Final = re.compile(r"""(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])++""")
 _NEVER_ESCAPED: Final = re.compile(r"[a-z0-9 ._:,@#-]*")
 _DEEPEST: Final = 3
-"""Levels of JSON inside texts of JSON."""
+"""Maximum depth of JSON nested in JSON strings."""
 _PART_BYTES: Final = 256 * 1024
 _LONGEST_SPELLING: Final = 64
 """Bytes of one letter with its accents, as escapes at the deepest level."""

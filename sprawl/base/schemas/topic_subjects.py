@@ -29,7 +29,7 @@ class TopicPart(NamedTuple):
     part: str
 
     def subject(self, strategy: SubjectStrategy = SubjectStrategy.TOPIC, record_name: str = "") -> str:
-        """Returns the name that a strategy gives. `TopicSubjects` knows whether it counts."""
+        """Returns the subject name according to a strategy. `TopicSubjects` decides whether it applies."""
         match strategy:
             case SubjectStrategy.TOPIC:
                 return f"{self.topic}-{self.part}"
@@ -41,19 +41,21 @@ class TopicPart(NamedTuple):
 
 class FindInRegistry(Protocol):
     async def __call__(self, path: str, *, is_optional: bool = False, at_present: bool = False) -> Any:
-        """Returns the answer as JSON; None if the registry has none, or refuses an optional question.
+        """Returns the JSON response; None if the registry has none, or rejects an optional request.
 
-        Raises `RegistryError`."""
+        Raises `RegistryError`.
+        """
 
 
 class TopicSubjects:
-    """All methods raise `RegistryError`."""
+    """Looks up a topic's subjects. All methods raise `RegistryError`."""
 
     def __init__(self, find: FindInRegistry) -> None:
         self._find = find
 
     async def associated(self, place: TopicPart, *, at_present: bool = False) -> list[str]:
-        """Asks for all clusters, because a registry that was moved still names the former one."""
+        """Looks up the topic's associations in all clusters, because a migrated registry still refers to the former
+        one."""
         path = f"/associations/resources/-/{quote(place.topic, safe='')}"
         query = f"resourceType=topic&associationType={place.part}"
         associations = await self._find(f"{path}?{query}", is_optional=True, at_present=at_present)
@@ -62,7 +64,10 @@ class TopicSubjects:
         return sorted({str(item["subject"]) for item in associations if isinstance(item, dict) and "subject" in item})
 
     async def own(self, place: TopicPart, *, at_present: bool = False) -> list[str]:
-        """Returns the subjects that need no record name, the likeliest first. Several associations tell nothing."""
+        """Returns the subjects that need no record name, the likeliest first.
+
+        Multiple associations are inconclusive.
+        """
         associated = await self.associated(place, at_present=at_present)
         subjects = [*associated, place.subject()] if len(associated) == 1 else [place.subject(), *associated]
         return list(dict.fromkeys(subjects))
@@ -83,7 +88,7 @@ class TopicSubjects:
         return []
 
     async def first_among(self, wanted: Sequence[str], subjects: Collection[str]) -> str | None:
-        """Returns the member of `subjects` that the first possible name stands for, by itself or as an alias."""
+        """Returns the member of `subjects` that matches the earliest candidate name, directly or through an alias."""
         for name in wanted:
             subject = _named(name, subjects)
             if subject is None:
@@ -139,7 +144,7 @@ def _named(name: str, subjects: Collection[str]) -> str | None:
 
 
 def _likeliest(place: TopicPart, subjects: Iterable[str]) -> str:
-    """Chooses among subjects that no strategy explains. Those of keys do not describe values, and the reverse."""
+    """Chooses among subjects that no strategy explains. Key subjects do not apply to values, and vice versa."""
     other_part = "-value" if place.part == "key" else "-key"
     return min(subjects, key=lambda subject: (subject.endswith(other_part), not subject.startswith(f"{place.topic}-")))
 

@@ -108,10 +108,10 @@ class Principal:
 
 GROUP_PREFIX: Final = "Group:"
 UNKNOWN_GROUPS: Final = "Group:(unknown)"
-"""Stands for groups that the identity provider did not tell. Each ACL that denies something to a group applies."""
+"""Placeholder for groups that the identity provider did not report. Every DENY for a group applies to it."""
 ANONYMOUS: Final = Principal("User", "ANONYMOUS")
 NODE: Final = "Node"
-"""The kind of principal that only nodes of the cluster have, once they have proved it. They may do everything."""
+"""The principal type of authenticated brokers, which are authorized for everything."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,7 +153,7 @@ class NameSet:
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The names on which a requester may do an operation. Requesters with the same rights have equal scopes."""
+    """The names on which a requester may do an operation. Requesters with the same permissions have equal scopes."""
 
     allowed: NameSet
     forbidden: NameSet = NameSet()
@@ -182,17 +182,22 @@ class Requester(Protocol):
 class Authorizer(Protocol):
     @property
     def version(self) -> int:
-        """Returns another number whenever decisions may have changed."""
+        """Returns a number that changes whenever decisions may have changed."""
 
     def authorize(self, requester: Requester, operation: Operation, resource: Resource, *, quiet: bool = False) -> bool:
-        """`quiet` checks items for a list, where a denial only hides an item and need not be audited."""
+        """Returns True if the operation is allowed.
+
+        `quiet` is for filtering lists, where a denial only hides an item and need not be audited.
+        """
 
     def authorize_any(self, requester: Requester, operation: Operation, kind: ResourceType) -> bool:
         """Returns True if the operation is allowed on at least one resource of this type (KIP-679)."""
 
     def scope(self, requester: Requester, operation: Operation, kind: ResourceType) -> Scope | None:
-        """Returns the resources of this type on which the operation is allowed. Returns None if that needs a question
-        for each. Denials are not audited."""
+        """Returns the resources of this type on which the operation is allowed.
+
+        Returns None if each resource must be checked individually. Denials are not audited.
+        """
 
 
 class AllowAll:
@@ -211,7 +216,7 @@ class AllowAll:
 
 
 def check_access(authorizer: Authorizer, requester: Requester, operation: Operation, resource: Resource) -> None:
-    """Raises `ApiError`, with Kafka's error code for this type of resource."""
+    """Authorizes an operation. Raises `ApiError`, with Kafka's error code for this type of resource."""
     if not authorizer.authorize(requester, operation, resource):
         name = "the cluster" if resource.type is ResourceType.CLUSTER else str(resource)
         raise ApiError(_DENIED[resource.type], f"{requester.principal} is not authorized to {operation.name} {name}.")
@@ -223,7 +228,7 @@ def may_see_topic(authorizer: Authorizer, requester: Requester, name: str) -> bo
 
 
 def check_topics_visible(authorizer: Authorizer, requester: Requester, names: Iterable[str]) -> None:
-    """Raises `ApiError` unless the requester may describe all topics of a group."""
+    """Checks that the requester may describe all topics of a group. Raises `ApiError`."""
     if not all(may_see_topic(authorizer, requester, name) for name in names):
         message = f"{requester.principal} is not authorized to DESCRIBE all topics of the group."
         raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, message)

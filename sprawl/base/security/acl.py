@@ -24,8 +24,7 @@ _IMPLY: Final = {
     Operation.DESCRIBE: frozenset({Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER}),
     Operation.DESCRIBE_CONFIGS: frozenset({Operation.ALTER_CONFIGS}),
 }
-"""An entry that allows one of these operations also allows the key. An entry that forbids one does not forbid the
-key."""
+"""Implied operations: an ALLOW for any of the values also allows the key. A DENY implies nothing."""
 
 
 class Pattern(enum.IntEnum):
@@ -72,7 +71,7 @@ class AccessQuestion:
 
 
 class AclEffect(enum.Enum):
-    """The effect of an entry on a question."""
+    """The effect of an ACL on an authorization request."""
 
     FORBIDS = "forbids it"
     ALLOWS = "allows it"
@@ -123,7 +122,7 @@ def is_for_groups(entry: AclEntry, groups: frozenset[str]) -> bool:
 
 
 def matches_host(hosts: str, host: str | None) -> bool:
-    """`hosts` is an address, a range such as 10.0.0.0/8, or `*`."""
+    """Returns True if `host` matches `hosts`, which is an address, a range such as 10.0.0.0/8, or `*`."""
     if hosts in (ANY_HOST, host):
         return True
     address = None if host is None else _address(host)
@@ -157,9 +156,9 @@ def _network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
 
 @dataclass(frozen=True, slots=True)
 class AclFilter:
-    """None, and the member ANY of an enumeration, match everything.
+    """An ACL filter, in which None and ANY match everything.
 
-    The pattern MATCH selects all entries that are about a resource of this name: literal, `*` and prefixed ones.
+    The pattern MATCH selects all entries that apply to a resource of this name: literal, `*` and prefixed ones.
     """
 
     type: ResourceType = ResourceType.ANY

@@ -45,7 +45,7 @@ MAX_SCOPES: Final = 1000
 _ANY_RESOURCE: Final = None
 
 Denied = Callable[[Requester, Operation, Resource], None]
-"""Is told of each denial of an explicit request."""
+"""Called for each denial of an explicit request."""
 _DecisionKey = tuple[str, str, frozenset[str], str, Operation, ResourceType, str | None]
 """Kind, name and groups of the principal, its host, the operation, and the type and name of the resource."""
 K = TypeVar("K")
@@ -66,8 +66,11 @@ class AclAuthorizer:
         *,
         open_by_default: bool = False,
     ) -> None:
-        """`acls` returns another object whenever entries have changed. Until `loaded` returns True, only super users
-        may do anything. `open_by_default` allows requests for resources without ACLs."""
+        """Creates an authorizer that follows the cluster's ACLs.
+
+        `acls` returns a new object after each change. Until `loaded` returns True, only super users are authorized.
+        `open_by_default` allows requests for resources without ACLs.
+        """
         self._acls = acls
         self._loaded = loaded
         self._super_users = super_users
@@ -150,11 +153,11 @@ class AclAuthorizer:
 
 
 class AclIndex:
-    """Finds the ACL entries that decide a question without a look at all others.
+    """Finds the ACLs that apply to a request without scanning all of them.
 
-    Entries lie under their resource (type, pattern, name) and there under their principal. A question about the topic
-    `orders` looks under the literal names `orders` and `*`, and under each prefix of `orders` whose length occurs.
-    `effect_of` then evaluates the few entries that are left.
+    Entries are indexed by resource (type, pattern, name), and then by principal. A request for the topic `orders` looks
+    up the literal names `orders` and `*`, and each prefix of `orders` whose length is in use. `effect_of` then
+    evaluates the few remaining entries.
     """
 
     def __init__(self) -> None:
@@ -166,10 +169,10 @@ class AclIndex:
         """Number of prefixes of each length."""
 
     def update(self, entries: Mapping[UUID, AclEntry]) -> None:
-        """Costs as much as has changed, but for one walk over all entries.
+        """Updates the index incrementally, with a single pass over all entries.
 
-        Entries that stay are the same objects in the same order, because a metadata image is made from the one before.
-        Any other order is indexed correctly too, and more slowly.
+        Unchanged entries are the same objects in the same order, because a metadata image is made from the one before.
+        Any other order is indexed correctly too, but more slowly.
         """
         gone: list[tuple[UUID, AclEntry]] = []
         fresh = iter(entries.items())
@@ -211,7 +214,7 @@ class AclIndex:
                 del lengths[len(entry.name)]
 
     def allows(self, question: AccessQuestion) -> bool | None:
-        """Returns None if no entry, of any principal, is about the resource."""
+        """Returns the ACLs' decision, or None if the resource has no ACL for any principal."""
         about = list(self._about(question.resource))
         if not about:
             return None
@@ -243,8 +246,8 @@ class AclIndex:
     ) -> bool | None:
         """Returns True if a name exists on which the operation is allowed (KIP-679).
 
-        An entry that allows does not count if another one forbids all that it covers. Returns None if only the default
-        for resources without entries decides.
+        An ALLOW is ignored if a DENY covers all of its names. Returns None if only the default for resources without
+        entries decides.
         """
         allows, forbids = self._applying(principal, host, operation, kind, groups)
         if (Pattern.LITERAL, ANY_NAME) in forbids:

@@ -47,7 +47,7 @@ _UNREADABLE: Final = (JoseError, KeyError, TypeError, ValueError, AttributeError
 
 
 class InvalidToken(Exception):
-    """The token proves nothing. The text may be sent to the client."""
+    """The token is invalid. The message is safe to send to the client."""
 
 
 class UnknownKey(InvalidToken):
@@ -77,14 +77,14 @@ def token_in(message: bytes) -> tuple[str, str]:
 
 
 def verify(token: str, keys: KeySet, rules: BearerRules, now_ms: int) -> BearerUser:
-    """Raises `InvalidToken`."""
+    """Verifies a token's signature and claims, and returns its user. Raises `InvalidToken`."""
     claims = signed_claims(token, keys)
     _check_claims(claims, rules, now_ms)
     return user_in(claims, rules)
 
 
 def signed_claims(token: str, keys: KeySet) -> Mapping[str, Any]:
-    """Raises `InvalidToken`."""
+    """Verifies a token's signature, and returns its claims. Raises `InvalidToken`."""
     registry = JWSRegistry(algorithms=_ALGORITHMS, strict_check_header=False)
     registry.max_header_length = 8192  # some issuers put certificates there
     try:
@@ -99,7 +99,7 @@ def signed_claims(token: str, keys: KeySet) -> Mapping[str, Any]:
 
 
 def _key_for(header: Mapping[str, Any], keys: KeySet) -> KeySet | Key:
-    """A token may leave out the id of its key if only one key fits."""
+    """Selects the signing key. A token may omit the key ID if only one key matches."""
     if header.get("kid"):
         return keys
     algorithm = str(header.get("alg"))
@@ -128,7 +128,7 @@ def _check_claims(claims: Mapping[str, Any], rules: BearerRules, now_ms: int) ->
 
 
 def user_in(claims: Mapping[str, Any], rules: BearerRules) -> BearerUser:
-    """Raises `InvalidToken`."""
+    """Extracts the user, the expiry and the groups from the claims. Raises `InvalidToken`."""
     user = claims.get(rules.user_claim)
     if not isinstance(user, str) or not user.strip():
         raise InvalidToken(f"the token has no {rules.user_claim}")
@@ -147,12 +147,15 @@ def user_in(claims: Mapping[str, Any], rules: BearerRules) -> BearerUser:
 
 
 def has_unverified_email(claims: Mapping[str, Any]) -> bool:
-    """Amazon Cognito sends the flag as text. Entra ID sends no flag."""
+    """Returns True if the email address is marked as unverified.
+
+    Amazon Cognito sends the flag as text. Entra ID sends no flag.
+    """
     return str(claims.get("email_verified")).lower() == "false"
 
 
 def groups_in(claims: Mapping[str, Any], claim: str) -> list[str] | None:
-    """Returns None if the claim is missing. A single text is one group, because names from LDAP have commas."""
+    """Returns a claim's groups, or None if it is missing. A string is one group, because LDAP names contain commas."""
     value: Any = claims
     for step in [claim] if claim in claims else claim.split("."):  # Auth0 names its claims by URLs, which have dots
         value = value.get(step) if isinstance(value, Mapping) else None
@@ -162,7 +165,7 @@ def groups_in(claims: Mapping[str, Any], claim: str) -> list[str] | None:
 
 
 def _time(claims: Mapping[str, Any], name: str) -> int:
-    """Raises `InvalidToken`."""
+    """Returns a timestamp claim in milliseconds. Raises `InvalidToken`."""
     value = claims.get(name)
     if isinstance(value, bool) or not isinstance(value, int | float) or not math.isfinite(min(value, _LATEST_MS)):
         raise InvalidToken(f"the token has no valid {name}")
@@ -170,10 +173,10 @@ def _time(claims: Mapping[str, Any], name: str) -> int:
 
 
 class KeyRefresh:
-    """Decides when the keys of bearer tokens are fetched again. Pure: events and times in, decisions out.
+    """Decides when to refresh the signing keys of bearer tokens. It has no clock and no I/O.
 
-    Keys are used for a while. A token with an unknown key may ask for a fetch before, but strangers can send such
-    tokens. Each fetch that brings nothing new therefore doubles the pause before the next.
+    A token with an unknown key can trigger an early refresh, but anyone can send such tokens. Each fetch that returns
+    no new keys therefore doubles the backoff.
     """
 
     def __init__(self, refresh: float, backoff: float, longest_backoff: float) -> None:
@@ -189,7 +192,10 @@ class KeyRefresh:
         return now >= self._next_at and (key_is_missing or now - self._fetched_at >= self._refresh)
 
     def fetched(self, now: float, *, has_news: bool) -> None:
-        """`has_news` is False if the keys are the same as before, or if the fetch failed."""
+        """Records a fetch, and updates the backoff.
+
+        `has_news` is False if the keys are the same as before, or if the fetch failed.
+        """
         self._pause = self._first if has_news else min(self._pause * 2, self._longest)
         self._next_at = now + self._pause
 
@@ -225,7 +231,10 @@ class SigningKeys:
             await self._fetch_if_due(None)
 
     async def present(self, *, without: KeySet | None = None) -> KeySet:
-        """Fetches keys if that is due. `without` are keys among which one was missing. Raises `KeysUnavailable`."""
+        """Returns the keys, after a refresh if one is due.
+
+        `without` is a key set that lacked a required key. Raises `KeysUnavailable`.
+        """
         if self._lacks_key(without) or not (self._is_kept_fresh or self._fetching.locked()):
             await self._fetch_if_due(without)
         if self._keys is None:
@@ -291,7 +300,7 @@ class BearerTokens:
         self.keys = SigningKeys(rules, runtime)
 
     async def user_of(self, token: str) -> BearerUser:
-        """Raises `InvalidToken`, `KeysUnavailable`."""
+        """Verifies a token, and returns its user. Raises `InvalidToken`, `KeysUnavailable`."""
         return user_in(await self.claims_of(token), self.rules)
 
     async def claims_of(self, token: str) -> Mapping[str, Any]:
@@ -316,7 +325,7 @@ class BearerExchange:
         self._refusal = ""
 
     async def reply(self, message: bytes) -> SaslReply:
-        """Raises `LoginRefused`."""
+        """Authenticates an OAUTHBEARER message. Raises `LoginRefused`."""
         if self._refusal:
             raise LoginRefused(self._refusal)
         authorization_id, token = token_in(message)

@@ -28,13 +28,13 @@ def whole_chain(shown: Sequence[Certificate], trusted: Sequence[Certificate]) ->
 
 
 def authorities_in_force(trusted: Iterable[Certificate], now: datetime) -> list[Certificate]:
-    """Returns the newest certificate of each authority. Leaves out expired ones, unless all have expired."""
+    """Returns the newest certificate of each CA. Leaves out expired ones, unless all have expired."""
     newest = list({authority.subject: authority for authority in sorted(trusted, key=end_of)}.values())
     return [authority for authority in newest if end_of(authority) > now] or newest
 
 
 def broken_link(chain: Sequence[Certificate]) -> str:
-    """Returns the reason why peers refuse a signature in this chain; empty if they do not."""
+    """Returns the reason why peers would reject a signature in this chain, or an empty string."""
     for certificate, issuer in pairwise(chain):
         if not _has_issued(issuer, certificate):
             return (

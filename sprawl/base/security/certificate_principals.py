@@ -42,7 +42,7 @@ _OUTER_BLANKS: Final = re.compile(r"^[ \r]+|[ \r]+$")
 
 
 class PrincipalRefused(Exception):
-    """The certificate cannot be read, or no mapping rule fits it. So its owner has no name here."""
+    """The certificate maps to no principal, because it is unreadable or no mapping rule matches."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class _MappingRule:
 
 class PrincipalMapping:
     def __init__(self, rules: str) -> None:
-        """Raises `ValueError` if a rule is invalid."""
+        """Parses `ssl.principal.mapping.rules`. Raises `ValueError` if a rule is invalid."""
         self._rules: list[_MappingRule | None] = []
         """None stands for DEFAULT."""
         text = rules.strip()
@@ -109,7 +109,7 @@ def _attribute(attribute: x509.NameAttribute[str | bytes]) -> str:
 
 
 def _encoded_value(attribute: x509.NameAttribute[str | bytes]) -> bytes:
-    """Returns the DER encoding of the value: in a name, it stands behind the object identifier."""
+    """Returns the DER encoding of the value: in a name, it follows the object identifier."""
     inner = x509.Name([attribute]).public_bytes()
     for _ in range(3):  # the name, its only part, the pair of identifier and value
         inner = _content(inner)[0]
@@ -117,7 +117,7 @@ def _encoded_value(attribute: x509.NameAttribute[str | bytes]) -> bytes:
 
 
 def _content(encoded: bytes) -> tuple[bytes, bytes]:
-    """Returns the content of the first DER value, and what stands behind it."""
+    """Returns the content of the first DER value, and the remaining bytes."""
     size, start = encoded[1], 2
     if size & 0x80:
         start += size & 0x7F

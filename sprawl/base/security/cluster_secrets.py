@@ -24,7 +24,7 @@ def fingerprint(secret: bytes) -> str:
 
 
 class ClusterSecrets:
-    """Users keep this object, and read `signing` and `accepted` each time."""
+    """The current secrets. Callers keep this object, and read `signing` and `accepted` on each use."""
 
     def __init__(self, *in_file: bytes) -> None:
         """The newest secret comes last."""
@@ -37,13 +37,16 @@ class ClusterSecrets:
         self.accepted = (*(secret for secret in self.accepted if secret not in in_file), *in_file)
 
     def begin_anew(self) -> None:
-        """Goes by the file alone, as after a restart."""
+        """Resets the state to the file's secrets, as after a restart."""
         self.accepted = self.in_file
         if self.signing not in self.in_file:
             self.signing = self.in_file[0]
 
     def choose_signing(self, others: Sequence[NodeSecrets], *, all_answered: bool, active_answered: bool) -> None:
-        """A node that is down could not return afterwards. So it holds up the change while the file has both."""
+        """Selects the signing secret.
+
+        An offline broker blocks the switch while the file has both secrets, because it could not rejoin afterwards.
+        """
         if all_answered or (active_answered and self.signing not in self.in_file):
             usable = _known_to_all(self.in_file, [other.in_file for other in others])
         else:
@@ -55,7 +58,10 @@ class ClusterSecrets:
             self.signing = usable[-1]
 
     def forget_unused(self, in_use: Collection[str]) -> None:
-        """`in_use` has the fingerprints of the secrets that other nodes sign with, and that links are sealed with."""
+        """Stops accepting secrets that are neither in the file nor in use.
+
+        `in_use` has the fingerprints of the secrets that other brokers sign with, and that links are sealed with.
+        """
         self.accepted = tuple(
             secret
             for secret in self.accepted

@@ -70,7 +70,7 @@ def trust(context: ssl.SSLContext, certificates: tuple[x509.Certificate, ...]) -
 
 
 def read_key_store(store: bytes, password: str | None = None, *, kind: str = "") -> KeyStore:
-    """`kind` is the format that the settings name. Raises `KeyStoreError`."""
+    """Reads a private key and its certificate chain. `kind` is the configured format. Raises `KeyStoreError`."""
     if _is_binary(store, kind):
         found = _pkcs12(store, password)
         if found.key is None or found.cert is None:
@@ -104,7 +104,7 @@ def _path(certificate: x509.Certificate, others: Iterable[x509.Certificate]) -> 
 
 
 def _public_key(certificate: x509.Certificate) -> bytes:
-    """Returns the key as DER. Reads the names, too, which a renewed certificate is compared by."""
+    """Returns the public key as DER. It also parses the names, by which a renewed certificate is compared."""
     try:
         _ = certificate.subject, certificate.extensions
         return certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
@@ -113,7 +113,7 @@ def _public_key(certificate: x509.Certificate) -> bytes:
 
 
 def read_trust_store(store: bytes, password: str | None = None, *, kind: str = "") -> tuple[x509.Certificate, ...]:
-    """`kind` is the format that the settings name. Raises `KeyStoreError`."""
+    """Reads the trusted certificates. `kind` is the configured format. Raises `KeyStoreError`."""
     if not _is_binary(store, kind):
         return _certificates(_pem_blocks(store))
     found = _pkcs12(store, password)
@@ -125,7 +125,7 @@ def read_trust_store(store: bytes, password: str | None = None, *, kind: str = "
 
 
 def _is_binary(store: bytes, kind: str) -> bool:
-    """The content decides. Java takes PKCS12 files, too, where the settings say JKS."""
+    """Detects a binary store by its content, because Java also accepts PKCS12 files where JKS is configured."""
     if store.startswith(_JAVA):
         raise KeyStoreError(_CONVERT)
     binary = store.startswith(_SEQUENCE)
@@ -177,8 +177,10 @@ def _private_key(block: bytes, password: str | None) -> pkcs12.PKCS12PrivateKeyT
 
 
 def client_context(given: Mapping[str, str]) -> ssl.SSLContext:
-    """Trusts the authorities of the trust store, or those of this machine if there is none. Raises `OSError`,
-    `ValueError`."""
+    """Returns a client context that trusts the trust store, or else the system's CAs.
+
+    Raises `OSError`, `ValueError`.
+    """
     if store := _store(given, "truststore", "ssl.truststore.certificates"):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         trust(context, read_trust_store(store, given.get("ssl.truststore.password")))

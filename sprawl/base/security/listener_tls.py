@@ -43,7 +43,7 @@ _TLS_1_3_SUITES: Final = frozenset({"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_S
 
 
 class _ListenerContext(ssl.SSLContext):
-    """Hands each new connection to the present context."""
+    """Hands each new connection to the current context."""
 
     present: ssl.SSLContext
 
@@ -52,7 +52,7 @@ class _ListenerContext(ssl.SSLContext):
 
 
 class _TlsHandshake(ssl.SSLObject):
-    """Reports failed handshakes, which event loops keep to themselves."""
+    """Reports failed handshakes, which event loops otherwise swallow."""
 
     def do_handshake(self) -> None:
         try:
@@ -82,14 +82,15 @@ class TlsStores:
         return whole_chain(self.key_store.chain, self.trusted)
 
     def verifying_context(self) -> ssl.SSLContext:
-        """Returns a context for a client that shows this certificate, and trusts only these authorities."""
+        """Returns a context for a client that presents this certificate, and trusts only these CAs."""
         context = unverifying_context(self.key_store)
         context.verify_mode = ssl.CERT_REQUIRED
         trust(context, self.trusted)
         return context
 
     def refusal_by_peer(self) -> str:
-        """Returns the reason why a node with the same stores refuses this one as its client; empty if it does not."""
+        """Returns the reason why a broker with the same stores would reject this one as a client, or an
+        empty string."""
         context = server_context(self.key_store)
         context.verify_mode = ssl.CERT_REQUIRED
         trust(context, self.trusted)
@@ -109,9 +110,12 @@ class ListenerTls:
     def __init__(
         self, name: str, config: BrokerConfig, client_auth: str, files: FileSystem, failed: Callable[[str], None]
     ) -> None:
-        """`config` holds the settings of this listener. `failed` gets the reason of each failed handshake.
+        """Loads the listener's key store and trust store.
 
-        Raises `ConfigError`."""
+        `config` holds the settings of this listener. `failed` gets the reason of each failed handshake.
+
+        Raises `ConfigError`.
+        """
         self.name = name
         self._config = config
         self._client_auth = client_auth
@@ -132,7 +136,7 @@ class ListenerTls:
 
     @property
     def client_context(self) -> ssl.SSLContext:
-        """Shows this listener's certificate to other nodes."""
+        """The client context that presents this listener's certificate to other brokers."""
         if self._client is None:
             self._client = unverifying_context(self._stores.key_store)
         return self._client
@@ -142,9 +146,10 @@ class ListenerTls:
         return self._stores
 
     def first_to_expire(self, since: datetime) -> x509.Certificate:
-        """Returns the certificate of the chain, or the authority of clients, that ends first.
+        """Returns the certificate in the chain, or the client CA, that expires first.
 
-        Authorities of clients that had expired before `since` are remains, and do not count."""
+        Client CAs that expired before `since` are leftovers, and are ignored.
+        """
         of_clients = () if self._client_auth == "none" else authorities_in_force(self._stores.trusted, since)
         return min((*self._stores.chain, *of_clients), key=end_of)
 
@@ -160,10 +165,11 @@ class ListenerTls:
         return Principal("User", self._mapping.name_of(subject_of(certificate)))
 
     def configure(self, config: BrokerConfig) -> None:
-        """Lets `read` go by changed settings of this listener.
+        """Applies changed listener settings to later calls of `read`.
 
-        Clients can change them, but not let the node open any file: it must be in a directory that was named at the
-        start. Raises `ConfigError`."""
+        Clients can change these settings, but must not make the broker open arbitrary files, so each file must be in a
+        directory that was configured at startup. Raises `ConfigError`.
+        """
         for key in _LOCATIONS:
             for path in (config.value_of(key) or "").split(","):
                 if path and self._directory_of(path) not in self._directories:
@@ -185,7 +191,10 @@ class ListenerTls:
         self._stores, self._client = stores, None
 
     def checked_context(self, stores: TlsStores, now: datetime) -> ssl.SSLContext:
-        """Returns the context for `use`; may block. Raises `ConfigError` if the stores must not replace the present."""
+        """Returns the context for `use`; may block.
+
+        Raises `ConfigError` if the stores must not replace the current ones.
+        """
         self._reject_unusable(stores, now)
         present, new = self._stores.key_store.certificate, stores.key_store.certificate
         if not self._config.ssl_allow_dn_changes and new.subject != present.subject:
@@ -211,8 +220,7 @@ class ListenerTls:
         return context
 
     def _reject_unusable(self, stores: TlsStores, now: datetime) -> None:
-        """Refuses stores with which clients would fail, if they do not fail with the present ones. Raises
-        `ConfigError`."""
+        """Rejects stores that would break clients that work with the current ones. Raises `ConfigError`."""
         present, new = self._stores.key_store.chain, stores.key_store.chain
         lacks_issuer = len(new) == 1 and not any(root.subject == root.issuer for root in stores.chain[1:])
         problem = _invalid(stores.chain, now) or _not_for_servers(new) or broken_link(stores.chain)
@@ -328,14 +336,14 @@ class ListenerTls:
         return {*(["TLSv1.2"] if old else ()), *(["TLSv1.3"] if new else ())}
 
     def _error(self, key: str, problem: str) -> ConfigError:
-        """Names the setting that counts for this listener. Never shows a secret."""
+        """Builds an error for the setting that is in effect for this listener. It never contains a secret."""
         value = self._config.given.get(key)
         shown = value if key.endswith((".location", ".rules", ".suites")) else None
         return ConfigError(key, shown, f"listener {self.name}: {problem}", self._config.sources.get(key, ""))
 
 
 def server_context(key_store: KeyStore, failed: Callable[[str], None] = lambda _: None) -> ServerContext:
-    """Raises `ssl.SSLError`."""
+    """Builds a server TLS context from a key store. Raises `ssl.SSLError`."""
     context = ServerContext(ssl.PROTOCOL_TLS_SERVER)
     context.failed = failed
     context.certificate_hash = certificate_hash(key_store.certificate.public_bytes(Encoding.DER))
@@ -362,7 +370,7 @@ def certificate_hash(certificate: bytes) -> bytes:
 
 
 def _invalid(certificates: Sequence[x509.Certificate], now: datetime) -> str:
-    """Returns the reason why clients refuse one of these certificates now; empty if they do not."""
+    """Returns the reason why clients would now reject one of these certificates, or an empty string."""
     for certificate in certificates:
         subject = certificate.subject.rfc4514_string()
         if certificate.not_valid_after_utc <= now:
@@ -373,7 +381,7 @@ def _invalid(certificates: Sequence[x509.Certificate], now: datetime) -> str:
 
 
 def _not_for_servers(chain: Sequence[x509.Certificate]) -> str:
-    """Returns the reason why clients refuse the purpose of this chain; empty if they do not."""
+    """Returns the reason why clients would reject this chain's key usage, or an empty string."""
     for certificate in chain[:2]:
         if not _is_for(certificate, ExtendedKeyUsageOID.SERVER_AUTH):
             subject = certificate.subject.rfc4514_string()
@@ -387,7 +395,7 @@ def _not_for_servers(chain: Sequence[x509.Certificate]) -> str:
 
 
 def _is_for(certificate: x509.Certificate, purpose: x509.ObjectIdentifier) -> bool:
-    """A certificate that names no purposes serves all. OpenSSL does not take anyExtendedKeyUsage for all."""
+    """Checks the extended key usage. Its absence allows every purpose, but in OpenSSL anyExtendedKeyUsage does not."""
     try:
         return purpose in certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
     except x509.ExtensionNotFound:

@@ -24,7 +24,7 @@ from sprawl_protocol.messages import ApiVersionsRequest
 
 FREE_FAILURES: Final = 10
 LONGEST_DELAY: Final = 5.0
-"""Clients must still be waiting for the answer."""
+"""Maximum delay after a failed login. It must be shorter than clients' timeouts."""
 _FAILURES_KEPT_SECONDS: Final = 60.0
 _MAX_ADDRESSES: Final = 4096
 _PLAIN_PARTS: Final = 3
@@ -32,7 +32,7 @@ WRONG_CREDENTIALS: Final = "Authentication failed: wrong user name or password."
 
 
 class LoginRefused(Exception):
-    """The client has not proved its identity. The text is sent to it, so it never tells whether a user exists."""
+    """Authentication failed. The message is sent to the client, so it never reveals whether a user exists."""
 
     def __init__(self, reason: str, code: ErrorCode = ErrorCode.SASL_AUTHENTICATION_FAILED, reply: bytes = b"") -> None:
         super().__init__(reason)
@@ -66,27 +66,27 @@ class SaslReply:
 
 class SaslExchange(Protocol):
     async def reply(self, message: bytes) -> SaslReply:
-        """Raises `LoginRefused`."""
+        """Handles the client's next SASL message. Raises `LoginRefused`."""
 
 
 class LoginDelays:
-    """Delays answers to failed logins, so that passwords cannot be guessed quickly.
+    """Delays responses to failed logins, so that passwords cannot be guessed quickly.
 
     After `FREE_FAILURES` of an address, the delay doubles with each further one. Before that it is constant, as in
-    Kafka, because a client with an old password must get the answer before its own timeout. An address without failures
-    for a minute begins anew. Successful logins are never delayed, because clients behind one address may be many.
+    Kafka, because a client with an old password must get the response before its own timeout. An address without
+    failures for a minute is reset. Successful logins are never delayed, because many clients may share one address.
 
-    Pure: times in, delays out.
+    It has no clock and no I/O.
     """
 
     def __init__(self, first: float) -> None:
-        """`first` is the delay after the first failures, in seconds."""
+        """Sets the initial delay after failed logins to `first` seconds."""
         self._first = first
         self._failures: OrderedDict[str, tuple[int, float]] = OrderedDict()
-        """Number and time of the latest failure, by address; the longest ago first."""
+        """Failure count and time of the latest failure, by address, oldest first."""
 
     def after_failure(self, address: str, now: float) -> float:
-        """Counts a failure and returns the delay of its answer in seconds."""
+        """Counts a failure and returns the delay of its response in seconds."""
         times, last = self._failures.pop(address, (0, now))
         if now - last > _FAILURES_KEPT_SECONDS:
             times = 0
@@ -122,7 +122,10 @@ class ConnectionLogin:
     __slots__ = ("_opened", "client", "ends_at", "exchange", "mechanism", "phase", "raw", "required")
 
     def __init__(self, opened: Callable[[], None] | None = None, ends_at: float = math.inf) -> None:
-        """`opened` is called whenever the phase becomes OPEN. Without it, the listener needs no login."""
+        """Creates a connection's authentication state.
+
+        `opened` is called whenever the phase becomes OPEN. It is None if the listener requires no authentication.
+        """
         self.required = opened is not None
         self._opened = opened
         self.phase = LoginPhase.NEW if self.required else LoginPhase.OPEN
@@ -154,7 +157,7 @@ class ConnectionLogin:
             self.phase = LoginPhase.NEW
 
     def begin(self, mechanism: str, exchange: SaslExchange, *, raw: bool = False) -> None:
-        """Raises `LoginRefused` if the client changes its mechanism during a session."""
+        """Starts a SASL exchange. Raises `LoginRefused` if the client changes its mechanism during a session."""
         if self.client is not None and (mechanism != self.mechanism or raw):
             raise LoginRefused(f"A session that began with {self.mechanism} must reauthenticate with {self.mechanism}.")
         self.mechanism, self.exchange, self.raw = mechanism, exchange, raw
@@ -165,7 +168,10 @@ class ConnectionLogin:
         self.exchange = None
 
     def succeed(self, client: AuthenticatedClient, ends_at: float, *, over: bool) -> None:
-        """`over` is False if the exchange goes on after the proof. Raises `LoginRefused` if the client has changed."""
+        """Marks the client as authenticated.
+
+        `over` is False if the exchange continues after the proof. Raises `LoginRefused` if the principal has changed.
+        """
         if self.client is not None and client.principal != self.client.principal:
             self.exchange = None
             raise LoginRefused(f"This session belongs to {self.client.principal}: another user needs a new connection.")
@@ -178,7 +184,7 @@ class ConnectionLogin:
             self._opened()
 
     def forget_connection(self) -> None:
-        """Lets the memory of a closed connection go at once, because the two refer to each other."""
+        """Breaks the reference cycle with a closed connection, so that its memory is freed immediately."""
         self._opened = None
 
     def expire(self) -> None:
@@ -194,12 +200,12 @@ class PlainExchange:
     """
 
     def __init__(self, users: Mapping[str, str], key: bytes) -> None:
-        """`users` holds the passwords. `key` is random. It hides lengths from the comparison."""
+        """Takes the passwords by user, and a random `key` that hides their lengths from the comparison."""
         self._users = users
         self._key = key
 
     async def reply(self, message: bytes) -> SaslReply:
-        """Raises `LoginRefused`."""
+        """Checks the credentials in a PLAIN message. Raises `LoginRefused`."""
         authorization_id, user, password = _parsed(message)
         expected = self._users.get(user)
         is_right = hmac.compare_digest(self._digest(expected or ""), self._digest(password))
@@ -214,7 +220,7 @@ class PlainExchange:
 
 
 def _parsed(message: bytes) -> tuple[str, str, str]:
-    """Raises `LoginRefused`."""
+    """Splits a PLAIN message into authorization ID, user and password. Raises `LoginRefused`."""
     try:
         parts = message.decode().split("\0")
     except UnicodeDecodeError:

@@ -40,7 +40,7 @@ _DISCOVERY: Final = "/.well-known/openid-configuration"
 _SECONDS: Final = 10.0
 _MAX_BYTES: Final = 1024 * 1024
 _KEPT: Final = 3600.0
-"""Seconds for which the provider's document is used."""
+"""Seconds for which the discovery document is cached."""
 _KEYS_REFRESH: Final = 3600.0
 _KEYS_BACKOFF: Final = 0.1
 _KEYS_LONGEST_BACKOFF: Final = 10.0
@@ -49,11 +49,11 @@ _BASIC: Final = "client_secret_basic"
 
 
 class ProviderUnavailable(Exception):
-    """The identity provider does not answer as it should."""
+    """The identity provider is unreachable, or returned an invalid response."""
 
 
 class CodeRefused(Exception):
-    """The provider, or its token, does not prove who the person is."""
+    """The provider rejected the login, or its token does not identify the user."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +126,10 @@ class OpenIdProvider:
         return user.principal
 
     def _has_all_scopes(self, granted: str) -> bool:
-        """People can remove scopes from the address of the login, or deny them. Google names scopes by URLs."""
+        """Returns True if all scopes were granted.
+
+        Users can deny scopes, or remove them from the login URL. Google reports scopes as URLs.
+        """
         wanted = set(self.rules.scopes) - {"openid", "offline_access"}
         return not granted or all(any(name.endswith(scope) for name in granted.split()) for scope in wanted)
 
@@ -139,8 +142,7 @@ class OpenIdProvider:
         )
 
     async def _user_info(self, url: str, access_token: str, subject: object) -> Mapping[str, Any] | None:
-        """Returns None if the provider does not let this client ask. Raises `ProviderUnavailable`,
-        `CodeRefused`."""
+        """Returns the UserInfo claims, or None if access is denied. Raises `ProviderUnavailable`, `CodeRefused`."""
         status, claims = await self._ask(url, headers=[("Authorization", f"Bearer {access_token}")])
         if status in (401, 403):
             log.warning(
@@ -166,7 +168,7 @@ class OpenIdProvider:
             "code_verifier": verifier,
         }
         headers = []
-        if rules.client_secret and endpoints.secret_in_header:  # Okta refuses a client id in both places
+        if rules.client_secret and endpoints.secret_in_header:  # Okta rejects a client id in both places
             login = f"{quote(rules.client_id, safe='')}:{quote(rules.client_secret, safe='')}"
             headers.append(("Authorization", f"Basic {base64.b64encode(login.encode()).decode()}"))
         else:
@@ -184,7 +186,7 @@ class OpenIdProvider:
         return id_token, str(answer.get("access_token") or ""), str(answer.get("scope") or "")
 
     async def _endpoints(self) -> _Endpoints:
-        """Raises `ProviderUnavailable`."""
+        """Returns the provider's endpoints, from the cache or by discovery. Raises `ProviderUnavailable`."""
         async with self._polling:
             now = self._runtime.clock.monotonic()
             if self._known is None or now >= self._known[0] + _KEPT:
@@ -223,7 +225,7 @@ class OpenIdProvider:
     async def _ask(
         self, url: str, form: bytes | None = None, headers: list[tuple[str, str]] | None = None
     ) -> tuple[int, Mapping[str, Any]]:
-        """Returns the status, and the JSON object of the answer. Raises `ProviderUnavailable`."""
+        """Returns the status, and the JSON object of the response. Raises `ProviderUnavailable`."""
         network, where = self._runtime.network, urlsplit(url)
         try:
             async with asyncio.timeout(_SECONDS):

@@ -35,7 +35,7 @@ from sprawl_protocol.primitives import Buffer
 
 MECHANISM: Final = "SPRAWL-PEER"
 TLS_MECHANISM: Final = "SPRAWL-PEER-TLS"
-"""The same handshake inside TLS, which begins behind the answer to SaslHandshake unless the listener speaks TLS."""
+"""The same handshake inside TLS, which begins after the SaslHandshake response unless the listener uses TLS."""
 GOSSIP_MECHANISM: Final = "SPRAWL-GOSSIP"
 """The same handshake, followed by a push-pull that ends the conversation (cluster/gossip/pushpull.py)."""
 NONCE_BYTES: Final = 32
@@ -71,10 +71,10 @@ STRANGER: Final = PeerIdentity(2**31 - 1, "", "")
 
 
 class PeerSession:
-    """One end of a connection whose handshake has succeeded. It counts as long as its secret does.
+    """One end of an authenticated connection, which is valid as long as its secret is accepted.
 
-    Before a node forgets a secret, the other ends vouch for their connections with the new one. To close all these
-    connections at once would fail forwarded requests, and could cost a busy cluster its controller.
+    Before a broker drops a secret, its peers vouch for their connections with the new one. Closing all these
+    connections together would fail forwarded requests, and could cost a busy cluster its controller.
     """
 
     def __init__(self, peer: PeerIdentity, secret: bytes, transcript: bytes, *, is_client: bool) -> None:
@@ -87,7 +87,7 @@ class PeerSession:
         return _proof(_key(secret), self._own_label + _AGAIN, self._transcript).hex()
 
     def renew(self, secret: bytes, vouchers: Container[str]) -> None:
-        """Goes on with this secret if the other end has vouched with it."""
+        """Switches to this secret if the other end has vouched with it."""
         if _proof(_key(secret), self._peer_label + _AGAIN, self._transcript).hex() in vouchers:
             self.secret = secret
 
@@ -114,7 +114,10 @@ class PeerClientHandshake:
     """The side that connects."""
 
     def __init__(self, me: PeerIdentity, secrets: ClusterSecrets, nonce: bytes, certificate_hash: bytes = b"") -> None:
-        """`certificate_hash` is that of the certificate which the server has shown; empty without TLS."""
+        """Starts the client's handshake.
+
+        `certificate_hash` identifies the server's certificate, and is empty without TLS.
+        """
         self._me = me
         self._secrets = secrets
         self.secret = secrets.signing
@@ -160,7 +163,7 @@ class PeerClientHandshake:
         return server
 
     def session(self) -> PeerSession:
-        """Raises `PeerRefused`."""
+        """Returns the session with the authenticated server. Raises `PeerRefused`."""
         return PeerSession(self.server(), self.secret, self._transcript, is_client=True)
 
 
@@ -176,7 +179,10 @@ class PeerServerHandshake:
         *,
         can_encrypt: bool = False,
     ) -> None:
-        """`certificate_hash` is that of the certificate which this side shows; empty without TLS."""
+        """Starts the server's handshake.
+
+        `certificate_hash` identifies its own certificate, and is empty without TLS.
+        """
         self._me = me
         self.secret = secrets.signing
         self._key = _key(self.secret)
@@ -187,7 +193,7 @@ class PeerServerHandshake:
         self._transcript = b""
 
     def challenge(self, hello: Buffer) -> bytes:
-        """Raises `PeerRefused`."""
+        """Responds to the client's hello with the server's identity, nonce and proof. Raises `PeerRefused`."""
         parsed = _parsed(_Hello, hello)
         if self._can_encrypt and not self._certificate_hash and bytes(parsed.nonce).endswith(COULD_ENCRYPT):
             raise PeerRefused(
@@ -221,7 +227,7 @@ class PeerServerHandshake:
         return client
 
     def session(self, client: PeerIdentity) -> PeerSession:
-        """`client` is the result of `accept`."""
+        """Returns the session with the authenticated client. `client` is the result of `accept`."""
         return PeerSession(client, self.secret, self._transcript, is_client=False)
 
 
@@ -258,7 +264,7 @@ def _checked(nonce: bytes) -> bytes:
 def _transcript(
     client: PeerIdentity, client_nonce: bytes, server: PeerIdentity, server_nonce: bytes, certificate_hash: bytes
 ) -> bytes:
-    """Joins all exchanged values, each after its length."""
+    """Concatenates all exchanged values, each prefixed with its length."""
     parts: list[bytes] = [client_nonce, server_nonce]
     for node in (client, server):
         parts += [str(node.node_id).encode(), node.directory_id.encode(), node.cluster_id.encode()]

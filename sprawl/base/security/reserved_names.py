@@ -12,11 +12,11 @@ from sprawl.base.security.access import NODE, Authorizer, Operation, Requester, 
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 TABLE_GROUP: Final = "sprawl-table-"
-"""Prefix of the groups whose offsets tell how far tables are. Retention waits for these offsets."""
+"""Prefix of the groups whose offsets track the progress of tables. Retention waits for these offsets."""
 
 
 def check_transactional_id(authorizer: Authorizer, requester: Requester, transactional_id: str) -> None:
-    """Raises `ApiError` unless the requester may write with this transactional id."""
+    """Checks that the requester may write with this transactional ID. Raises `ApiError`."""
     check_access(authorizer, requester, Operation.WRITE, transaction(transactional_id))
     if transactional_id.startswith(PROGRESS_GROUP) and requester.principal.kind != NODE:
         raise ApiError(
@@ -26,9 +26,10 @@ def check_transactional_id(authorizer: Authorizer, requester: Requester, transac
 
 
 def check_offsets_may_change(group_id: str) -> None:
-    """Raises `ApiError` for the progress of a delay topic, which only the transactions of nodes change.
+    """Rejects a delay topic's progress group with `ApiError`, because only brokers' transactions may change it.
 
-    The offsets of tables may change, because `sprawl-admin table run` commits them as a client."""
+    The offsets of tables may change, because `sprawl-admin table run` commits them as a client.
+    """
     if group_id.startswith(PROGRESS_GROUP):
         raise ApiError(
             ErrorCode.INVALID_GROUP_ID,
@@ -37,9 +38,10 @@ def check_offsets_may_change(group_id: str) -> None:
 
 
 def check_group_for_applications(group_id: str) -> None:
-    """Raises `ApiError` for a group that takes no members and no transactions of clients.
+    """Rejects a reserved group with `ApiError`, because clients may neither join it nor use it in transactions.
 
-    Members would keep nodes from committing their progress."""
+    Members would prevent brokers from committing their progress.
+    """
     check_offsets_may_change(group_id)
     if group_id.startswith(TABLE_GROUP):
         raise ApiError(

@@ -92,7 +92,7 @@ class ScramUser:
 
 class ScramServer:
     def __init__(self, mechanism: ScramMechanism, nonce: str) -> None:
-        """`nonce` is random, and new for each login."""
+        """Starts a SCRAM exchange. `nonce` must be random, and new for each exchange."""
         self._hash = _HASHES[mechanism]
         self._wrong = f"Authentication failed: wrong user name or password ({mechanism.sasl_name})."
         self._nonce = nonce
@@ -103,7 +103,7 @@ class ScramServer:
         self._credential: ScramCredential | None = None
 
     def begin(self, message: bytes) -> ScramUser:
-        """Raises `LoginRefused`."""
+        """Parses the client-first message, and returns its user. Raises `LoginRefused`."""
         found = _FIRST.fullmatch(_text(message))
         if found is None:
             raise LoginRefused(_INVALID)
@@ -116,7 +116,10 @@ class ScramServer:
         return ScramUser(name, "tokenauth=true" in found["extensions"].lower().split(","))
 
     def challenge(self, credential: ScramCredential) -> bytes:
-        """Takes a credential for unknown users too, such as `unknown_user`, so that they cannot be told apart."""
+        """Returns the server-first message.
+
+        For an unknown user, pass `unknown_user`, so that it looks like a real one.
+        """
         self._credential = credential
         salt = base64.b64encode(credential.salt).decode()
         self._server_first = f"r={self._nonce},s={salt},i={credential.iterations}"
@@ -151,7 +154,7 @@ class ScramServer:
 
 
 def salted_password(mechanism: ScramMechanism, password: str, salt: bytes, iterations: int) -> bytes:
-    """Takes about a millisecond for 4096 iterations."""
+    """Derives the salted password, which takes about a millisecond for 4096 iterations."""
     return hashlib.pbkdf2_hmac(_HASHES[mechanism], password.encode(), salt, iterations)
 
 
@@ -183,7 +186,7 @@ def unknown_user(mechanism: ScramMechanism, name: str, key: bytes) -> ScramCrede
 
 
 def _text(message: bytes) -> str:
-    """Raises `LoginRefused`."""
+    """Decodes UTF-8. Raises `LoginRefused`."""
     try:
         return message.decode()
     except UnicodeDecodeError:
@@ -191,7 +194,7 @@ def _text(message: bytes) -> str:
 
 
 def _decoded(text: str) -> bytes:
-    """Raises `LoginRefused`."""
+    """Decodes base64. Raises `LoginRefused`."""
     try:
         return base64.b64decode(text, validate=True)
     except binascii.Error:
@@ -220,7 +223,7 @@ class TokenPasswords:
         return bool(self._key)
 
     def hmac_of(self, token_id: str) -> bytes:
-        """Clients send the base64 text of it as their password."""
+        """Returns a token's HMAC, which clients send in base64 as their password."""
         return hmac.digest(self._key, token_id.encode(), hashlib.sha512)
 
     def find(self, tokens: Mapping[str, DelegationToken], sought: bytes) -> DelegationToken | None:
@@ -230,7 +233,7 @@ class TokenPasswords:
         return None if found is None else tokens[found]
 
     def credential(self, mechanism: ScramMechanism, token_id: str) -> ScramCredential:
-        """Takes some milliseconds."""
+        """Derives a token's SCRAM credential, which takes a few milliseconds."""
         password = base64.b64encode(self.hmac_of(token_id)).decode()
         salt = hmac.digest(self._key, f"salt\0{mechanism.sasl_name}\0{token_id}".encode(), hashlib.sha512)[:SALT_BYTES]
         return credential_of(
