@@ -34,7 +34,7 @@ def is_compressed(read: LogRead) -> bool:
 
 
 def first_batches(read: LogRead, offset: int) -> LogRead:
-    """Returns the batches of a read whose records may be in memory together; one at least."""
+    """Returns as many leading batches of a read as fit in memory together, and at least one."""
     batches = b"".join(read.buffers)
     end, _ = StoredBatches(batches, offset).fitting(_DECOMPRESSED_BYTES, INT64_MAX)
     for position, header in headers(batches):
@@ -68,7 +68,7 @@ def _committed(read: LogRead) -> Iterator[tuple[Buffer, int, BatchHeader]]:
 def copies_of(records: Sequence[DelayedRecord], now_ms: int, oldest_ms: int, producer_id: int, epoch: int) -> bytearray:
     """Returns a batch of copies. Their timestamps are their due times, if these lie between `oldest_ms` and now.
 
-    Other copies get the present time, because the target would refuse them, or its retention would delete them unread.
+    Other copies get the current time, because the target would reject them, or its retention would delete them unread.
     """
     due_times = (record.place.due_ms for record in records)
     timestamps = (due_ms if oldest_ms <= due_ms <= now_ms else now_ms for due_ms in due_times)
@@ -79,7 +79,7 @@ def copies_of(records: Sequence[DelayedRecord], now_ms: int, oldest_ms: int, pro
 def postponed_batch(
     records: Sequence[DelayedRecord], now_ms: int, producer_id: int, epoch: int, sequence: int = 0
 ) -> bytearray:
-    """Returns records that the target has refused, to be appended again. Each pause is twice as long as the last."""
+    """Returns a batch of records that the target rejected, to be appended again. The backoff doubles each time."""
     postponed = []
     for record in records:
         refused_ms = record.first_refusal_ms or now_ms
@@ -105,7 +105,7 @@ def _with_header_count(rest: bytes, change: int) -> bytes:
 def _batch_of(
     records: Sequence[tuple[int, bytes]], codec: int, producer_id: int, epoch: int, sequence: int = 0
 ) -> bytearray:
-    """`records`: the timestamp of each record, and its key, value and headers."""
+    """Builds a transactional batch. Each of `records` is a timestamp with the encoded key, value and headers."""
     base = records[0][0]
     content = bytearray()
     for number, (timestamp, rest) in enumerate(records):
@@ -130,7 +130,7 @@ def _batch_of(
 
 
 def _original(rest: bytes) -> tuple[int | None, bytes]:
-    """Returns the first offset of a moved record, and the record as it was before; None for all others."""
+    """Returns the original offset and content of a re-appended record, or None for any other record."""
     at = headers_start(rest)
     count, name_at = read_varint(rest, at)
     if not count or not rest.startswith(_MOVED, name_at):
@@ -143,7 +143,7 @@ def _original(rest: bytes) -> tuple[int | None, bytes]:
 
 
 def waiting_in(read: LogRead, offset: int, after_ms: int, copied_until: DuePlace) -> list[tuple[DelayedRecord, Record]]:
-    """Returns the records from `offset` on that were not copied, also as they are to be appended again."""
+    """Returns the undelivered records from `offset` on, together with the form in which they would be re-appended."""
     waiting = {
         delayed.offset: delayed for delayed in delayed_in(read, offset, after_ms) if delayed.place > copied_until
     }

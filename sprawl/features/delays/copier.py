@@ -42,11 +42,11 @@ log: Final = logging.getLogger("sprawl.delays.copier")
 
 _READ_BYTES: Final = 256 * 1024
 _FEW_BYTES: Final = 8 * 1024
-"""So many bytes of records are read on the event loop."""
+"""Reads up to this size are decoded on the event loop."""
 _BATCH_BYTES: Final = 512 * 1024
 _SLOW_DISK_SECONDS: Final = 10.0
 _PACE: Final = 0.05
-"""Least seconds between two transactions, so that records which are due one after another share one."""
+"""Minimum seconds between transactions, so that records due in quick succession share one."""
 _FREE_SECONDS: Final = 60.0
 """Seconds between two deletions of copied records."""
 _MOVED_AFTER_MS: Final = 12 * 3_600_000
@@ -55,7 +55,7 @@ _RECHECK_SECONDS: Final = 30.0
 _PAUSES: Final = (0.1, 0.3, 1.0, 2.0)
 """Seconds before the next attempt. The last one repeats."""
 _LATE_PART: Final = 10
-"""A copy keeps its due time if it is late by at most this part of the time for which the target keeps records."""
+"""A copy keeps its due time as its timestamp if it is late by at most the target's retention divided by this."""
 
 
 class DeliveryTarget(Protocol):
@@ -74,8 +74,11 @@ class DelayCopier:
         open_index: Callable[[bool], Awaitable[DelayIndex]],
         runtime: Runtime,
     ) -> None:
-        """`find` returns the partition while this node leads it, and otherwise raises `ApiError`. A diskless partition
-        may be closed and opened again in the same leader epoch."""
+        """Creates the copier for one partition.
+
+        `find` returns the partition while this broker leads it, and otherwise raises `ApiError`. A diskless partition
+        may be closed and reopened in the same leader epoch.
+        """
         self._find = find
         self._target = target
         self._producer = producer
@@ -84,23 +87,23 @@ class DelayCopier:
         self._runtime = runtime
         self._plan: CopyPlan | None = None
         self._sent: Copies | None = None
-        """The last transaction, while it may be committed or not."""
+        """The last transaction, while its outcome is unknown."""
         self._freed = runtime.clock.monotonic()
-        """Time of the last look at copied records."""
+        """Time of the last check for delivered records to delete."""
         self._move_until = 0
         """Waiting records before this offset are being appended again at the end of the log."""
         self._log_start = 0
-        """The plan knows that records before this offset are deleted."""
+        """The log start offset that the plan is based on."""
         self._is_read = False
-        """True if the plan had all committed records at the last look."""
+        """True if the plan had all committed records at the last read."""
         self._due_ms: int | None = None
         """Due time of the next record."""
         self._caught_up = -inf
-        """Time when no record was left that was due."""
+        """The last time at which no due record was left."""
         self.problem = ""
         """Reason why records are not delivered now."""
         self._refusal = ""
-        """Reason for which the target last refused a record."""
+        """Reason for which the target last rejected a record."""
 
     @property
     def records(self) -> int | None:
@@ -109,7 +112,7 @@ class DelayCopier:
 
     @property
     def refused(self) -> str:
-        """Describes the waiting records that the target has refused; empty if there are none."""
+        """Describes the waiting records that the target has rejected; empty if there are none."""
         count = 0 if self._plan is None else self._plan.waiting.postponed
         if not count:
             return ""
@@ -121,15 +124,17 @@ class DelayCopier:
 
     @property
     def late_seconds(self) -> float | None:
-        """Returns the time for which the next record could have been delivered; None if that is not known yet."""
+        """Returns the seconds by which the next record is overdue, or None if that is not known yet."""
         clock = self._runtime.clock
         if self._due_ms is None:
             return None if self.records is None else 0.0
         return max(min((clock.agreed_ms() - self._due_ms) / 1000, clock.monotonic() - self._caught_up), 0.0)
 
     async def deliver_now(self) -> None:
-        """Has all committed records delivered at once. Returns when a next leader would go on with that. Raises
-        `ApiError`."""
+        """Starts delivering all committed records immediately.
+
+        Returns once the request would survive a leader change. Raises `ApiError`.
+        """
         until = self._find().last_stable_offset
         while (plan := self._plan) is None or max(plan.progress.early, plan.start()) < until:
             if plan is not None and plan.early_until < until:
@@ -138,12 +143,12 @@ class DelayCopier:
             await sleep(_PACE)
 
     def forget(self) -> None:
-        """Frees the space of the index. `run` has ended. Raises `OSError`."""
+        """Frees the space of the index. Call it only after `run` has ended. Raises `OSError`."""
         if self._plan is not None:
             self._plan.waiting.forget()
 
     async def run(self, name: str) -> None:
-        """Runs until it is cancelled. `name`: of the partition, for the log."""
+        """Runs until it is cancelled. `name` identifies the partition in log messages."""
         failures = 0
         while True:
             try:
@@ -167,7 +172,7 @@ class DelayCopier:
                 await sleep(pause)
 
     async def _begin(self, partition: Partition) -> None:
-        """Finds out what is copied. Raises `ApiError`, `ClientError`."""
+        """Loads the committed progress. Raises `ApiError`, `ClientError`."""
         await partition.until_established()
         progress = await self._producer.begin()
         plan = self._plan
@@ -192,7 +197,10 @@ class DelayCopier:
         return CopyPlan(progress, await self._open_index(compacted), compacted=compacted)
 
     async def _rounds(self, partition: Partition, more: FetchWait) -> AsyncIterator[None]:
-        """Yields whenever all went well. Ends if it needs a new plan. Raises `ApiError`, `ClientError`."""
+        """Yields after each successful round, and returns when it needs a new plan.
+
+        Raises `ApiError`, `ClientError`.
+        """
         plan = self._plan
         clock = self._runtime.clock
         assert plan is not None, "_begin has made it"
@@ -219,7 +227,7 @@ class DelayCopier:
             else:
                 wait_ms = inf if self._due_ms is None else max(self._due_ms - clock.agreed_ms(), 1)
                 await more.within(min(wait_ms / 1000, _RECHECK_SECONDS))
-        self._plan = None  # a client has deleted records that may wait
+        self._plan = None  # a client has deleted records that may be waiting
 
     async def _deliver(self, partition: Partition, plan: CopyPlan, now_ms: int) -> bool:
         """Copies the next records that are due. Returns False if there are none. Raises `ApiError`, `ClientError`."""
@@ -245,8 +253,10 @@ class DelayCopier:
         return True
 
     async def _move(self, partition: Partition, plan: CopyPlan) -> bool:
-        """Appends the first waiting records again, so that their segment can go. Returns False if none is to be moved.
-        Raises `ApiError`, `ClientError`."""
+        """Appends the first waiting records again, so that their segment can be deleted.
+
+        Returns False if none is to be moved. Raises `ApiError`, `ClientError`.
+        """
         if not plan.may_clear(self._move_until):
             return False
         offset, read = await self._piece(partition, plan.start(), self._move_until)
@@ -278,7 +288,7 @@ class DelayCopier:
         target: TopicImage,
         config: TopicConfig,
     ) -> None:
-        """Writes records to the target, and postpones the refused ones. Raises `ApiError`, `ClientError`.
+        """Writes records to the target, and postpones the rejected ones. Raises `ApiError`, `ClientError`.
 
         Postponing comes first, because it may abort the transaction, whose copies some consumers would get twice.
         """
@@ -298,10 +308,11 @@ class DelayCopier:
     async def _postpone(
         self, partition: Partition, plan: CopyPlan, records: Sequence[DelayedRecord], now_ms: int, sequence: int
     ) -> int:
-        """Appends refused records again, and returns their number. Raises `ApiError`, `ClientError`.
+        """Appends rejected records again, and returns their number. Raises `ApiError`, `ClientError`.
 
-        In a compacted topic, a record must not land behind a newer one of its key, because it would replace that one.
-        So replaced records are left out, and the transaction fails if a newer record arrives just before the append.
+        In a compacted topic, a record must not be appended after a newer one of its key, because it would replace that
+        one. So replaced records are left out, and the transaction fails if a newer record arrives just before the
+        append.
         """
         is_compacted = partition.config.compacts
         committed = partition.last_stable_offset
@@ -357,7 +368,10 @@ class DelayCopier:
         self._due_ms = plan.next_due_ms()
 
     async def _until_index_keeps_up(self, plan: CopyPlan) -> None:
-        """Raises `ApiError` if that takes long, so that operators see the cause."""
+        """Waits until the index has caught up.
+
+        Raises `ApiError` if that takes long, so that operators see the cause.
+        """
         deadline = self._runtime.clock.monotonic() + _SLOW_DISK_SECONDS
         while plan.waiting.is_behind:
             if self._runtime.clock.monotonic() >= deadline:
@@ -376,10 +390,10 @@ class DelayCopier:
         return offset, read
 
     def _free_space(self, partition: Partition, plan: CopyPlan) -> None:
-        """Deletes copied records, now and then. Raises `ApiError`.
+        """Periodically deletes delivered records. Raises `ApiError`.
 
-        Has old waiting records appended again at the end of the log if most others of their segments are copied. In a
-        compacted topic that could replace newer records.
+        It also schedules old waiting records to be re-appended if most other records in their segments are delivered.
+        It does not in a compacted topic, where that could replace newer records.
         """
         clock = self._runtime.clock
         log = partition.log
@@ -395,7 +409,7 @@ class DelayCopier:
 
 
 def _max_bytes(*topics: TopicConfig) -> int:
-    """Returns a size of batches that all these topics take."""
+    """Returns a batch size that all these topics accept."""
     return min(_BATCH_BYTES, *(topic.max_batch_bytes // 2 for topic in topics))
 
 
@@ -408,7 +422,7 @@ def _longest_lateness_ms(target: TopicConfig) -> int:
 
 
 def present_ms(clock: Clock) -> int | None:
-    """Returns the time by which records are due; None while the nodes do not know it, so that none is early."""
+    """Returns the current time for delivery, or None while the brokers are unsure of it, so that no record is early."""
     if clock.in_doubt and clock.ahead_ms is None and not clock.jumped_likely:
         return None
     return clock.agreed_ms()

@@ -28,18 +28,18 @@ _SPARSE: Final = 10
 @dataclass(frozen=True, slots=True)
 class CopyProgress:
     start: int = 0
-    """No record before this offset waits."""
+    """No record before this offset is waiting."""
     read: int = 0
     place: DuePlace = field(default=DuePlace(-1, -1))
     epoch: int = -1
     """Leader epoch of the last record before `read`. It tells whether an unclean election has removed that record."""
     early: int = 0
-    """An operator wants the records before this offset delivered at once."""
+    """An operator wants the records before this offset delivered immediately."""
 
     @classmethod
     def parse(cls, start: int, text: str) -> Self:
-        """`start` and `text`: a committed offset and its metadata. Raises `ValueError`."""
-        if not text:  # a restore has gone back before the first commit
+        """Parses a committed offset (`start`) and its metadata (`text`). Raises `ValueError`."""
+        if not text:  # a restore has rewound the group to before its first commit
             return cls(start, start)
         read, due_ms, order, epoch, early = map(int, text.split()[:5])  # later versions may add numbers
         return cls(start, read, DuePlace(due_ms, order), epoch, early)
@@ -61,7 +61,7 @@ class Copies:
     overdue: int
     """Number of records that were overdue when they arrived."""
     due: list[DelayedRecord]
-    """The others."""
+    """The records that were not overdue."""
     progress: CopyProgress
 
 
@@ -72,14 +72,14 @@ class CopyPlan:
         """Next offset to read."""
         self.waiting = waiting
         self.early_until = progress.early
-        """Records before this offset are delivered at once. The next transaction stores it."""
+        """Records before this offset are delivered immediately. The next transaction stores it."""
         self._cleared = 0
-        """No record waits before this offset, although the progress may not say so yet."""
+        """No record before this offset is waiting, although the committed progress may not show that yet."""
         self._compacted = compacted
         self._overdue: list[DelayedRecord] = []
         """Records whose place had passed when they arrived, in log order."""
         self._newest_overdue: dict[bytes, int] = {}
-        """In a compacted topic, the offset of each overdue record that no record with its key has followed."""
+        """In a compacted topic, the offset of each overdue record that is still the latest for its key."""
 
     @property
     def may_read(self) -> bool:
@@ -95,7 +95,7 @@ class CopyPlan:
         return self.waiting.hours + Counter(hour_of(record.place.due_ms) for record in self._overdue)
 
     def learn(self, records: Iterable[DelayedRecord], next_offset: int) -> None:
-        """Takes the committed records from `read_until` up to `next_offset`."""
+        """Adds the committed records from `read_until` up to `next_offset`."""
         progress = self.progress
         new: list[DelayedRecord] = []
         for record in records:
@@ -116,8 +116,10 @@ class CopyPlan:
         self.read_until = next_offset
 
     def next(self, now_ms: int, max_bytes: int) -> Copies | None:
-        """Returns the next transaction; None if nothing is due. All committed records must be known by `learn`, unless
-        `may_read` is False."""
+        """Returns the next transaction; None if nothing is due.
+
+        All committed records must have been passed to `learn`, unless `may_read` is False.
+        """
         overdue = _fitting(self._overdue, max_bytes)
         start = self.start()
         if len(overdue) < len(self._overdue):
@@ -138,7 +140,7 @@ class CopyPlan:
         return Copies(sorted(overdue + due), len(overdue), due, self._progress(start, self.read_until, place))
 
     def copied(self, copies: Copies) -> None:
-        """The transaction is committed."""
+        """Advances the plan after a transaction has been committed."""
         self.waiting.remove(copies.due)
         for record in self._overdue[: copies.overdue] if self._newest_overdue else ():
             if (key := record.key) is not None and self._newest_overdue.get(key) == record.offset:
@@ -183,7 +185,7 @@ class CopyPlan:
         return Copies(first, 0, first, self._progress(start, self.read_until, place))
 
     def is_sparse(self, until: int) -> bool:
-        """Returns True if few records before an offset wait, and more should not keep the others on the disk."""
+        """Returns True if so few records before an offset are waiting that they should not keep the others on disk."""
         return 0 < self.waiting.before(until) * _SPARSE <= until - self.start()
 
     def start(self) -> int:

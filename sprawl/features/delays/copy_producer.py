@@ -45,7 +45,7 @@ T = TypeVar("T")
 _SECONDS: Final = 10.0
 _TRANSACTION_MS: Final = 60_000
 _RETRY_SECONDS: Final = 15.0
-"""Time for which a request of a transaction is repeated. All of them together must fit into `_TRANSACTION_MS`."""
+"""Time for which a request of a transaction is retried. All of them together must fit into `_TRANSACTION_MS`."""
 _BUSY_SECONDS: Final = 0.02
 _LONGEST_PAUSE: Final = 0.5
 _RETRIABLE: Final = frozenset(
@@ -55,7 +55,7 @@ _RETRIABLE: Final = frozenset(
         ErrorCode.UNSTABLE_OFFSET_COMMIT,
     }
 )
-"""Refusals that end by themselves within moments."""
+"""Transient errors."""
 _ABOUT_RECORDS: Final = frozenset(
     {
         ErrorCode.INVALID_RECORD,
@@ -64,7 +64,7 @@ _ABOUT_RECORDS: Final = frozenset(
         ErrorCode.RECORD_LIST_TOO_LARGE,
     }
 )
-"""Refusals after which the topic may take other records."""
+"""Errors that concern specific records, so the topic may still accept others."""
 
 
 BuildBatch = Callable[[int, int], bytearray]
@@ -111,14 +111,14 @@ class CopyProducer:
                 await sleep(_BUSY_SECONDS)
 
     async def _fence(self) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Fences earlier producers with InitProducerId. Raises `ApiError`, `ClientError`."""
         request = InitProducerIdRequest(transactional_id=self._name, transaction_timeout_ms=_TRANSACTION_MS)
         answer = await self._ask_coordinator(self._transactions, self._name, request, InitProducerIdResponse)
         check(answer.error_code, "transactional id")
         self._producer_id, self._epoch = answer.producer_id, answer.producer_epoch
 
     async def _progress(self) -> CopyProgress:
-        """Raises `ApiError`, `ClientError`."""
+        """Fetches the committed progress. Raises `ApiError`, `ClientError`."""
         wanted = OffsetFetchRequestTopics(
             name=self._source.name, topic_id=self._source.id, partition_indexes=[self._partition]
         )
@@ -133,7 +133,7 @@ class CopyProducer:
             return CopyProgress()
         return CopyProgress.parse(committed.committed_offset, committed.metadata or "")
 
-    # The steps of a transaction. After an error, the transaction may be committed or not: `begin` tells.
+    # The steps of a transaction. After an error, its outcome is unknown until `begin` is called.
 
     async def store(self, progress: CopyProgress) -> None:
         """Opens a transaction with the progress. Raises `ApiError`, `ClientError`."""
@@ -153,11 +153,14 @@ class CopyProducer:
         return await self._retrying(partial(self._produce, topic, batch))
 
     async def commit(self) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Commits the transaction, with retries. Raises `ApiError`, `ClientError`."""
         await self._retrying(self._end)
 
     async def _retrying(self, request: Callable[[], Awaitable[T]]) -> T:
-        """Repeats a request while its error may pass. Brokers recognize a request that they have carried out."""
+        """Retries a request while its error is retriable.
+
+        Brokers deduplicate requests that they have already executed.
+        """
         deadline = self._clock.monotonic() + _RETRY_SECONDS
         pause = _BUSY_SECONDS
         while True:
@@ -170,7 +173,7 @@ class CopyProducer:
             pause = min(2 * pause, _LONGEST_PAUSE)
 
     async def _end(self) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Sends EndTxn, and adopts the new producer ID and epoch. Raises `ApiError`, `ClientError`."""
         request = EndTxnRequest(
             transactional_id=self._name,
             producer_id=self._producer_id,
@@ -200,7 +203,7 @@ class CopyProducer:
         return answer.base_offset
 
     async def _commit_progress(self, progress: CopyProgress) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Adds the progress to the transaction with TxnOffsetCommit. Raises `ApiError`, `ClientError`."""
         committed = TxnOffsetCommitRequestPartition(
             partition_index=self._partition, committed_offset=progress.start, committed_metadata=str(progress)
         )
@@ -219,7 +222,7 @@ class CopyProducer:
     async def _ask_coordinator(
         self, coordinators: CoordinatorLocator, key: str, request: Request, expect: type[R]
     ) -> R:
-        """Raises `ApiError`, `ClientError`."""
+        """Sends a request to the coordinator of `key`. Raises `ApiError`, `ClientError`."""
         node = coordinators.leader_of(key)
         if node is None:
             await coordinators.ensure_topic()

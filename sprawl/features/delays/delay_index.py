@@ -27,7 +27,7 @@ _BLOCK: Final = 4096
 _HOUR_MS: Final = 3_600_000
 _DIGEST_BYTES: Final = 16
 _RECORD_OVERHEAD: Final = 16
-"""Most bytes of the length, attributes, time and offset of a record in a batch."""
+"""Maximum size of a record's length, attributes, timestamp and offset within a batch."""
 
 Change = tuple[bytes, bytes | None]
 
@@ -46,16 +46,16 @@ class DelayedRecord(NamedTuple):
     codec: int
     """Codec of the record's batch."""
     rest: bytes
-    """Key, value and headers, as a batch has them."""
+    """Key, value and headers, encoded as in a batch."""
 
     @property
     def size(self) -> int:
-        """Returns the most bytes that the record takes in a batch."""
+        """Returns an upper bound on the record's size in a batch."""
         return len(self.rest) + _RECORD_OVERHEAD
 
     @property
     def first_refusal_ms(self) -> int | None:
-        """Returns the time at which the target first refused the record; None if it never has."""
+        """Returns the time at which the target first rejected the record; None if it never has."""
         return first_refusal_ms(self.rest)
 
     @property
@@ -71,7 +71,7 @@ class DelayedRecord(NamedTuple):
 
 class DelayIndex:
     def __init__(self, store: KeyValueStore, topic_id: UUID, partition: int, *, compacted: bool) -> None:
-        """`compacted`: a record replaces the waiting one with its key."""
+        """Creates an empty index. If `compacted`, a record replaces the waiting record with the same key."""
         self._store = store
         self._id = topic_id.bytes + partition.to_bytes(4, "big")
         self._compacted = compacted
@@ -80,7 +80,7 @@ class DelayIndex:
         self.hours: Final[Counter[int]] = Counter()
         """Number of waiting records by the start of the hour in which they are due."""
         self.postponed = 0
-        """Number of waiting records that the target has refused."""
+        """Number of waiting records that the target has rejected."""
         self.forget()
 
     def __len__(self) -> int:
@@ -131,9 +131,9 @@ class DelayIndex:
             self._store.write([*self._without(place), (name, None)])
 
     def due(self, after: DuePlace, until_ms: int) -> Iterator[DelayedRecord]:
-        """Yields the records behind a place that are due by then, in order.
+        """Yields the due records after a position, in order.
 
-        RocksDB would take long to pass the removed records before that place.
+        Starting there avoids RocksDB's slow scan over the deleted records before it.
         """
         kind = self._id + b"d"
         start, end = (_PLACE.pack(max(after.due_ms, 0), after.order + 1, 0), _PLACE.pack(until_ms + 1, 0, 0))
@@ -142,7 +142,7 @@ class DelayIndex:
             yield DelayedRecord(DuePlace(due_ms, order), offset, value[0], value[1:])
 
     def before(self, offset: int) -> int:
-        """Returns the number of waiting records before an offset, and of some behind it."""
+        """Returns the number of waiting records before an offset. It may include some after that offset."""
         return sum(count for block, count in self._blocks.items() if block * _BLOCK < offset)
 
     def first_offset(self) -> int | None:

@@ -41,8 +41,10 @@ class DelaysFeature(OptionalFeature):
         metadata.calls.serve(WAITING_COUNT, self._waiting_count)
 
     async def _due(self, requester: Requester, query: DueQuery) -> list[DuePartition]:
-        """Describes the partitions of a delay topic that this node leads. With `now`, it then has their records
-        delivered at once. Raises `ApiError`."""
+        """Describes the partitions of a delay topic that this node leads.
+
+        With `now`, it then delivers their records immediately. Raises `ApiError`.
+        """
         name, now = query.topic, query.now
         check_access(self._authorizer, requester, Operation.ALTER if now else Operation.DESCRIBE, topic(name))
         partitions = [] if self.service is None else await self.service.due(name, query.maximum, now=now)
@@ -51,7 +53,7 @@ class DelaysFeature(OptionalFeature):
         return partitions
 
     async def _waiting_count(self, _: Requester, query: OneTopic) -> list[tuple[int, int | None]]:
-        """Counts the waiting records of each led partition. The controller asks, after its own check of access."""
+        """Counts the waiting records of each led partition. The controller calls this after its own authorization."""
         copiers = {} if self.service is None else self.service.copiers
         return [(led.partition, copier.records) for led, copier in copiers.items() if led.topic == query.topic]
 

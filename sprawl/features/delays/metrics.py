@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def measure_delays(registry: Registry, delays: DelaysFeature) -> None:
-    """Leaves out partitions that their leader is still reading."""
+    """Registers the metrics, which omit partitions that their leader is still loading."""
 
     def rows(read: Callable[[DelayCopier], float | None]) -> Rows:
         service = delays.service

@@ -18,7 +18,7 @@ from sprawl.broker.quotas.long_requests import WorkKind
 from sprawl.cluster.metadata.own_settings import topic_settings
 
 _SECONDS: Final = 9.0
-"""Three such waits fit into the time that commands give a request."""
+"""Three of these timeouts must fit into the request timeout of commands."""
 _PAUSE: Final = 0.25
 _HOURS: Final = 100
 
@@ -66,7 +66,7 @@ class DelayRoutes(HttpRoutes):
 
 
 def summed(target: str, partitions: Mapping[int, DuePartition], count: int, maximum: int) -> DueRecords:
-    """Joins the answers of the leaders. The topic has `count` partitions."""
+    """Combines the leaders' responses. The topic has `count` partitions."""
     hours = Counter[int]()
     records = 0
     problems = []

@@ -30,7 +30,7 @@ log: Final = logging.getLogger("sprawl.delays.service")
 
 _LATE_SECONDS: Final = 10.0
 _ORDER_SECONDS: Final = 4.0
-"""Time for storing that records are to be delivered at once. The asking node waits a little longer."""
+"""Timeout for committing a request for immediate delivery. The calling broker waits slightly longer."""
 
 
 class LedDelayPartition(NamedTuple):
@@ -52,7 +52,7 @@ class DelayService:
         groups: CoordinatorLocator,
         topic_config: Callable[[MetadataImage, str], TopicConfig],
     ) -> None:
-        """`path` is the place of the key-value store, whose files `remove_store` removes."""
+        """Creates the service. `path` is the location of its key-value store, which `remove_store` deletes."""
         self._runtime = runtime
         self._path = path
         self._remove_store = remove_store
@@ -67,7 +67,7 @@ class DelayService:
         self.copiers: dict[LedDelayPartition, DelayCopier] = {}
 
     async def run(self, changed: asyncio.Event) -> None:
-        """Starts and stops copiers as topics and leaders change. Metadata that changes sets `changed`."""
+        """Starts and stops copiers as topics and leaders change. Each metadata change sets `changed`."""
         try:
             while True:
                 changed.clear()
@@ -81,8 +81,10 @@ class DelayService:
             await self._close_store()
 
     async def due(self, topic: str, maximum: int, *, now: bool) -> list[DuePartition]:
-        """Describes the partitions of a topic that this node leads, each with its first `maximum` hours. With `now`, it
-        then has their records delivered at once."""
+        """Describes the partitions of a topic that this node leads, each with its first `maximum` hours.
+
+        With `now`, it then delivers their records immediately.
+        """
         copiers = {led.partition: copier for led, copier in self.copiers.items() if led.topic == topic}
         partitions = [
             DuePartition(
@@ -185,9 +187,10 @@ class DelayService:
         )
 
     async def _opened(self) -> KeyValueStore:
-        """Returns an empty store when it is called first. A thread removes the old one.
+        """Returns the store. The first call removes the old one in a thread, and opens an empty one.
 
-        Raises `OSError`."""
+        Raises `OSError`.
+        """
         while self._store is None:
             if self._opening is None or self._opening.done():
                 self._opening = asyncio.create_task(self._runtime.in_disk_thread(self._open), name="index of delays")
@@ -204,7 +207,7 @@ class DelayService:
     def _open(self) -> None:
         if self._runtime.files.exists(self._path):
             self._runtime.files.remove_tree(self._path)
-        # Hanging syncs must stop this thread here, because they would stop all threads while the store opens.
+        # If fsync hangs, it must block this thread here, because while the store opens it would block all threads.
         self._runtime.files.sync_dir(posixpath.dirname(self._path))
         self._store = self._runtime.open_kv(self._path)
 

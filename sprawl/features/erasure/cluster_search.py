@@ -27,7 +27,7 @@ from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _ANSWER_SECONDS: Final = 2.0
-"""Time for the answer of a node whose search has run out of time."""
+"""Extra time for the response of a broker whose search has timed out."""
 _FINAL_STEPS: Final = (KeySearchStep.BUFFERS, KeySearchStep.SEGMENT_VERSIONS, KeySearchStep.SHARED_VERSIONS)
 """They discard data, so they run only after all earlier steps have found no value."""
 
@@ -100,7 +100,10 @@ class ClusterKeySearch:
             self._result.removed_versions += answer.removed_versions
 
     async def _answer(self, node: int, order: KeySearchOrder) -> KeyInFiles:
-        """A search may take an hour, so the metadata tells a dead node. Raises `ApiError`, `ClientError`."""
+        """Waits for a broker's search.
+
+        A search may take an hour, so a failed broker is detected from the metadata. Raises `ApiError`, `ClientError`.
+        """
         deadline = self._clock.monotonic() + order.query.seconds + _ANSWER_SECONDS
         asking = asyncio.create_task(self._calls.ask_node(node, SEARCH_KEY, order, self._user))
         try:

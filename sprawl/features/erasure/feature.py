@@ -39,7 +39,7 @@ class ErasureFeature(OptionalFeature):
         node.metadata.calls.serve(SEARCH_KEY, self._take_step)
 
     async def search(self, user: Requester, query: StoredKeyQuery) -> KeyInFiles:
-        """Raises `ApiError`."""
+        """Searches the cluster's files for a key. Raises `ApiError`."""
         search = ClusterKeySearch(self._metadata.calls, self.services.image, self.services.runtime.clock, user, query)
         return await search.run(self._readable(user, query.topic))
 
@@ -91,7 +91,7 @@ class ErasureFeature(OptionalFeature):
             case KeySearchStep.DISK:
                 for index in order.partitions:
                     if (partition := self._partitions.find_by_id(topic.id, index)) is not None:
-                        await partition.log.make_stable()  # writes the batches that only the memory has
+                        await partition.log.make_stable()  # flushes the batches that are only in memory
                 await search_disk(findings, node.runtime, node.logs.directory, topic, set(order.partitions))
             case KeySearchStep.BUCKETS if tier is not None and store is not None:
                 for key in ((topic.id, index) for index in order.partitions):

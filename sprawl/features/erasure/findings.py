@@ -71,9 +71,10 @@ class KeyFindings:
     async def search_each(
         self, listing: Callable[[], Awaitable[Iterable[str]]], search: Callable[[str], Awaitable[None]]
     ) -> None:
-        """Lists again after a search, because a file may have got a successor or another name meanwhile.
+        """Searches each listed file, and then lists again, because a file may have been replaced or renamed meanwhile.
 
-        Goes backwards, because compaction moves the records of segments into the first one."""
+        Files are searched in reverse order, because compaction merges segments into the first one.
+        """
         seen: set[str] = set()
         for attempt in range(_MAX_LISTINGS):
             vanished = ""
@@ -90,7 +91,7 @@ class KeyFindings:
         self.record_gap(f"files such as {vanished} were replaced during the search: try again")
 
     async def search_pieces(self, file: SearchedFile, pieces: AsyncIterator[Buffer]) -> None:
-        """Takes a file whose batches may span its pieces. Raises `ProtocolError`."""
+        """Searches a file in chunks, whose boundaries may split batches. Raises `ProtocolError`."""
         async for batches in whole_batches(pieces, self.run):
             await self.search_batches(file, batches)
 
@@ -99,14 +100,14 @@ class KeyFindings:
         return any([await self.count_values(batches) async for batches in whole_batches(pieces, self.run)])
 
     async def count_values(self, batches: Buffer) -> Counter[_KeyForm]:
-        """Raises `ProtocolError`."""
+        """Counts the key's values in the batches, by encoding of the key. Raises `ProtocolError`."""
         scan = _BatchScan(memoryview(batches), self._values_in)
         while await self.run(scan.step):
             pass
         return scan.counts
 
     async def search_batches(self, file: SearchedFile, batches: Buffer) -> None:
-        """Raises `ProtocolError`."""
+        """Adds the key's values in a file's batches to the results. Raises `ProtocolError`."""
         node = self._node_id if file.place == "disk" else None
         for form, count in (await self.count_values(batches)).items():
             first = StoredValues(file.place, file.partition, node, form.key, form.schema_header, file.name)

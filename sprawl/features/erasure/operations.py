@@ -31,7 +31,7 @@ from sprawl.cluster.metadata.own_settings import OwnTopicSettings
 from sprawl_protocol.compression import Codec
 
 _ROUNDS_MS: Final = 300_000
-"""Covers the default pauses of compaction, uploads and backups, and the grace time before a deletion."""
+"""Covers the default intervals of compaction, uploads and backups, and the grace period before a deletion."""
 
 FileSearch = Callable[[StoredKeyQuery], Awaitable[KeyInFiles | None]]
 """Searches the files and objects of a topic. Returns None if the cluster cannot. Raises `ClusterRefusedError`."""
@@ -53,7 +53,10 @@ async def erase_key(
     *,
     seconds: float = math.inf,
 ) -> KeyErasure:
-    """`seconds` limits each search. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+    """Finds the copies of a key, and writes tombstones for them if `step` is WRITE.
+
+    `seconds` limits each search. Raises `ClusterRefusedError`, `QuotaUsedUp`.
+    """
     topic = reader.topic
     described = {setting.name: setting.value for setting in await settings_of(cluster, "topic", topic) if setting.value}
     config = OwnTopicSettings.described(described).in_force(None)
@@ -128,7 +131,7 @@ async def _search_batch(search: FileSearch, query: StoredKeyQuery) -> KeyInFiles
 
 
 def _only_in_table(stored: Sequence[KeyInPartition], in_files: KeyInFiles) -> list[StoredValues]:
-    """A table keeps rows that retention has deleted from the topic."""
+    """Returns the key's forms that only the table has, because it keeps rows that retention deleted from the topic."""
     in_topic = {(form.partition, bytes(form.last.key or b"")) for form in stored}
     in_table = (rows for rows in in_files.values if rows.place == "table")
     return [rows for rows in in_table if (rows.partition, b64decode(rows.key)) not in in_topic]
@@ -168,7 +171,7 @@ def _copies(
 
 
 def _delays_ms(config: TopicConfig) -> dict[str, int]:
-    """Returns the time from a tombstone until the values are gone, for the places where the topic's settings tell."""
+    """Returns the time from a tombstone until the values are gone, where the topic's settings determine it."""
     lag_ms = config.max_compaction_lag_ms
     delays_ms = {"disk": lag_ms + config.file_delete_delay_ms + _ROUNDS_MS}
     if config.is_backed_up:  # consumers read the tier, too

@@ -28,7 +28,7 @@ from sprawl_protocol.identifiers import text_of
 _PIECE_BYTES: Final = 1024 * 1024
 _UPLOAD_SECONDS: Final = 10
 _SEGMENT: Final = re.compile(r"[0-9]{20}.*\.log")
-"""Also begins the names of deleted segments, and of those that compaction writes."""
+"""Also matches the start of the names of deleted segments, and of those that compaction writes."""
 
 
 async def search_disk(
@@ -52,7 +52,7 @@ async def search_disk(
 
 
 def _segment_files(files: FileSystem, root: str, topic: TopicImage, partitions: Set[int]) -> dict[str, int]:
-    """Returns the partition of each file: in replicas, in directories that were set aside, and of cut records."""
+    """Returns the partition of each file: in replicas, in directories that were set aside, and of truncated records."""
     replica = rf"{re.escape(topic.name)}-([0-9]+)"
     aside = rf".*-([0-9]+)\.{re.escape(text_of(topic.id))}.*"
     cut = rf"cut\.{topic.id.hex}\.([0-9]+)\..*"
@@ -75,7 +75,10 @@ async def search_bucket(
     key: TopicIdPartition,
     uploading: Callable[[], Set[str]],
 ) -> None:
-    """`uploading` returns the objects on their way. They may have values that the disk has lost since."""
+    """Searches a partition's segments in a bucket, including the trash.
+
+    It first waits for uploads in progress (`uploading`), because they may contain values that are no longer on disk.
+    """
     prefix = partition_prefix(*key)
 
     async def unfinished() -> set[str]:

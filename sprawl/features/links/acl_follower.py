@@ -26,7 +26,7 @@ from sprawl_protocol.messages import DescribeAclsRequest, DescribeAclsResponse
 
 _EVERY: Final = 10.0
 _AT_ONCE: Final = 200
-"""Entries in one change of the metadata."""
+"""Maximum number of ACLs per metadata change."""
 ALL_ACLS: Final = DescribeAclsRequest(
     resource_type_filter=ResourceType.ANY,
     resource_name_filter=None,
@@ -48,7 +48,7 @@ class AclFollower:
         self._image = image
         self._wanted: Set[AclEntry] | None = None
         self._done: object = None
-        """The entries here when nothing was left to do."""
+        """The local ACLs at the time when they were last in sync."""
         self.problem = ""
 
     async def run(self) -> None:
@@ -61,7 +61,7 @@ class AclFollower:
         return sorted({entry.principal for entry in self._wanted or ()} - users - {"User:*"})
 
     async def poll(self) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Copies the source's ACLs to this cluster. Raises `ApiError`, `ClientError`."""
         news = await self._source.news("acls", ALL_ACLS, partial(read_acls, self._source.settings.follows_acls))
         if news is not None:
             self._wanted = news
@@ -75,7 +75,7 @@ class AclFollower:
 
 
 def read_acls(follows: Callable[[str], bool], answer: DescribeAclsResponse) -> Set[AclEntry]:
-    """Returns the entries of followed principals. Raises `ApiError` rather than leave out one, which might forbid."""
+    """Returns the ACLs of the included principals. Raises `ApiError` rather than omit one, which might be a DENY."""
     if answer.error_code:
         error = error_code(answer.error_code)
         raise ApiError(error, f"the source did not return its ACLs: {answer.error_message or error.name}")
@@ -102,7 +102,7 @@ def read_acls(follows: Callable[[str], bool], answer: DescribeAclsResponse) -> S
 
 
 def follow_acls(image: MetadataImage, link: str, settings: LinkSettings, wanted: Set[AclEntry]) -> list[MetadataRecord]:
-    """Returns the next changes. Entries that forbid are created first and removed last."""
+    """Returns the next changes. DENY entries are created first and removed last."""
     present = image.security.acls
     missing = sorted(wanted - set(present.values()), key=lambda entry: (entry.permission, str(entry)))
     gone = [

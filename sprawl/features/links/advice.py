@@ -108,7 +108,7 @@ def _during_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Li
 
 
 def _after_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> LinkAdvice:
-    """Advises when no topic follows."""
+    """Returns the advice once no topic is being mirrored."""
     if not link.has_problem:
         if obstacles := stopping(findings, MoveStep.MOVE_CLIENTS):
             return _resolve(obstacles)

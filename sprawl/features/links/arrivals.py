@@ -10,19 +10,19 @@ from bisect import bisect_left
 from typing import Final
 
 _MINUTE: Final = 60.0
-"""Time for which ends of the partition are remembered, at most two for each second."""
+"""Time for which end offsets are kept, at most two samples per second."""
 _UNANSWERED: Final = 2.0
 
 
 class Arrivals:
     def __init__(self) -> None:
         self._ends: list[tuple[float, int]] = []
-        """Times, and where the partition ended then."""
+        """Samples of time and end offset."""
         self._passed: list[tuple[int, int]] = []
-        """Offsets of records that were passed on: the first one, and the one behind the last. Ascending."""
+        """Offset ranges of forwarded records, ascending, with exclusive ends."""
 
     def record_end(self, end: int, now: float) -> None:
-        """Notes the end of the partition at the source, as of now."""
+        """Records the partition's current end offset at the source."""
         ends = self._ends
         if ends and ends[-1][1] == end:
             return
@@ -33,23 +33,25 @@ class Arrivals:
             del ends[0]
 
     def mark_passed_on(self, first: int, behind: int) -> None:
-        """Notes that the source gave offsets from `first` to before `behind` to records of this link."""
+        """Records that the source assigned the offsets from `first` up to `behind` (exclusive) to forwarded records."""
         passed = self._passed
         if passed and passed[-1][1] == first:
             passed[-1] = passed[-1][0], behind
             return
         index = bisect_left(passed, (first, behind))
         if (index < len(passed) and passed[index][0] <= first) or (index and passed[index - 1][1] > first):
-            return  # a repeated batch
+            return  # a retried batch
         passed.insert(index, (first, behind))
         oldest = self._ends[0][1] if self._ends else 0
         while passed and passed[0][1] <= oldest:
             del passed[0]
 
     def rate(self, now: float) -> float | None:
-        """Returns other records per second in the last minute, or since the first look; None if it was just now.
+        """Returns directly produced records/s over the last minute or since the first sample; None if that is too
+        recent.
 
-        Leaves out the last seconds, because a passed-on record may be here before its answer."""
+        The last few seconds are excluded, because a forwarded record may be mirrored before its response arrives.
+        """
         seconds = min(now - self._ends[0][0] - 1, _MINUTE) if self._ends else 0
         if seconds < 2 * _UNANSWERED:
             return None
@@ -57,9 +59,10 @@ class Arrivals:
         return (self.direct(seconds, end, now) or 0) / (seconds - _UNANSWERED)
 
     def direct(self, seconds: float, end: int, now: float) -> int | None:
-        """Returns the number of other records before offset `end` that came in the last `seconds`.
+        """Returns the number of directly produced records before offset `end` that arrived in the last `seconds`.
 
-        Returns None if the partition has not been watched for so long."""
+        Returns None if the partition has not been watched for that long.
+        """
         start = next((offset for time, offset in reversed(self._ends) if time <= now - seconds), None)
         if start is None:
             return None

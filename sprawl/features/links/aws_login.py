@@ -24,7 +24,7 @@ _VALID_SECONDS: Final = 900
 
 class AwsSigner:
     def __init__(self, options: Mapping[str, str]) -> None:
-        """`options` are those of `sasl.jaas.config`. Without keys in them, the node's own credentials sign."""
+        """Takes the options of `sasl.jaas.config`. If they contain no keys, the broker's own credentials are used."""
         self._options = options
         self._credentials: Any = None
 

@@ -75,7 +75,7 @@ _LARGEST_EPOCH: Final = 2**31 - 1
 
 @dataclass(frozen=True, slots=True)
 class SourceTopic:
-    """A topic as its source tells it."""
+    """A topic as its source describes it."""
 
     name: str
     id: UUID
@@ -90,7 +90,7 @@ def linked_topic(image: MetadataImage, topic: str) -> LinkedTopic:
 
 
 def create_link(image: MetadataImage, name: str, settings: Mapping[str, str]) -> list[MetadataRecord]:
-    """Raises `ApiError`."""
+    """Validates a new link, and returns its metadata records. Raises `ApiError`."""
     check_link_name(name)
     LinkSettings.of(settings)
     if has_link(image, name):
@@ -122,7 +122,7 @@ def promote_topic(
     follows = before.own.follows_retention
     taken = (
         retention if follows else {name: "-1" for name in RETENTION if name not in before.own}
-    )  # an archive keeps all
+    )  # an archive retains everything
     promoted = LinkedTopic(state, mirror.link, ends=tuple(ends))
     after = before.changed({**promoted.settings(), BEGUN: None, **taken})
     admission = admit(before, after, Actor.FAILOVER if lost else Actor.LINK)
@@ -172,7 +172,7 @@ def return_topic(context: DecisionContext, topic: str, link: str, source_epochs:
 
 
 def delete_link(image: MetadataImage, name: str) -> list[MetadataRecord]:
-    """Its mirrors stay, as read-only copies. Raises `ApiError`."""
+    """Returns the records that delete a link. Its mirrors remain as read-only copies. Raises `ApiError`."""
     return [
         *setting_records(ConfigKind.LINK, name, dict.fromkeys(stored_link(image, name))),
         *(record for topic in promoted_topics(image, name) for record in _store(image, topic, LinkedTopic())),
@@ -180,7 +180,7 @@ def delete_link(image: MetadataImage, name: str) -> list[MetadataRecord]:
 
 
 def alter_link(image: MetadataImage, name: str, changes: Mapping[str, str | None]) -> list[MetadataRecord]:
-    """None restores a default. Raises `ApiError`."""
+    """Returns the records that change a link's settings. None restores a default. Raises `ApiError`."""
     present = stored_link(image, name)
     wanted = canonical(LINK_DEFINITIONS, with_changes(present, changes))
     LinkSettings.of(wanted)
@@ -188,7 +188,7 @@ def alter_link(image: MetadataImage, name: str, changes: Mapping[str, str | None
 
 
 def refresh_topics(context: DecisionContext, checked: MetadataImage, topics: Sequence[str]) -> list[MetadataRecord]:
-    """Deletes topics. The next look at the source creates them anew. Raises `ApiError` if they are not as `checked`."""
+    """Deletes mirrors, which the next poll re-creates. Raises `ApiError` if they have changed since `checked`."""
     image = context.image
     for topic in topics:
         links = {topic_settings(version, topic).values.get(LINK) for version in (image, checked)}
@@ -260,7 +260,7 @@ def follow_topic(context: DecisionContext, link: str, topic: SourceTopic, now_ms
         try:
             records += admit(before, after, Actor.LINK).records
         except ApiError:
-            if not records:  # new partitions do not wait for a setting: the next look reports the refusal
+            if not records:  # a rejected setting must not block new partitions; the next poll reports it
                 raise
     return records
 
@@ -279,14 +279,15 @@ def _create_mirror(context: DecisionContext, link: str, topic: SourceTopic, now_
 def _raise_above_former(records: Iterable[MetadataRecord], offset: int) -> None:
     """Adds the metadata's offset to the leader epochs, which puts them above those of any earlier topic.
 
-    A deleted mirror may have had the same id, and `__sprawl_tier` refuses leaders with lower epochs than that had."""
+    A deleted mirror may have had the same id, and `__sprawl_tier` rejects leaders with epochs below that mirror's.
+    """
     for record in records:
         if isinstance(record, PartitionRecord):
             record.leader_epoch = min(record.leader_epoch + max(offset, 0), _LARGEST_EPOCH)
 
 
 def _with_epochs(records: list[MetadataRecord], topic: SourceTopic) -> list[MetadataRecord]:
-    """Consumers that know the source's leader epochs ignore metadata with lower ones."""
+    """Sets leader epochs ahead of the source's, because consumers ignore metadata with lower epochs than they saw."""
     for record in records:
         if isinstance(record, PartitionRecord):
             record.leader_epoch = _ahead_of(topic.epochs[record.partition_id])
@@ -302,7 +303,7 @@ def _settings_to_follow(topic: SourceTopic) -> dict[str, str]:
 
 
 def _fits(name: str, value: str) -> bool:
-    """Returns True if a mirror takes the setting over, and this version allows the value."""
+    """Returns True if a mirror copies the setting, and this version allows the value."""
     try:
         return name in FOLLOWED and TOPIC_DEFINITIONS[name].parse(value) is not None
     except ValueError:
@@ -310,7 +311,7 @@ def _fits(name: str, value: str) -> bool:
 
 
 def stop_mirror(image: MetadataImage, topic: str, state: MirrorState, reason: str = "") -> list[MetadataRecord]:
-    """Notes that a mirror no longer follows, unless it has stopped for good before. It stays readable."""
+    """Marks a mirror as stopped, unless it has already stopped permanently. It stays readable."""
     mirror = linked_topic(image, topic)
     if not mirror.may_become(state):
         return []
@@ -318,13 +319,13 @@ def stop_mirror(image: MetadataImage, topic: str, state: MirrorState, reason: st
 
 
 def mark_stale(image: MetadataImage, topic: str, reason: str) -> list[MetadataRecord]:
-    """Notes that a mirror may have missed deletions. It still follows."""
+    """Marks a mirror that may have missed deletions. Mirroring continues."""
     mirror = linked_topic(image, topic)
     return _store(image, topic, replace(mirror, stale=reason)) if mirror.is_mirror and not mirror.stale else []
 
 
 def raise_epochs(image: MetadataImage, minimum: Mapping[TopicIdPartition, int]) -> list[MetadataRecord]:
-    """Begins a new leader epoch of the same leader, where the present one is below `minimum`."""
+    """Bumps the leader epoch without changing the leader, wherever it is below `minimum`."""
     records: list[MetadataRecord] = []
     for (topic_id, index), epoch in minimum.items():
         partition = image.partition(topic_id, index)
@@ -349,7 +350,7 @@ def leave_topics(
 
 
 def _store(image: MetadataImage, topic: str, after: LinkedTopic) -> list[MetadataRecord]:
-    """Returns the records that note a stop, a resumption or a deleted link. No rule of topics reads these notes."""
+    """Returns the records that mark a stop, a resumption or a deleted link. No topic rule reads these markers."""
     before = linked_topic(image, topic)
     assert before.state is after.state or before.may_become(after.state), f"{before.state} to {after.state}"
     stored = before.settings()

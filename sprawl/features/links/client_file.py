@@ -36,7 +36,10 @@ ReadFile = Callable[[str], bytes]
 
 
 def link_settings_of(file: bytes, read: ReadFile) -> dict[str, str]:
-    """`read` returns the content of a file that the settings name. Raises `OSError`, `ValueError`."""
+    """Converts a Kafka client's properties file to link settings.
+
+    `read` returns the content of a file that the settings name. Raises `OSError`, `ValueError`.
+    """
     entries = parse_properties(decode_text(file, properties=True))
     client = java_settings({entry.key: entry.value.strip() for entry in entries})
     settings = {name: value for name, value in client.items() if name in LINK_DEFINITIONS}
@@ -107,7 +110,7 @@ def _store(client: Mapping[str, str], read: ReadFile, name: str, *texts: str) ->
 
 
 def _content(path: str, read: ReadFile) -> bytes:
-    """librdkafka also takes a folder with certificates."""
+    """Reads a file, or a directory of certificates, which librdkafka also accepts."""
     try:
         return read(path)
     except IsADirectoryError:

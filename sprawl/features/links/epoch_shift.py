@@ -22,13 +22,14 @@ class EpochShift:
         return self != EpochShift()
 
     def to_here(self, epoch: int) -> int:
-        """Returns the epoch here of a record, or of a leader, at the source."""
+        """Converts a leader epoch of the source to the local epoch."""
         return max(epoch, self.there) - self.there + self.here
 
     def to_there(self, epoch: int) -> int:
-        """Returns the source's epoch of a record here.
+        """Returns the source's epoch for a local record.
 
-        Records from before the return get the source's epoch at the return, because that epoch ends behind them."""
+        Records from before the return get the source's epoch at the return, because that epoch ends after them.
+        """
         return max(epoch, self.here) - self.here + self.there
 
     @classmethod

@@ -37,13 +37,13 @@ class SourceIdentity(msgspec.Struct, frozen=True):
 
 
 def source_identity(image: MetadataImage, link: str) -> SourceIdentity | None:
-    """Returns None if the source has not answered at the link's present addresses yet."""
+    """Returns the stored identity, or None if the source has not yet responded at the link's current addresses."""
     identity = read_fact(image, link, _SOURCE, SourceIdentity)
     return identity if identity is not None and identity.bootstrap_servers == _bootstrap_servers(image, link) else None
 
 
 def remember_source(image: MetadataImage, link: str, identity: SourceIdentity) -> list[MetadataRecord]:
-    """Stores nothing if the link has got other addresses meanwhile, or was deleted."""
+    """Stores the source's identity, unless the link's addresses have changed meanwhile, or it was deleted."""
     return (
         [fact_record(link, _SOURCE, identity)] if identity.bootstrap_servers == _bootstrap_servers(image, link) else []
     )
@@ -59,7 +59,7 @@ def gaps_of(image: MetadataImage, link: str) -> list[MirrorGap]:
 
 
 def remember_gap(image: MetadataImage, link: str, gap: MirrorGap) -> list[MetadataRecord]:
-    """Joins the gap with an earlier gap of its partition."""
+    """Stores a gap, merged with an earlier gap of its partition."""
     name = f"{_GAP}{gap.topic_id} {gap.partition}"
     if earlier := read_fact(image, link, name, MirrorGap):
         gap = MirrorGap(gap.topic_id, gap.partition, min(earlier.first, gap.first), max(earlier.last, gap.last))
@@ -115,5 +115,5 @@ def _bootstrap_servers(image: MetadataImage, link: str) -> tuple[str, ...]:
 
 
 def fact_record(link: str, name: str, fact: object) -> MetadataRecord:
-    """None forgets the fact."""
+    """Returns the record that stores a fact, or that deletes it if the value is None."""
     return MetadataMap(link, str, object).put(name, fact)

@@ -80,7 +80,8 @@ class LinksFeature(OptionalFeature):
         self._orders: LinkOrders | None = None
         self._changed = asyncio.Event()
         self._asking: set[tuple[int, int]] = set()
-        """Nodes and channels with a question. Each has its own channel, because producers wait for some answers."""
+        """Brokers and channels with a call in flight. Each call has its own channel, because some of them block
+        producers."""
         node.quorum.subscribe(lambda before, after: self._changed.set())
         node.quorum.on_leadership(lambda in_charge: self._changed.set())
         describe, alter, as_node = Operation.DESCRIBE, Operation.ALTER, Operation.CLUSTER_ACTION
@@ -187,7 +188,7 @@ class LinksFeature(OptionalFeature):
             await service.run(self._changed)
 
     def lasting_findings(self) -> Mapping[str, Sequence[LinkFinding]]:
-        """Returns the findings of each link for which an operator must act. Only the controller has some."""
+        """Returns each link's persistent issues that need an operator. Empty except on the controller."""
         return {} if self.verifier is None else self.verifier.alerts()
 
     async def _create_first(self) -> None:
@@ -204,7 +205,7 @@ class LinksFeature(OptionalFeature):
                 await self._metadata.calls.ask_controller(link_calls.CREATE_LINK, NewLinkOrder(FIRST_LINK, settings))
             except (ApiError, ClientError) as problem:
                 if isinstance(problem, ApiError) and problem.code is ErrorCode.DUPLICATE_RESOURCE:
-                    return  # another node was quicker
+                    return  # another broker created it first
                 if isinstance(problem, ApiError) and not problem.code.retriable:
                     log.error("cannot mirror %s: %s", addresses, problem)
                     return
@@ -231,7 +232,7 @@ class LinksFeature(OptionalFeature):
     def _serve_order(
         self, call: NodeCall[Q, A], right: Operation, method: Callable[[LinkOrders], Callable[[Q], Awaitable[A]]]
     ) -> None:
-        """Serves a call for users with this right on the cluster, and records changes in the audit."""
+        """Serves a call for users with this permission on the cluster, and records changes in the audit log."""
 
         async def answer(requester: Requester, order: Q) -> A:
             check_access(self._metadata.authorizer, requester, right, CLUSTER)
@@ -301,7 +302,7 @@ class LinksFeature(OptionalFeature):
         return self._service_for(requester).written_ends(query.link_name)
 
     def _service_for(self, requester: Requester) -> LinkService:
-        """Returns the service for the question of a node. Raises `ApiError`."""
+        """Returns the service for another broker's call. Raises `ApiError`."""
         check_access(self._metadata.authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         if self.service is None:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "no link is running on this broker yet")
@@ -361,7 +362,7 @@ class LinksFeature(OptionalFeature):
         seconds: float,
         context: RequestContext,
     ) -> Appended | None:
-        """Passes a batch for a mirror on to its source (`ProduceHandlers`). Raises `ApiError`."""
+        """Forwards a batch for a mirror to its source (`ProduceHandlers`). Raises `ApiError`."""
         config = partition.config
         is_held = partition.replica.holds_producers
         if not partition.leading or not (config.sprawl_link or is_held) or config.sprawl_link_stopped:

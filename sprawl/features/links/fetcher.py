@@ -64,9 +64,9 @@ _BACKOFF: Final = 0.5
 _MAX_BYTES: Final = 16 * 1024 * 1024
 _PARTITION_MAX_BYTES: Final = 1024 * 1024
 _TURN_BYTES: Final = 64 * 1024
-"""Bytes of records after which other tasks get a turn. In the smallest batches, they take about 5 ms."""
+"""Bytes appended before yielding to the event loop. With the smallest batches, that takes about 5 ms."""
 _PARTITION_BYTES: Final = 512
-"""Bytes that each partition counts beside its records, because an empty answer takes time, too."""
+"""Fixed cost per partition in bytes, because an empty response takes time too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,11 +74,11 @@ class MirrorEvents:
     """The calls that a fetcher makes to its owner."""
 
     moved: Callable[[TopicIdPartition], None]
-    """The broker no longer leads the partition at the source, or does not answer."""
+    """The broker no longer leads the partition at the source, or does not respond."""
     new_epoch: Callable[[Partition], Awaitable[None]]
     """Asks the controller for a new leader epoch of this node. Raises `ApiError`, `ClientError`."""
     stop: Callable[[Partition, str], Awaitable[None]]
-    """Stops the mirror, which cannot go on by itself. Raises `ApiError`, `ClientError`."""
+    """Stops the mirror, which cannot continue by itself. Raises `ApiError`, `ClientError`."""
     record: Callable[[str, str, str], None]
     """Writes an event: its kind, its subject, the reason."""
     follows_start: Callable[[str], bool]
@@ -91,29 +91,29 @@ class MirrorEvents:
 
 @dataclass(slots=True)
 class MirrorPartition:
-    """A partition that this node leads, as its source has it."""
+    """The source-side state of a mirror partition that this broker leads."""
 
     partition: Partition
     shift: EpochShift = field(default_factory=EpochShift)
     """Relates leader epochs here to those of the source."""
     last_epoch: int | None = None
-    """The source's epoch of the last record here, if the source has told it; None: it follows from the log."""
+    """The source's epoch for the last local record, if the source reported it. If None, it is derived from the log."""
     epoch: int = -1
     """Leader epoch here."""
     source_epoch: int = -1
     """Leader epoch at the source."""
     skip_to: int = 0
-    """Offset from which the source is asked next, if the log ends before it. Its batch may begin earlier."""
+    """The next fetch offset, if the local log ends before it. The batch at that offset may begin earlier."""
     source_end: int = -1
-    """High watermark at the source, as of the latest answer; -1: unknown."""
+    """High watermark at the source, as of the latest response; -1: unknown."""
     problem: str = ""
-    """Reason why the latest records could not be taken."""
+    """Reason why the latest records could not be appended."""
     arrivals: Arrivals = field(default_factory=Arrivals)
-    """Records that came at the source while this node has followed."""
+    """Records that arrived at the source while this broker was mirroring it."""
     current_ms: int = 0
-    """Latest time at which nothing was missing here; 0: never, as far as this node knows."""
+    """The last time at which this broker saw the mirror caught up; 0 if it never did."""
     behind_since: float | None = None
-    """Time since which records have been missing here, as of the latest look."""
+    """Time since which the mirror has been lagging, as of the last check."""
 
     @property
     def last_fetched_epoch(self) -> int:
@@ -128,7 +128,7 @@ class MirrorPartition:
         return max(self.partition.log.log_end_offset, self.skip_to)
 
     def seconds_behind(self, now: float) -> float:
-        """Returns the time for which records of the source have been missing here."""
+        """Returns the seconds for which the mirror has been lagging."""
         if not self.problem and self.partition.log.log_end_offset >= self.source_end >= 0:
             self.behind_since = None
         elif self.behind_since is None:
@@ -151,9 +151,9 @@ class MirrorFetcher:
         self._names: dict[UUID, str] = {}
         self._ids: dict[str, UUID] = {}
         self._starts: dict[FetchKey, int] = {}
-        """Beginnings of logs at the source that are not taken over yet."""
+        """The source's log start offsets that have not been applied locally yet."""
         self._left: set[FetchKey] = set()
-        """Partitions that were left since the last request, so that the source still has them in the session."""
+        """Partitions removed since the last request, which are still in the source's fetch session."""
 
     def follow(self, key: TopicIdPartition, mirror: MirrorPartition) -> None:
         self._followed.add(fetch_key(*key), mirror)
@@ -173,7 +173,7 @@ class MirrorFetcher:
                 await self._followed.back_off()
                 continue
             if not requests.places.keys().isdisjoint(self._left):
-                requests.forget()  # in the old session, the source would not tell the end of an idle partition again
+                requests.forget()  # in the old session, the source would not report the end of an idle partition again
             self._left.clear()
             request = self._with_names(requests.request(-1))
             try:
@@ -226,7 +226,7 @@ class MirrorFetcher:
 
     async def _take(self, answer: FetchResponse) -> None:
         for topic in answer.responses:
-            if topic.topic:  # Kafka before 3.1 answers with names
+            if topic.topic:  # Kafka before 3.1 responds with names
                 topic.topic_id = self._ids[topic.topic]
         size = 0
         for key, mirror, place, data in self._followed.answered(answer):
@@ -245,7 +245,7 @@ class MirrorFetcher:
                     )
                 step = next_step(_end_of(mirror), data)
                 bounds = None
-                if isinstance(step, AskBounds):  # without the lock, for which all changes of the metadata here wait
+                if isinstance(step, AskBounds):  # runs without the lock, which blocks all local metadata changes
                     bounds = await self._bounds(partition, mirror.source_epoch)
                     if await self._ends_in_old_format(mirror, *bounds):
                         mirror.last_epoch = -1
@@ -269,7 +269,10 @@ class MirrorFetcher:
                 self._followed.pause(key)
 
     async def _carry_out(self, key: FetchKey, mirror: MirrorPartition, step: Step, data: PartitionData) -> None:
-        """Raises `ApiError`, `ClientError`, `ProtocolError`, `OSError`, `ValueError`."""
+        """Executes one mirroring step for a partition.
+
+        Raises `ApiError`, `ClientError`, `ProtocolError`, `OSError`, `ValueError`.
+        """
         partition = mirror.partition
         match step:
             case Append():
@@ -349,14 +352,17 @@ class MirrorFetcher:
         self._events.record("mirror-truncated", str(partition), f"{lost}, because the source has lost them")
 
     async def _fill_gap(self, partition: Partition, offset: int) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Records a gap up to `offset`, and advances the log past it. Raises `ApiError`, `ClientError`."""
         await self._record_gap(partition, partition.log.log_end_offset, offset)
         fill_gap(partition, offset)
 
     async def _record_gap(self, partition: Partition, begin: int, offset: int) -> None:
-        """Comes before the log changes, which hides the gap from a later leader. Raises `ApiError`, `ClientError`."""
+        """Stores a gap before the log changes, because the change would hide it from a later leader.
+
+        Raises `ApiError`, `ClientError`.
+        """
         if not 0 < begin < offset:
-            return  # records before the first copied one are no gap
+            return  # records before the first copied one are not a gap
         await self._events.gap(MirrorGap(partition.topic_id, partition.index, begin, offset - 1))
         reason = (
             f"offsets {begin} to {offset - 1} are missing: the source deleted these records before they were copied"
@@ -372,9 +378,10 @@ class MirrorFetcher:
         return start.offset, end.offset
 
     async def _ends_in_old_format(self, mirror: MirrorPartition, first: int, last: int) -> bool:
-        """Returns True if the source refuses a fetch only because its records have no leader epochs.
+        """Returns True if the source rejects a fetch only because its records have no leader epochs.
 
-        Raises `ApiError`, `ClientError`."""
+        Raises `ApiError`, `ClientError`.
+        """
         if mirror.last_fetched_epoch < 0 or not first <= mirror.next_offset <= last:
             return False
         place = mirror.partition.topic, mirror.partition.index
@@ -386,19 +393,19 @@ class MirrorFetcher:
 
 
 def _reject_unreadable(records: memoryview) -> None:
-    """Raises `ProtocolError` if records begin with a whole batch, which `whole_batches` has not accepted."""
+    """Checks records that `whole_batches` did not accept. Raises `ProtocolError` if the first batch is complete."""
     if len(records) >= LOG_OVERHEAD + max(int.from_bytes(records[8:LOG_OVERHEAD], signed=True), 1):
         header = read_header(records)
         raise ProtocolError(f"the batch at offset {header.base_offset} is damaged")
 
 
 def whole_batches(records: memoryview) -> memoryview:
-    """Returns the records without the last batch if it is incomplete: Kafka cuts its answers at `max_bytes`."""
+    """Returns the records without the last batch if it is incomplete: Kafka truncates responses at `max_bytes`."""
     return records[: end_of_whole(records, 0)]
 
 
 def _with_epochs_here(records: memoryview, shift: EpochShift) -> memoryview:
-    """Returns batches with the leader epochs that they have here."""
+    """Returns the batches with their leader epochs converted to local ones."""
     if not shift:
         return records
     records = memoryview(bytearray(records))

@@ -33,10 +33,10 @@ from sprawl_protocol.errors import ApiError
 log = logging.getLogger("sprawl.links.follower")
 
 _PAUSE: Final = 0.5
-"""Seconds between two questions for the leaders at the source."""
+"""Seconds between leader lookups at the source."""
 
 _LOCATED_AT_ONCE: Final = 200
-"""Topics in one question. Its answer must not hold up the event loop for long."""
+"""Topics per Metadata request, so that its response does not block the event loop for long."""
 
 _SAME_EPOCHS: Final = EpochShift()
 
@@ -51,7 +51,7 @@ class FollowerServices:
     clock: Clock
     raise_epochs: RaiseEpochs
     stop: Callable[[Partition, str], Awaitable[None]]
-    """Tells the controller that a mirror cannot go on. Raises `ApiError`, `ClientError`."""
+    """Tells the controller that a mirror cannot continue. Raises `ApiError`, `ClientError`."""
     note: Callable[[str, str, str], None]
     follows_start: Callable[[str], bool]
     stale: Callable[[Partition, str], Awaitable[None]]
@@ -75,16 +75,16 @@ class LinkFollower:
         """All partitions to follow."""
         self.rate = LinkRate(source.settings.bytes_per_second)
         self._at: dict[TopicIdPartition, int] = {}
-        """Brokers of the source from which they are fetched."""
+        """The source broker from which each partition is fetched."""
         self._lost: set[TopicIdPartition] = set()
         """Partitions whose leader at the source is unknown, or whose epoch here is too low."""
         self._due = asyncio.Event()
         self._new_epochs = asyncio.Event()
-        """Ends the pause between two questions, because producers wait for the answer."""
+        """Cuts the pause between leader lookups short, because producers are waiting for the result."""
         self._fetchers: dict[int, tuple[MirrorFetcher, asyncio.Task[None]]] = {}
 
     def follow(self, key: TopicIdPartition, partition: Partition, shift: EpochShift = _SAME_EPOCHS) -> None:
-        """Follows a partition, or goes on in another leader epoch."""
+        """Starts mirroring a partition, or continues in a new leader epoch."""
         known = self.mirrors.get(key)
         if known is None or known.partition is not partition or known.shift != shift:
             self.leave(key)
@@ -136,7 +136,7 @@ class LinkFollower:
             self._due.set()
 
     async def _locate(self) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Looks up the source's leaders for mirrors that have none, in batches. Raises `ApiError`, `ClientError`."""
         by_topic = defaultdict[str, list[TopicIdPartition]](list)
         for key in self._lost:
             by_topic[self.mirrors[key].partition.topic].append(key)
@@ -146,7 +146,10 @@ class LinkFollower:
             await self._locate_some(some, [key for name in some for key in by_topic[name]])
 
     async def _locate_some(self, topics: Sequence[str], keys: Sequence[TopicIdPartition]) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Looks up the leaders for one batch of topics, and starts fetching from them.
+
+        Raises `ApiError`, `ClientError`.
+        """
         answer = await self._source.metadata(topics)
         leaders: dict[tuple[UUID, int], tuple[int, int]] = {
             (topic.topic_id, partition.partition_index): (partition.leader_id, partition.leader_epoch)
@@ -218,7 +221,7 @@ class LinkFollower:
         return running[0]
 
     def _fetcher_ended(self, broker: int, task: asyncio.Task[None]) -> None:
-        """Lets another fetcher take the place of one that broke."""
+        """Lets a new fetcher replace one that has failed."""
         report_bug(task)
         running = self._fetchers.get(broker)
         if running is not None and running[1] is task:

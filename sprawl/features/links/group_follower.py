@@ -68,7 +68,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 log = logging.getLogger("sprawl.links.group_follower")
 
 _EVERY: Final = 5.0
-"""Seconds between two looks."""
+"""Seconds between polls."""
 _ACTIVE_SECONDS: Final = 60.0
 """Time after a commit at the source for which a group without members counts as reading there."""
 _HAS_MEMBERS: Final = (
@@ -79,7 +79,7 @@ _HAS_MEMBERS: Final = (
 )
 _WAIT: Final = 0.05
 _LONGEST_WAIT: Final = 60.0
-"""Time without a complete look after which new groups begin here all the same, because the source may be lost."""
+"""Time without a complete poll after which new groups may start here anyway, because the source may be lost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +91,7 @@ class GroupServices:
     topic: CoordinatorTopic[GroupCoordinatorShard]
     share_states: ShareStateClient
     ends: Callable[[Iterable[tuple[str, int]]], Awaitable[Mapping[tuple[str, int], int]]]
-    """Returns high watermarks of partitions, without those of leaders that did not answer."""
+    """Returns high watermarks of partitions, without those of leaders that did not respond."""
     written: Callable[[str], Awaitable[Ends]]
     """Returns the ends of the records that a link has written back, with the same omission."""
     image: Callable[[], MetadataImage]
@@ -100,7 +100,7 @@ class GroupServices:
 
 @dataclass(slots=True)
 class _FollowedGroup:
-    """The state of a group at the latest look."""
+    """The state of a group at the latest poll."""
 
     group: SourceGroup
     is_listed: bool = False
@@ -116,17 +116,18 @@ class _FollowedGroup:
     changed_at: float | None = None
     """Time at which the group itself last changed a position at the source."""
     share_starts: dict[TopicNamePartition, tuple[int, int]] = field(default_factory=dict)
-    """The start offsets that the source told, each with the result of `share_start`."""
+    """The start offsets that the source reported, each with the result of `share_start`."""
     share_moved: set[TopicNamePartition] = field(default_factory=set)
     """Partitions whose start offset has changed at the source since the last exchange."""
     share_copies: dict[TopicNamePartition, int] = field(default_factory=dict)
     """The start offsets that the link has set here."""
     share_found: dict[TopicNamePartition, int] = field(default_factory=dict)
-    """The start offsets here at the first look. They may be older than a change at the source, and do not go back."""
+    """The local start offsets at the first poll. They may predate a change at the source, so they are not
+    copied back."""
     setbacks: dict[TopicNamePartition, int] = field(default_factory=dict)
     """The group's own offsets here that the link has replaced with lower ones."""
     sendings: int = 0
-    """Number of times that positions went to the source."""
+    """Number of times that positions were sent to the source."""
     failure: LinkFinding | None = None
 
 
@@ -138,27 +139,27 @@ class GroupFollower:
         self._groups: dict[str, _FollowedGroup] = {}
         """Groups that this node coordinates here."""
         self._left_out: list[LinkFinding] = []
-        """Findings about groups that the latest look could not exchange, because a coordinator was unknown."""
+        """Findings about groups that the latest poll could not sync, because a coordinator was unknown."""
         self._read_again: set[str] = set()
-        """Groups whose positions in the present look are out of date, because a member has joined meanwhile."""
+        """Groups whose positions in the current poll are out of date, because a member has joined meanwhile."""
         self._written: Ends | None = None
-        """Ends of the records that were written back; None: not asked for in this look."""
+        """End offsets of the records that were written back; None if not yet requested in this poll."""
         self._reads_states = True
-        """False once the source has refused to tell the states of a share group's records."""
+        """False once the source has denied access to a share group's record states."""
         self._polled_at = services.clock.monotonic()
-        """Beginning of the latest complete look."""
+        """Start time of the last complete poll."""
         self._waiting: dict[str, float] = {}
-        """Groups whose first member was refused, with the time of the first refusal."""
+        """Groups whose first member was rejected, with the time of the first rejection."""
         self._polling = asyncio.Lock()
         self.problem = ""
-        """Reason why the latest look failed."""
+        """Reason why the latest poll failed."""
 
     async def run(self) -> None:
-        """Looks until it is cancelled."""
+        """Polls until it is cancelled."""
         await keep_polling(self, _EVERY, f"link {self._link}: cannot copy group offsets")
 
     async def poll(self) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Synchronizes the groups' offsets once. Raises `ApiError`, `ClientError`."""
         async with self._polling:
             await self._exchange_all()
         lasting = [finding for finding in self._left_out if finding.kind is not FindingKind.UNCHECKED]
@@ -167,9 +168,10 @@ class GroupFollower:
                 raise ClientError(str(failure))
 
     async def verify(self, only_there: Iterable[RecordRange]) -> tuple[int, list[LinkFinding]]:
-        """Exchanges the positions now, and then compares them. Returns the number of groups, and their findings.
+        """Syncs the positions now, and then compares them. Returns the number of groups, and their findings.
 
-        `only_there`: the oldest records of partitions that only the source has. Raises `ApiError`, `ClientError`."""
+        `only_there`: the oldest records of partitions that only the source has. Raises `ApiError`, `ClientError`.
+        """
         lacking = {TopicNamePartition(offsets.topic, offsets.partition): offsets for offsets in only_there}
         async with self._polling:
             await self._exchange_all()
@@ -194,9 +196,10 @@ class GroupFollower:
         return sides
 
     async def bring_up_to_date(self, name: str) -> None:
-        """Takes over what the group has committed at the source. Waits until its records are here.
+        """Copies the group's offsets from the source, and waits until the records below them are mirrored.
 
-        Raises `ApiError`, `ClientError`."""
+        Raises `ApiError`, `ClientError`.
+        """
         if not self._source.settings.follows_group(name):
             return
         coordinator = await coordinator_of(self._source, name)
@@ -204,10 +207,10 @@ class GroupFollower:
         followed.group = replace(followed.group, coordinator=coordinator)
         self._written = None
         sendings = followed.sendings
-        is_known = bool(followed.group.kind)  # a look may learn the kind while the source is asked
+        is_known = bool(followed.group.kind)  # a concurrent poll may discover the group's type
         positions = await self._stable_positions(followed)
         if not is_known and (isinstance(positions, ErrorCode) or not positions):
-            share = replace(followed, group=replace(followed.group, kind=SHARE))  # it may be too new for the last look
+            share = replace(followed, group=replace(followed.group, kind=SHARE))  # it may be too new for the last poll
             starts = await self._stable_positions(share)
             if isinstance(starts, ErrorCode):
                 positions = starts if starts.retriable else positions  # other errors: it has no share groups
@@ -223,7 +226,7 @@ class GroupFollower:
             if all(position.offset <= ends.get((at.topic, at.partition), -1) for at, position in positions.items()):
                 break
             await sleep(_WAIT)
-        if followed.sendings != sendings:  # the positions are older than those that a look has sent meanwhile
+        if followed.sendings != sendings:  # a concurrent poll has sent newer positions
             positions = {**positions, **followed.latest}
         self._read_again.add(name)
         await self._exchange(followed, positions, sends=False)
@@ -235,7 +238,8 @@ class GroupFollower:
     async def must_wait(self, name: str, problem: BaseException | None) -> bool:
         """Returns True if a group may lack all its positions. Raises `ApiError`.
 
-        `problem`: the error of `bring_up_to_date`; None if it took too long. A complete look then takes its place."""
+        `problem`: the error of `bring_up_to_date`; None if it timed out. A complete poll then takes its place.
+        """
         if isinstance(problem, ApiError) and not problem.code.retriable:
             return False
         now = self._services.clock.monotonic()
@@ -268,7 +272,7 @@ class GroupFollower:
     # -- one look ---------------------------------------------------------------------------------------------------
 
     async def _exchange_all(self) -> None:
-        """Notes the failure of a group, and goes on with the others. Raises `ApiError`, `ClientError`."""
+        """Syncs all groups. If one fails, it records the failure and continues. Raises `ApiError`, `ClientError`."""
         began = self._services.clock.monotonic()
         self._read_again.clear()
         self._written = None
@@ -289,7 +293,7 @@ class GroupFollower:
         self._waiting = {name: since for name, since in self._waiting.items() if began - since < 2 * _LONGEST_WAIT}
 
     async def _coordinated_here(self) -> list[_FollowedGroup]:
-        """Raises `ApiError`, `ClientError`."""
+        """Returns the mirrored groups that this broker coordinates. Raises `ApiError`, `ClientError`."""
         topic = self._services.topic
         follows = self._source.settings.follows_group
         listed = {name: group for name, group in (await list_groups(self._source)).items() if follows(name)}
@@ -309,9 +313,10 @@ class GroupFollower:
         return [known[group.name] for group in groups]
 
     async def _unlisted(self, listed: Collection[str]) -> list[SourceGroup]:
-        """Returns groups that the source does not list, and whose positions here were copied or may go back.
+        """Returns groups that the source does not list, and whose positions here were copied or may be copied back.
 
-        Raises `ClientError`."""
+        Raises `ClientError`.
+        """
         forwards = self._source.settings.writes == FORWARD
         groups = []
         async for listing in cooperatively(self._services.coordinator.each_group()[0]):
@@ -332,9 +337,10 @@ class GroupFollower:
         return groups
 
     async def _exchange(self, followed: _FollowedGroup, at_source: SourceOffsets, *, sends: bool) -> LinkFinding | None:
-        """Copies the positions of a group. `sends`: its own may go back. Returns the source's refusal of them.
+        """Syncs a group's positions. With `sends`, it also copies local ones back, and returns the source's error.
 
-        Raises `ApiError`, `ClientError`."""
+        Raises `ApiError`, `ClientError`.
+        """
         name = followed.group.name
         before = followed.at_source
         if before is not None and _numbers(at_source) != _numbers(followed.latest):
@@ -349,7 +355,7 @@ class GroupFollower:
         ends = followed.ends = await self._ends({*at_source, *own})
         await self._follow_deletions(followed, own)
         own = await self._positions_here(followed)  # a client may have committed meanwhile
-        at_source = followed.latest  # a look may have sent positions meanwhile
+        at_source = followed.latest  # a poll may have sent positions meanwhile
         here = self._group_here(followed, own)
         copied = offsets_to_copy(at_source, before, here, ends)
         copied = {at: wanted for at, wanted in copied.items() if not self._is_held_at_promotion(at, wanted, own)}
@@ -370,21 +376,22 @@ class GroupFollower:
         return None
 
     def _is_held_at_promotion(self, at: TopicNamePartition, wanted: CommittedOffset, own: SourceOffsets) -> bool:
-        """Returns True if an offset that `_as_here` has lowered would set a group back."""
+        """Returns True if an offset that `_as_here` has lowered would rewind a group."""
         is_lowered = self._source.settings.writes != FORWARD and wanted.offset == self._promoted_at(at)
         return is_lowered and at in own and own[at].offset > wanted.offset
 
     async def _mark_as_sent(self, followed: _FollowedGroup) -> None:
-        """Raises `ApiError`."""
-        await self._services.coordinator.offsets(followed.group.name, stable=True)  # waits for commits on their way
+        """Marks the group's local offsets as sent to the source. Raises `ApiError`."""
+        await self._services.coordinator.offsets(followed.group.name, stable=True)  # waits for in-flight commits
         if marked := offsets_to_mark(followed.latest, await self._positions_here(followed)):
             await self._commit_here(followed, marked)
 
     async def _follow_deletions(self, followed: _FollowedGroup, own: SourceOffsets) -> None:
         """Deletes copied positions in mirrors that the source has deleted, unless the group has ever read here.
 
-        Positions also vanish with their topic, or with the right to see it. These stay, because the copy of the topic
-        does. Raises `ApiError`, `ClientError`."""
+        Positions also vanish with their topic, or with the permission to describe it. Those are kept, because the
+        mirror is kept. Raises `ApiError`, `ClientError`.
+        """
         name = followed.group.name
         gone = [at for at in deleted_at_source(followed.latest, own) if self._promoted_at(at) is None]
         if not gone or self._has_had_members(name):
@@ -411,14 +418,14 @@ class GroupFollower:
         followed.at_source = {**(followed.at_source or {}), **taken}
         followed.latest = {**followed.latest, **taken}
         followed.sendings += bool(taken)
-        followed.changed_at = None if taken else followed.changed_at  # it reads here by now
+        followed.changed_at = None if taken else followed.changed_at  # the group now consumes here
         refused = {at: error for at, error in results.items() if error and error not in _HAS_MEMBERS}
         return _not_sent(followed.group.name, next(iter(refused.values())), refused) if refused else None
 
     async def _compared(
         self, followed: _FollowedGroup, only_there: Mapping[TopicNamePartition, RecordRange]
     ) -> ComparedGroup:
-        """Raises `ApiError`."""
+        """Collects a group's state in both clusters for comparison. Raises `ApiError`."""
         changed_at = followed.changed_at
         return ComparedGroup(
             followed.group,
@@ -439,7 +446,7 @@ class GroupFollower:
     ) -> dict[str, SourceOffsets | ErrorCode]:
         """Returns the positions in the link's topics, as they are stored here. Raises `ClientError`."""
         if new := [followed for followed in groups if followed.group.kind == SHARE and not followed.share_starts]:
-            await self._read_once(new)  # tells the partitions, whose ends must be known before the question
+            await self._read_once(new)  # discovers the partitions, whose end offsets must be read before the positions
         return await self._read_once(groups, stable=stable)
 
     async def _read_once(
@@ -464,7 +471,7 @@ class GroupFollower:
     async def _finished(
         self, followed: _FollowedGroup, starts: SourcePositions, ends: Ends, *, exactly: bool
     ) -> SourcePositions:
-        """Moves the start offsets of a share group behind the records that it has surely finished."""
+        """Advances a share group's start offsets past the records that it is known to have finished."""
         finished = {}
         for at, position in starts.items():
             start, earlier = followed.share_starts.get(at, (-1, -1))
@@ -479,7 +486,8 @@ class GroupFollower:
         return finished
 
     async def _first_unfinished(self, group: str, at: TopicNamePartition, position: SourcePosition) -> int:
-        """Returns the start offset if the source tells no more. The group then gets some records again."""
+        """Returns the first unfinished offset, or the start offset if the source reports no more, which causes
+        redelivery."""
         topic = self._services.image().topics.get(at.topic)
         if topic is None or position.leader_epoch < 0 or not self._reads_states:
             return position.offset
@@ -523,10 +531,11 @@ class GroupFollower:
         return {at: own for at, own in offsets if self._has(image, at.topic) and own.is_of(image.topics[at.topic].id)}
 
     async def _start_offsets_here(self, followed: _FollowedGroup) -> dict[TopicNamePartition, CommittedOffset]:
-        """Share groups do not store who set a start offset. After a restart, it counts as a copy if it is below the
-        source's, or if the group has never had members here.
+        """Returns a share group's local start offsets. Raises `ApiError`.
 
-        Raises `ApiError`."""
+        Share groups do not store who set a start offset. After a restart, one counts as copied if it is below the
+        source's, or if the group has never had members here.
+        """
         name = followed.group.name
         listing = self._services.coordinator.listing_of(name)
         if listing is None or listing.group_type != SHARE:
@@ -558,7 +567,7 @@ class GroupFollower:
         return positions
 
     def _group_here(self, followed: _FollowedGroup, own: SourceOffsets) -> GroupHere:
-        """Raises `ApiError`."""
+        """Returns a group's membership and offsets in this cluster. Raises `ApiError`."""
         offsets = GroupOffsets()
         for at, position in own.items():
             offsets.put(at.topic, at.partition, position)
@@ -568,7 +577,7 @@ class GroupFollower:
         return GroupHere(listing.members, bool(listing.protocol_type) and followed.group.kind != SHARE, offsets)
 
     async def _commit_here(self, followed: _FollowedGroup, positions: SourceOffsets) -> None:
-        """Does nothing if the group has got members here. Raises `ApiError`."""
+        """Commits positions locally, unless the group now has members here. Raises `ApiError`."""
         coordinator = self._services.coordinator
         name = followed.group.name
         try:
@@ -585,7 +594,7 @@ class GroupFollower:
             log.debug("group %s now has members in this cluster, so its offsets are not overwritten: %s", name, refusal)
 
     def _has_had_members(self, name: str) -> bool:
-        """Raises `ApiError`."""
+        """Returns True if the group has or had members in this cluster. Raises `ApiError`."""
         listing = self._services.coordinator.listing_of(name)
         if listing is not None and listing.group_type == SHARE:
             state = self._services.coordinator.share_group(name).state
@@ -593,14 +602,14 @@ class GroupFollower:
         return listing is not None and bool(listing.protocol_type)
 
     def _members_here(self, name: str) -> int:
-        """Raises `ApiError`."""
+        """Returns the group's member count in this cluster. Raises `ApiError`."""
         listing = self._services.coordinator.listing_of(name)
         return 0 if listing is None else listing.members
 
     # -- topics -----------------------------------------------------------------------------------------------------
 
     async def _ends(self, places: Iterable[TopicNamePartition]) -> Ends:
-        """Returns the offsets below which both clusters have the same records, as far as leaders tell them."""
+        """Returns the offsets below which both clusters have the same records, as far as leaders report them."""
         ends = dict(await self._services.ends([(at.topic, at.partition) for at in places]))
         promoted = [place for place in ends if self._promoted_at(TopicNamePartition(*place)) is not None]
         if promoted and self._source.settings.writes == FORWARD:

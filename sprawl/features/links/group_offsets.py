@@ -18,7 +18,7 @@ from sprawl.broker.groups.offsets import CommittedOffset, GroupOffsets, OffsetOr
 from sprawl.broker.share.record_states import RecordStateBatch
 
 _RENEWED_MS: Final = 86_400_000
-"""Age at which an unchanged offset is written again. It would expire here otherwise, also if the group is active at the
+"""Age at which an unchanged offset is committed again, or it would expire here even while the group is active at the
 source."""
 SourceOffsets = Mapping[TopicNamePartition, CommittedOffset]
 Ends = Mapping[tuple[str, int], int]
@@ -36,7 +36,10 @@ class GroupHere:
 def offsets_to_copy(
     at_source: SourceOffsets, before: SourceOffsets | None, here: GroupHere, ends: Ends
 ) -> dict[TopicNamePartition, CommittedOffset]:
-    """`before`: the offsets at the source at the last look; None: there was no look."""
+    """Returns the source's offsets that should be committed in this cluster.
+
+    `before` has the source's offsets at the previous poll, or is None at the first poll.
+    """
     if here.members:
         return {}
     copied: dict[TopicNamePartition, CommittedOffset] = {}
@@ -50,7 +53,7 @@ def offsets_to_copy(
             if here.had_members or reads_here:
                 continue
         if present is not None and here.had_members and end < min(present.offset, committed.offset):
-            continue  # both sides have read on after their logs had parted
+            continue  # the group has consumed in both clusters since their logs diverged
         wanted = committed if committed.offset <= end else replace(committed, offset=end, leader_epoch=-1)
         if present is None or not _is_same(present, wanted):
             copied[at] = wanted
@@ -60,7 +63,10 @@ def offsets_to_copy(
 def _replaces(
     at: TopicNamePartition, at_source: SourceOffsets, before: SourceOffsets | None, present: CommittedOffset
 ) -> bool:
-    """An offset that the link sees for the first time may be old, such as that of a topic that was hidden."""
+    """Returns True if the source's offset overrides the local one.
+
+    An offset that the link sees for the first time may be old, such as that of a previously hidden topic.
+    """
     if present.origin in _KNOWN_AT_SOURCE and present.offset != at_source[at].offset:
         return True
     if before is not None and at not in before:
@@ -69,14 +75,17 @@ def _replaces(
 
 
 def _is_own(present: CommittedOffset, at_source: CommittedOffset, end: int) -> bool:
-    """An offset above the end is not kept, because the source has lost its records, unless a transaction wrote it."""
+    """Returns True for a locally committed offset that must be kept.
+
+    An offset past the end is not kept unless a transaction wrote it, because the source has lost its records.
+    """
     if present.origin is OffsetOrigin.CLIENT:
         return present.offset != at_source.offset and present.offset <= end
     return present.origin is OffsetOrigin.TRANSACTION or (present.origin is OffsetOrigin.SENT and present.offset <= end)
 
 
 def offsets_to_mark(at_source: SourceOffsets, here: SourceOffsets) -> dict[TopicNamePartition, CommittedOffset]:
-    """Returns the group's own offsets that the source has, too, with the mark that keeps them from going back again."""
+    """Returns the group's own offsets that the source also has, marked so that they are not copied back again."""
     return {
         at: replace(own, origin=OffsetOrigin.SENT)
         for at, own in here.items()
@@ -96,7 +105,8 @@ def setbacks(
 ) -> dict[TopicNamePartition, int]:
     """Returns the offsets that a group had committed here, and that lower ones of the source have replaced.
 
-    `earlier`: the result at the last look. A setback ends when the group commits here, or reaches its offset again."""
+    `earlier`: the result at the last poll. A setback ends when the group commits here, or reaches its offset again.
+    """
     own = {at: position.offset for at, position in here.items() if position.origin is not OffsetOrigin.LINK}
     reached = {**earlier, **{at: offset for at, offset in own.items() if offset <= _end_at(ends, at)}}
     return {
@@ -107,7 +117,7 @@ def setbacks(
 
 
 def offsets_seen(at_source: SourceOffsets, before: SourceOffsets | None, ends: Ends) -> SourceOffsets:
-    """Returns `before` for the next look. A new offset stays new until its records are here."""
+    """Returns `before` for the next poll. A new offset stays new until its records are here."""
     seen = {}
     for at, committed in at_source.items():
         if not _is_new(at, at_source, before) or committed.offset <= _end_at(ends, at):
@@ -120,9 +130,11 @@ def offsets_seen(at_source: SourceOffsets, before: SourceOffsets | None, ends: E
 def offsets_to_send(
     at_source: SourceOffsets, before: SourceOffsets | None, here: SourceOffsets, here_before: SourceOffsets, ends: Ends
 ) -> dict[TopicNamePartition, CommittedOffset]:
-    """Returns the offsets that go back to the source. `here_before`: the offsets here at the last look.
+    """Returns the offsets to copy back to the source. `here_before` has the local offsets at the previous poll.
 
-    An offset that has just changed there stays. A lower offset goes back only if it has just changed here."""
+    An offset that has just changed at the source is not overwritten. A lower offset is copied back only if it has just
+    changed here.
+    """
     if commits_in_transactions(here):
         return {}
     sent = {}
@@ -142,7 +154,10 @@ def offsets_to_send(
 
 
 def commits_in_transactions(here: SourceOffsets) -> bool:
-    """The output of a transaction never reaches the source. With its offsets, the group would skip input there."""
+    """Returns True if the group commits its offsets in transactions.
+
+    A transaction's output never reaches the source, so copying its offsets back would make the group skip input there.
+    """
     return any(own.origin is OffsetOrigin.TRANSACTION for own in here.values())
 
 
@@ -150,8 +165,9 @@ def share_start(start: int, lag: int, end: int, earlier: int | None) -> int:
     """Returns an offset below which a share group has finished all records at the source.
 
     Kafka stores a start offset only with the next acknowledgement, so `start` is before the last finished records. The
-    `lag` of unfinished records tells more. `end`: the end here before the source answered. `earlier`: the result at the
-    last look, if `start` was the same."""
+    `lag` of unfinished records narrows it down. `end`: the end here before the source responded. `earlier`: the result
+    at the last poll, if `start` was the same.
+    """
     if lag == 0:
         return max(start, end)
     still_finished = earlier is not None and 0 < lag <= end - earlier
@@ -185,7 +201,7 @@ def _end_at(ends: Ends, at: TopicNamePartition) -> int:
 
 
 def _is_new(at: TopicNamePartition, at_source: SourceOffsets, before: SourceOffsets | None) -> bool:
-    """Returns True if the source has got this offset since the last look."""
+    """Returns True if this offset is new at the source since the previous poll."""
     return before is not None and at in at_source and (at not in before or before[at].offset != at_source[at].offset)
 
 

@@ -42,7 +42,7 @@ _LISTS_GROUPS: Final = 1
 async def read_group_settings(source: SourceCluster, context: DecisionContext) -> dict[str, dict[str, str] | ErrorCode]:
     """Returns the values that each group needs here, or the source's error. Raises `ApiError`, `ClientError`."""
     if await source.version_of(ConsumerGroupHeartbeatRequest) < 0:
-        return {}  # groups have had settings only since that request
+        return {}  # group settings were introduced together with that request
     kinds = {name: group.kind for name, group in (await list_groups(source)).items()}
     names = {name for name, kind in kinds.items() if kind in (SHARE, STREAMS)}
     names |= kinds.keys() & set(context.image.configured(ConfigKind.GROUP))
@@ -84,7 +84,10 @@ def _meaning(name: str, value: str) -> object:
 def follow_group_settings(
     context: DecisionContext, group: str, needed: Mapping[str, str], before: Mapping[str, str] | None
 ) -> list[MetadataRecord]:
-    """`before`: the needed values at the last look. Leaves out values that this cluster refuses."""
+    """Returns the records that copy a group's settings, omitting values that this cluster rejects.
+
+    `before` has the required values at the previous poll.
+    """
     present = group_settings(context.image, group).values
     changes = [
         ConfigChange(name, ConfigOperation.SET, value)
@@ -123,7 +126,7 @@ class GroupSettingsFollower:
         await keep_polling(self, _EVERY, f"link {self._link}: cannot copy group settings")
 
     async def poll(self) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Copies the source's group settings to this cluster. Raises `ApiError`, `ClientError`."""
         groups = await read_group_settings(self._source, self._controller.context())
         async for group in cooperatively(list(groups), 16):
             needed = groups[group]

@@ -14,7 +14,7 @@ _DAMAGED = (jks.util.KeystoreException, PyAsn1Error, ValueError, IndexError)
 
 
 def trusted_pem(content: bytes, password: str | None) -> bytes:
-    """Raises `KeyStoreError`."""
+    """Converts the certificates of a Java key store to PEM. Raises `KeyStoreError`."""
     store = _opened(content, password)
     certificates = [entry.cert for entry in store.certs.values()]
     certificates += [entry.cert_chain[0][1] for entry in store.private_keys.values() if entry.cert_chain]

@@ -32,7 +32,7 @@ EXTENSION: Final = "extension_"
 _SECONDS: Final = 10.0
 _MAX_BYTES: Final = 64 * 1024
 _USED_PART: Final = 0.5
-"""Part of a token's life in which logins use it."""
+"""Fraction of a token's lifetime after which it is renewed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,7 @@ class AwsIdentity:
 
     @classmethod
     def of(cls, settings: Mapping[str, str]) -> Self:
-        """Raises `ValueError`."""
+        """Reads the AWS options from `sasl.jaas.config`. Raises `ValueError`."""
         options = jaas_options(settings)
         if "awsRoleArn" in options:
             raise ValueError("awsRoleArn is not supported: specify a profile with this role_arn as awsProfileName")
@@ -75,7 +75,7 @@ class AwsIdentity:
 
 
 def login_in(settings: Mapping[str, str]) -> Credentials | TokenGrant | AwsIdentity:
-    """Raises `ValueError`."""
+    """Returns the credentials for the configured SASL mechanism. Raises `ValueError`."""
     if settings["sasl.mechanism"] == OAUTHBEARER:
         return TokenGrant.of(settings)
     if settings["sasl.mechanism"] == AWS_MSK_IAM:
@@ -93,7 +93,10 @@ class LinkLogin:
         self._signer: AwsSigner | None = None
 
     async def prove(self, client: KafkaClient, host: str) -> int:
-        """Returns the lifetime of the login in milliseconds; 0: it does not end. Raises `SaslError`, `ClientError`."""
+        """Authenticates, and returns the session lifetime in ms, or 0 if unlimited.
+
+        Raises `SaslError`, `ClientError`.
+        """
         try:
             login = login_in(self._settings)
         except ValueError as problem:
@@ -109,7 +112,7 @@ class LinkLogin:
             raise
 
     async def _signed(self, identity: AwsIdentity, host: str) -> Credentials:
-        """Raises `SaslError`."""
+        """Returns signed AWS_MSK_IAM credentials for a host. Raises `SaslError`."""
 
         def sign() -> str:
             from sprawl.features.links.aws_login import (
@@ -123,7 +126,7 @@ class LinkLogin:
             return Credentials(AWS_MSK_IAM, "", await self._runtime.in_thread(sign))
 
     async def _bearer(self, grant: TokenGrant) -> Credentials:
-        """Raises `SaslError`."""
+        """Returns OAUTHBEARER credentials, and renews the token when it is due. Raises `SaslError`."""
         async with self._asking:
             if not self._token or self._runtime.clock.monotonic() >= self._renew_at:
                 await self._get_token(grant)
@@ -131,7 +134,7 @@ class LinkLogin:
         return Credentials(OAUTHBEARER, "", "".join(f"{name}={value}\1" for name, value in parts.items()))
 
     async def _get_token(self, grant: TokenGrant) -> None:
-        """Raises `SaslError`."""
+        """Requests a token with the client credentials grant. Raises `SaslError`."""
         form = {"grant_type": "client_credentials", **({"scope": grant.scope} if grant.scope else {})}
         basic = b64encode(f"{quote_plus(grant.client)}:{quote_plus(grant.secret)}".encode()).decode()
         try:
@@ -158,7 +161,7 @@ class LinkLogin:
 
 
 def check_security(settings: LinkSettings) -> None:
-    """Reads certificates, which may take long. Raises `ApiError`."""
+    """Validates the security settings, which can be slow because it reads certificates. Raises `ApiError`."""
     for_client = settings.for_client()
     try:
         if settings.has_login:

@@ -32,7 +32,7 @@ _MOVED: Final = frozenset(
         ErrorCode.KAFKA_STORAGE_ERROR,
     }
 )
-"""Errors after which the metadata of the source is asked for again."""
+"""Errors that trigger a refresh of the source's metadata."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,13 +44,13 @@ class MirrorEnd:
     epoch_end: Callable[[int], tuple[int, int]]
     """Returns the largest leader epoch that is not above its argument, and the offset at which it ends."""
     is_diskless: bool = False
-    """True if the records are in a journal. That has no gaps, and loses no records from its end."""
+    """True if the records are in a diskless journal, which has no gaps and is never truncated."""
     shift: EpochShift = _SAME_EPOCHS
 
 
 @dataclass(frozen=True, slots=True)
 class Append:
-    """Appends the records of the answer; there may be none."""
+    """Appends the fetched records, if any."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,14 +84,14 @@ class SkipTo:
 
 @dataclass(frozen=True, slots=True)
 class FillGap:
-    """Lets an empty batch take the offsets up to this one, because the source has deleted all its records."""
+    """Fills the offsets up to this one with an empty batch, because the source has deleted all its records."""
 
     offset: int
 
 
 @dataclass(frozen=True, slots=True)
 class AskBounds:
-    """Asks the source for the beginning and the end of its log. `within_bounds` decides on the answer."""
+    """Requests the source's start and end offsets, from which `within_bounds` chooses the next step."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +103,7 @@ class LocateAgain:
 
 @dataclass(frozen=True, slots=True)
 class GiveUp:
-    """The mirror cannot go on by itself."""
+    """The mirror cannot continue by itself."""
 
     reason: str
 
@@ -133,7 +133,7 @@ def next_step(end: MirrorEnd, answer: PartitionData) -> Step:
     if not end.is_empty and answer.log_start_offset >= end.offset and len(answer.records or b"") >= HEADER_SIZE:
         first = read_header(answer.records or b"")
         if first.record_count and first.base_offset < end.offset:
-            return _lose(end, first.base_offset)  # the source has also deleted the offset at which the logs parted
+            return _lose(end, first.base_offset)  # the source has also deleted the offset at which the logs diverged
     return Append()
 
 
@@ -142,7 +142,7 @@ def _lose(end: MirrorEnd, offset: int) -> Step:
 
 
 def _common_end(end: MirrorEnd, epoch: int, end_offset: int) -> int:
-    """Returns where both logs part. `end_offset`: the end of this leader epoch at the source."""
+    """Returns where the logs diverge. `end_offset`: the end of this leader epoch at the source."""
     if end.shift and epoch <= end.shift.there:
         return min(end_offset, end.offset)  # until the return, both logs were equal
     wanted = end.shift.to_here(epoch) if end.shift else epoch
@@ -151,7 +151,7 @@ def _common_end(end: MirrorEnd, epoch: int, end_offset: int) -> int:
 
 
 def within_bounds(end: MirrorEnd, first: int, last: int) -> Step:
-    """`first` and `last`: where the source's log begins and ends."""
+    """Chooses the next step by comparing the mirror's end with the source's start and end (`first`, `last`)."""
     if end.offset < first:
         if end.is_empty and not end.is_diskless:
             return BeginAt(first)

@@ -61,7 +61,7 @@ def converted(records: Buffer, first_offset: int, leader_epoch: int) -> bytes:
 
 
 def _continues(last: _OldMessage, message: _OldMessage) -> bool:
-    """Returns True if two messages fit in one batch, which has only one time of its append."""
+    """Returns True if two messages fit in one batch, which has only one log append time."""
     if last.log_append_time and last.record.timestamp != message.record.timestamp:
         return False
     same_kind = (last.codec, last.log_append_time) == (message.codec, message.log_append_time)
@@ -78,7 +78,7 @@ def _batch(run: list[_OldMessage], leader_epoch: int) -> bytearray:
 
 
 def _messages(content: memoryview) -> Iterator[_OldMessage]:
-    """Ends at the first incomplete message, or at the first batch of format 2."""
+    """Yields messages up to the first incomplete one, or the first batch of format 2."""
     while len(content) >= _HEAD.size and has_old_format(content):
         offset, size, crc, message_format, attributes = _HEAD.unpack_from(content)
         end = LOG_OVERHEAD + size
@@ -100,7 +100,7 @@ def _messages(content: memoryview) -> Iterator[_OldMessage]:
 
 
 def _field(fields: memoryview, offset: int) -> tuple[bytes | None, memoryview]:
-    """Returns a key or a value, and the bytes behind it."""
+    """Returns a key or a value, and the remaining bytes."""
     size = int.from_bytes(fields[:4], signed=True)
     if len(fields) < 4 + max(size, 0):
         raise ProtocolError(f"the record at offset {offset} ends within a field")
@@ -108,7 +108,10 @@ def _field(fields: memoryview, offset: int) -> tuple[bytes | None, memoryview]:
 
 
 def _unpacked(outer: _OldMessage) -> list[_OldMessage]:
-    """A compressed message has the offset of its last record. In format 1, offsets within it are relative."""
+    """Unpacks a message.
+
+    A compressed message has the offset of its last record. In format 1, offsets within it are relative.
+    """
     if not outer.codec:
         return [outer]
     packed = bytes(outer.record.value or b"")
@@ -126,7 +129,7 @@ def _unpacked(outer: _OldMessage) -> list[_OldMessage]:
 
 
 def _with_right_checksum(frame: bytes) -> bytes:
-    """Format 0 has a wrong checksum in the header of LZ4 (KIP-57). It is one byte, so all values are tried."""
+    """Repairs the LZ4 header checksum, which is wrong in format 0 (KIP-57), by trying all 256 values."""
     for checksum in range(256):
         header = frame[:_LZ4_CHECKSUM_AT] + bytes([checksum])
         try:

@@ -49,8 +49,9 @@ def with_progress(
 ) -> LinkDetails:
     """Returns a link with the lag of each topic, and the sides on which its groups read.
 
-    `link`: as the controller knows it. `nodes`: the partitions and groups of each node. `silent`: nodes that
-    did not answer, so that the lag of their partitions is unknown. `findings`: None if the link is not verified yet."""
+    `link`: as the controller knows it. `nodes`: the partitions and groups of each node. `silent`: nodes that did not
+    respond, so that the lag of their partitions is unknown. `findings`: None if the link is not verified yet.
+    """
     parts = _by_topic(nodes)
     groups = [LinkGroup(group.group, _side(group)) for node in nodes for group in node.groups]
     problems = (link.acl_problem, *(node.group_problem for node in nodes))
@@ -128,9 +129,10 @@ def _lag(parts: Sequence[FollowedPartition]) -> int:
 
 
 def obstacles_of(verification: LinkVerification, step: MoveStep, topics: Collection[str] = ()) -> list[LinkFinding]:
-    """Returns the findings that refuse a step for these topics, or for all.
+    """Returns the findings that block a step for these topics, or for all.
 
-    A link without promoted topics can always be deleted, because a new link continues its copies."""
+    A link without promoted topics can always be deleted, because a new link continues its copies.
+    """
     changed = verification.mirrors if step is MoveStep.PROMOTE else verification.promoted
     chosen = set(changed).intersection(topics or changed)
     findings = stopping(verification.findings, step) if chosen else []

@@ -62,7 +62,7 @@ class LinkOrders:
         nodes: BrokerRequests,
         ask_leader: AskLeader,
     ) -> None:
-        """`service` returns None while the cluster has no links."""
+        """Sets up the handling of link commands. `service` returns None while the cluster has no links."""
         self._nodes = nodes
         self.homes = HomeOrders(quorum, controller, nodes, ask_leader, runtime.clock)
         self._secrets = secrets
@@ -112,7 +112,7 @@ class LinkOrders:
             await source.close()
 
     async def _checked(self, name: str, settings: Mapping[str, str], before: Mapping[str, str]) -> None:
-        """Raises `ApiError` if a link cannot have these settings."""
+        """Validates a link's name and settings. Raises `ApiError`."""
         check_link_name(name)
         wanted = LinkSettings.of(settings)
         image = self._quorum.proposed
@@ -178,7 +178,7 @@ class LinkOrders:
         return self._describe_now(name)
 
     async def _check_rights(self, name: str, settings: Mapping[str, str]) -> None:
-        """Raises `ApiError` if the link's user lacks a right on one of its topics."""
+        """Checks that the link's user has the required permissions on all its topics. Raises `ApiError`."""
         async with self._source(name, settings) as source:
             topics = list(filter(source.settings.follows, changes.mirrors_of(self._quorum.proposed, name)))
             answer = await source.metadata(topics, with_rights=True)

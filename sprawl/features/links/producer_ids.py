@@ -31,13 +31,13 @@ def first_producer_id(cluster_id: str) -> int:
 
 
 def has_older_ids(image: MetadataImage) -> bool:
-    """Returns True if this cluster gave out ids before its first link."""
+    """Returns True if this cluster allocated producer IDs before its first link."""
     level = image.features.get(LINKS)
     return level < UNIQUE_PRODUCERS_SINCE if level else 0 < image.next_producer_id < RANGE
 
 
 def may_be_own(image: MetadataImage, producer_id: int) -> bool:
-    """Returns True if this cluster may have given out the id."""
+    """Returns True if this cluster may have allocated the ID."""
     if producer_id < RANGE:
         return has_older_ids(image)
     return first_producer_id(image.cluster_id) <= producer_id < image.next_producer_id
@@ -56,7 +56,7 @@ async def low_ids(partitions: Iterable[Partition], now_ms: int) -> list[LowProdu
 
 
 def why_ids_meet(producers: Sequence[LowProducer], topics: Iterable[str]) -> dict[str, str]:
-    """Returns the mirrors with a producer whose id an active producer of this cluster has, too."""
+    """Returns the mirrors in which a producer's ID collides with that of an active local producer."""
     own = {producer.id: producer for producer in producers if not producer.linked}
     mirrors = set(topics)
     return {
@@ -67,7 +67,7 @@ def why_ids_meet(producers: Sequence[LowProducer], topics: Iterable[str]) -> dic
 
 
 def why_not_forwarded(producers: Sequence[LowProducer]) -> str:
-    """Returns the reason why writes cannot be passed on yet. Ignores transactions, which are never passed on."""
+    """Returns the reason why writes cannot be forwarded yet. Ignores transactions, which are never forwarded."""
     own = next((producer for producer in producers if not producer.linked and not producer.transactional), None)
     return "" if own is None else f"The source may allocate the same ID as that of {_restart(own)}."
 

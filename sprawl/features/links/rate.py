@@ -12,7 +12,7 @@ _MIN_BYTES: Final = 64 * 1024
 
 class LinkRate:
     def __init__(self, bytes_per_second: int) -> None:
-        """-1: no limit."""
+        """Sets the limit in bytes/s; -1 means unlimited."""
         self._limit = bytes_per_second
         self.share = 1.0
         """Part of the limit that this node may use."""
@@ -21,11 +21,11 @@ class LinkRate:
         self._paid_at = 0.0
 
     def max_bytes(self, usual: int) -> int:
-        """Returns the size of an answer that costs no more than half a second."""
+        """Returns the fetch size that uses at most half a second of the limit."""
         return usual if self._limit < 0 else max(min(usual, self._limit // 2), _MIN_BYTES)
 
     def spend(self, size: int, now: float) -> float:
-        """Notes copied bytes. Returns the seconds for which no others may be asked for."""
+        """Counts copied bytes, and returns the seconds to wait before the next fetch."""
         self.total += size
         if self._limit < 0:
             return 0.0

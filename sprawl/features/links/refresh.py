@@ -47,9 +47,10 @@ async def plan_refresh(
 async def _last_copy(
     image: MetadataImage, topic: str, source: SourceCluster, nodes: BrokerRequests
 ) -> tuple[str, bool]:
-    """Names the records that only this mirror has, and tells if that refuses a refresh.
+    """Describes the records that only this mirror has, and returns whether they block a refresh.
 
-    Raises `ApiError`, `ClientError`."""
+    Raises `ApiError`, `ClientError`.
+    """
     here = image.topics[topic]
     (there,) = (await source.metadata([topic])).topics
     if there.error_code:
@@ -74,7 +75,11 @@ async def _last_copy(
 
 
 async def _state_there(image: MetadataImage, topic: str, source: SourceCluster) -> LinkedTopic:
-    """Raises `ApiError` unless the link could follow this very topic. Raises `ClientError`."""
+    """Returns a topic's link state at the source.
+
+    Raises `ApiError` unless the link selects the topic and its ID is the same in both clusters. Also raises
+    `ClientError`.
+    """
     if topic in image.topics and is_followed(source.settings, topic):
         (metadata,) = (await source.metadata([topic])).topics
         (described,) = await source.topic_settings([topic], (LINK, PROMOTED))
@@ -84,7 +89,7 @@ async def _state_there(image: MetadataImage, topic: str, source: SourceCluster) 
 
 
 def why_it_stays(here: LinkedTopic, there: LinkedTopic, *, force: bool) -> str:
-    """Decides on a topic that is no mirror of this link."""
+    """Returns the reason, if any, why a topic that is not a mirror of this link cannot be refreshed."""
     if here.is_mirror:
         return f"it belongs to the link {here.link!r}"
     if there.is_mirror or there.state is MirrorState.PROMOTED:
@@ -97,7 +102,7 @@ def why_it_stays(here: LinkedTopic, there: LinkedTopic, *, force: bool) -> str:
 
 
 def own_records(here: LinkedTopic, there: LinkedTopic, ends: Sequence[int]) -> str:
-    """Names the records that came here after both clusters had parted."""
+    """Describes the records that were written here after the clusters diverged."""
     parted = here.ends or there.ends
     if not parted:
         return "records that the source lacks will be lost; their number is unknown"

@@ -149,12 +149,12 @@ class LinkRoutes(HttpRoutes):
 
     @route("POST", "/v1/links/{link}/refresh")
     async def refresh_topics(self, call: ApiCall, link: str, body: TopicsToRefresh) -> list[TopicOutcome]:
-        """Delete the copies of topics, and copy them anew."""
+        """Delete mirrors, and copy their topics again."""
         return await self._order(call, link_calls.REFRESH, HomeOrder(link, body.topics, body.plan, force=body.force))
 
     @route("POST", "/v1/links/{link}/failover", problems=(409,))
     async def fail_over_topics(self, call: ApiCall, link: str, body: TopicsToFailOver) -> list[TopicOutcome]:
-        """Make copies ordinary topics although the source is lost. The plan shows the records that are missing."""
+        """Turn mirrors into ordinary topics after losing the source. The plan shows the records that are missing."""
         rows = await self._order(call, link_calls.FAILOVER, HomeOrder(link, body.topics, body.plan))
         if not body.plan:
             return rows

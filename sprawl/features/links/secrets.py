@@ -34,7 +34,7 @@ class LinkSecrets:
         return {name: self._sealed(name, value) if _is_secret(name) else value for name, value in settings.items()}
 
     def open(self, settings: Mapping[str, str]) -> dict[str, str]:
-        """Raises `ApiError` if the cluster's secret has changed since."""
+        """Decrypts the secret settings. Raises `ApiError` if the cluster secret has changed since they were sealed."""
         return {name: self._opened(name, value) if _is_secret(name) else value for name, value in settings.items()}
 
     def in_use(self, settings: Mapping[str, str]) -> list[bytes]:
@@ -42,7 +42,7 @@ class LinkSecrets:
         return [secret for secret in self._secrets.accepted if self._opened_by(secret, settings)]
 
     def resealed(self, settings: Mapping[str, str]) -> dict[str, str]:
-        """Returns new values for the settings that an older secret than the newest has sealed, once that one signs."""
+        """Re-encrypts the settings that were sealed with an older secret, once the newest one is the signing secret."""
         *older, newest = self._secrets.accepted
         if self._secrets.signing != newest:
             return {}

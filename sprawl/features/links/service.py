@@ -56,9 +56,9 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 log = logging.getLogger("sprawl.links.service")
 
 _CHANGE_SECONDS: Final = 2.0
-"""Limit for the questions that precede the first member of a group."""
+"""Timeout for refreshing a group's offsets before its first member joins."""
 _UNREADY_SECONDS: Final = 0.5
-"""Time until partitions are looked at again that were still opening."""
+"""Delay before rechecking partitions that were still opening."""
 
 
 class _RunningLink:
@@ -75,7 +75,7 @@ class _RunningLink:
     ) -> None:
         self._name = name
         self.stored = stored
-        """The settings as the metadata have them, with sealed secrets."""
+        """The settings as stored in the metadata, with sealed secrets."""
         self.source = source
         self.follower = LinkFollower(self.source, services)
         self.groups = GroupFollower(name, self.source, group_services)
@@ -110,7 +110,7 @@ class _RunningLink:
             self._watching.append(restarting(self.acls.run, f"ACLs of link {self._name}"))
 
     def written_back(self) -> list[WrittenPartition]:
-        """Returns the promoted partitions whose way back is open. The others have an alert of their own."""
+        """Returns the promoted partitions that are still being written back. The others have an alert of their own."""
         return [written for written in self.back_writer.partitions.values() if not written.stopped]
 
     async def stop_watching(self) -> None:
@@ -185,7 +185,7 @@ class LinkService:
                 await link.stop()
 
     async def _change_links(self, image: MetadataImage) -> bool:
-        """Starts and stops links as the image says. Returns True if there are others now."""
+        """Starts and stops links to match the image. Returns True if the running links have changed."""
         wanted = {
             name: stored_link(image, name)
             for name in image.configured(ConfigKind.LINK)
@@ -238,7 +238,7 @@ class LinkService:
                 led.append(key)
                 if isinstance(copier, LinkFollower):
                     copier.follow(key, partition, shifts[index] if index < len(shifts) else EpochShift())
-                else:  # a partition that was added after the promotion goes back from its beginning
+                else:  # a partition added after the promotion is written back from its start
                     copier.write(key, partition, linked.ends[index] if index < len(linked.ends) else 0)
         if former_copier is not None:
             for key in former:
@@ -266,9 +266,10 @@ class LinkService:
                 link.follower.rate.share = min(len(link.follower.mirrors) / max(whole, 1), 1.0)
 
     async def before_first_member(self, group: str) -> None:
-        """Brings the offsets of a group up to date that begins to read here, as far as the sources answer in time.
+        """Refreshes the offsets of a group that starts consuming here, if the sources respond in time.
 
-        Raises `ApiError` if the group would skip records."""
+        Raises `ApiError` if the group would skip records.
+        """
         links = list(self._links.values())
         asking = [asyncio.create_task(link.groups.bring_up_to_date(group)) for link in links]
         if not asking:
@@ -289,7 +290,7 @@ class LinkService:
             log.warning("group %s starts here with the most recently copied offsets, if any: %s", group, why)
 
     def forwarder_of(self, partition: Partition) -> WriteForwarder | None:
-        """Returns the object that passes producers' records on, or holds them; None if no running link does that."""
+        """Returns the object that forwards or holds produced records; None if no running link does that."""
         if partition.replica.holds_producers:
             return next((link.forwarder for link in self._links.values() if link.forwarder.holds(partition)), None)
         link = self._links.get(partition.config.sprawl_link)
@@ -337,7 +338,8 @@ class LinkService:
     def lags(self) -> dict[str, float]:
         """Returns the seconds for which records of each link have been missing here, or at a former source.
 
-        A link that cannot look at its source counts as behind, because it may miss whole topics."""
+        A link that cannot poll its source counts as lagging, because it may miss whole topics.
+        """
         now = self._runtime.clock.monotonic()
         failing = [
             *self._unusable,
@@ -369,7 +371,10 @@ class LinkService:
 
     def stopped(self) -> dict[str, tuple[str, str]]:
         """Returns topics that no longer follow or are stale, with the link and the reason, without those that an
-        operator excluded. Only the controller tells them."""
+        operator excluded.
+
+        Only the controller reports them.
+        """
         topics = topics_that_set(self._quorum.image, LINK) if self._quorum.in_charge else ()
         mirrors = {topic.name: own.linked for topic, own in topics}
         return {

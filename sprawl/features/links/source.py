@@ -56,7 +56,7 @@ _CONNECT_SECONDS: Final = 10.0
 _ANSWER_SECONDS: Final = 30.0
 _DESCRIBED_AT_ONCE: Final = 200
 _USED_PART: Final = 0.5
-"""Part of a login's lifetime after which it is renewed. The rest is for requests that are on their way."""
+"""Fraction of a SASL session's lifetime after which it is renewed. The rest is for in-flight requests."""
 
 
 def settings_requests(
@@ -77,14 +77,14 @@ def settings_requests(
 
 class SourceObserver(Protocol):
     problem: str
-    """Reason why the latest look failed."""
+    """Reason why the latest poll failed."""
 
     async def poll(self) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Polls the source once. Raises `ApiError`, `ClientError`."""
 
 
 async def keep_polling(observer: SourceObserver, pause: float, consequence: str) -> None:
-    """Looks until it is cancelled. Logs each new problem once, with its consequence."""
+    """Polls until it is cancelled. Logs each new problem once, with its consequence."""
     while True:
         try:
             await observer.poll()
@@ -117,7 +117,10 @@ class SourceCluster:
         image: Callable[[], MetadataImage] | None = None,
         in_thread: InThread | None = None,
     ) -> None:
-        """`image` has the cluster id of this cluster, and the identity of the source once the link exists."""
+        """Creates the client without connecting.
+
+        `image` provides this cluster's ID, and the source's identity once the link exists.
+        """
         self.settings = settings
         self._link = link
         self._runtime = runtime
@@ -133,7 +136,7 @@ class SourceCluster:
         self._context: ssl.SSLContext | None = None
         self._closed = False
         self._known_answers: dict[str, bytes] = {}
-        """Digests of the latest answers, by subject."""
+        """Digests of the latest responses, by subject."""
         self.wrong_addresses: dict[tuple[str, int], str] = {}
         """Addresses that led to another cluster at the latest attempt, each with a description."""
 
@@ -147,19 +150,21 @@ class SourceCluster:
         timeout: float = _ANSWER_SECONDS,
         version: int | None = None,
     ) -> R:
-        """Uses `version` or an older one. Raises `ClientError`."""
+        """Sends a request with `version` or an older one. Raises `ClientError`."""
         client = await self._client(broker, channel)
         newest = client.version_for(type(request))
         version = newest if version is None else min(version, newest)
         return await client.request(request, version, expect=expect, timeout=timeout)
 
     async def read(self, request: Request, read: Callable[[R], T], broker: int = ANY, *, channel: str = "") -> T:
-        """Returns what `read` makes of the answer. A thread parses the answer and calls `read`, because both take long
-        for thousands of topics. Raises `ClientError`."""
+        """Sends a request, and returns the result of `read` for the response.
+
+        Parsing and `read` run in a thread, because both are slow for thousands of topics. Raises `ClientError`.
+        """
         return await self._parsed(request, *await self._unparsed(request, broker, channel), read)
 
     async def news(self, subject: str, request: Request, read: Callable[[R], T]) -> T | None:
-        """Does the same, but returns None if the answer about this `subject` is as before. Raises `ClientError`."""
+        """Like `read`, but returns None if the response for this `subject` is unchanged. Raises `ClientError`."""
         body, version = await self._unparsed(request, ANY, "")
         digest = blake2b(body, digest_size=16).digest()
         if self._known_answers.get(subject) == digest:
@@ -183,7 +188,7 @@ class SourceCluster:
             raise ClientError(f"the source sent a malformed response: {problem}") from problem
 
     def forget_answers(self) -> None:
-        """Lets `news` return all answers again."""
+        """Clears the digests, so that `news` treats every response as changed."""
         self._known_answers.clear()
 
     async def version_of(self, request: type[Request], broker: int = ANY) -> int:
@@ -195,7 +200,7 @@ class SourceCluster:
             return -1
 
     async def brokers(self) -> list[int]:
-        """Raises `ClientError`."""
+        """Refreshes the metadata, and returns the source's broker IDs. Raises `ClientError`."""
         await self.metadata(())
         return sorted(self._addresses)
 
@@ -221,9 +226,11 @@ class SourceCluster:
         return results
 
     async def ends_at(self, place: Place, broker: int, offset: int) -> bool:
-        """Returns True if a partition surely has no record from `offset` on, not even one that is not committed yet.
+        """Returns True if a partition is certain to have no record from `offset` on, not even one that is not committed
+        yet.
 
-        ListOffsets tells only the high watermark. Raises `ApiError`, `ClientError`."""
+        ListOffsets reports only the high watermark. Raises `ApiError`, `ClientError`.
+        """
         answer = await fetch_of(self, {place: Leader(broker)}, {place: offset + 1}, committed=False, partition_bytes=1)
         return answer[place].error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
@@ -245,7 +252,7 @@ class SourceCluster:
     # -- connections ------------------------------------------------------------------------------------------------
 
     async def _client(self, broker: int, channel: str) -> KafkaClient:
-        """Raises `ClientError`."""
+        """Returns a channel's client, after reconnecting or reauthenticating if necessary. Raises `ClientError`."""
         key = broker, channel
         async with self._turns[key]:
             connection = self._connections.get(key)
@@ -256,7 +263,7 @@ class SourceCluster:
             return connection.client
 
     async def _renew(self, connection: _SourceConnection) -> None:
-        """Logs in again. Closes the connection if that fails, and the attempt to open another reports the reason."""
+        """Reauthenticates. On failure it closes the connection, and the reconnect reports the reason."""
         try:
             await self._log_in(connection)
         except (SaslError, ClientError) as problem:
@@ -267,7 +274,7 @@ class SourceCluster:
             raise
 
     async def _log_in(self, connection: _SourceConnection) -> None:
-        """Raises `SaslError`, `ClientError`."""
+        """Authenticates a connection, and sets its reauthentication time. Raises `SaslError`, `ClientError`."""
         if self._login is not None:
             began = self._runtime.clock.monotonic()
             lifetime_ms = await self._login.prove(connection.client, connection.host)
@@ -321,7 +328,7 @@ class SourceCluster:
         return None if self._image is None else source_identity(self._image(), self._link)
 
     def _candidates(self, broker: int) -> Sequence[tuple[str, int]]:
-        """Raises `NotConnectedError`."""
+        """Returns the addresses to try for a broker. Raises `NotConnectedError`."""
         if broker == ANY:
             identity = self._identity()
             known = self._addresses.values() or (() if identity is None else identity.brokers)

@@ -69,7 +69,7 @@ class SourceGroup:
     name: str
     coordinator: int
     kind: str = ""
-    """Kafka's type of the group; empty if the source does not tell it."""
+    """Kafka's type of the group; empty if the source does not report it."""
     has_members: bool = False
 
 
@@ -97,7 +97,7 @@ async def list_groups(source: SourceCluster) -> dict[str, SourceGroup]:
 
 
 async def coordinator_of(source: SourceCluster, group: str) -> int:
-    """Raises `ApiError`, `ClientError`."""
+    """Returns the ID of a group's coordinator at the source. Raises `ApiError`, `ClientError`."""
     several = await source.version_of(FindCoordinatorRequest) >= _SEVERAL_COORDINATORS
     request = FindCoordinatorRequest(key="" if several else group, key_type=0)
     if several:
@@ -199,7 +199,8 @@ async def read_record_states(
 ) -> tuple[RecordStateBatch, ...]:
     """Returns the states of a share group's records. Needs CLUSTER_ACTION. Raises `ApiError`, `ClientError`.
 
-    Brokers ask this of each other. With the leader epoch that the source has told, it changes nothing there."""
+    This is an inter-broker API. With the leader epoch that the source reported, it changes nothing there.
+    """
     if await source.version_of(ReadShareGroupStateRequest) < 0:
         raise ApiError(ErrorCode.UNSUPPORTED_VERSION, "the source did not report the delivery states of records")
     finding = FindCoordinatorRequest(key_type=CoordinatorKind.SHARE, coordinator_keys=[str(key)])
@@ -220,7 +221,10 @@ async def read_record_states(
 async def write_positions(
     source: SourceCluster, group: SourceGroup, positions: Mapping[TopicNamePartition, CommittedOffset]
 ) -> dict[TopicNamePartition, ErrorCode]:
-    """Returns the result for each partition. The source refuses if the group has members. Raises `ClientError`."""
+    """Commits positions at the source, and returns each partition's result.
+
+    The source rejects them if the group has members. Raises `ClientError`.
+    """
     by_topic: dict[str, list[tuple[int, CommittedOffset]]] = {}
     for at, position in positions.items():
         by_topic.setdefault(at.topic, []).append((at.partition, position))

@@ -15,7 +15,8 @@ LOST_SUCCESSORS: Final = (
     "it may lack keys, because the source lost their latest records after the mirror had compacted away the older "
     "values"
 )
-"""Reason after a truncation. Each replica compacts by itself, so the leader cannot tell that none has."""
+"""Reason after a truncation. Each replica compacts independently, so the leader cannot rule out that one
+already has."""
 
 
 async def why_stale(partition: Partition, records: memoryview, current_ms: int, now_ms: int) -> str:

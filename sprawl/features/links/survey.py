@@ -97,7 +97,7 @@ async def survey(context: DecisionContext, nodes: BrokerRequests, link: str, sou
 
 
 async def all_topics(source: SourceCluster) -> MetadataResponse:
-    """Returns the metadata of all topics, with the rights of the link's user. Raises `ClientError`."""
+    """Returns the metadata of all topics, with the permissions of the link's user. Raises `ClientError`."""
     with_rights = await source.version_of(MetadataRequest) >= _WITH_RIGHTS
     request = MetadataRequest(
         topics=None, allow_auto_topic_creation=False, include_topic_authorized_operations=with_rights
@@ -134,7 +134,7 @@ def _is_tiered(described: SourceSettings | ErrorCode | None) -> bool:
 
 
 async def _estimated_sizes(source: SourceCluster, topics: Sequence[MetadataResponseTopic]) -> dict[str, int | None]:
-    """Estimates the bytes of tiered topics, of which sources tell only the local part. None: no estimate in time."""
+    """Estimates the bytes of tiered topics, for which sources report only the local part. None: no estimate in time."""
     estimates: dict[str, int | None] = dict.fromkeys(topic.name or "" for topic in topics)
     with suppress(TimeoutError):
         async with asyncio.timeout(_ESTIMATE_SECONDS):
@@ -170,7 +170,7 @@ def _about_tiers(estimates: Mapping[str, int | None]) -> str:
 
 
 def missing_rights(topic: MetadataResponseTopic, settings: LinkSettings) -> str:
-    """Names the rights that the link's user lacks for a topic; empty if it has all, or if that is unknown."""
+    """Lists the permissions that the link's user lacks for a topic; empty if it has all, or if that is unknown."""
     needed = (Operation.READ, Operation.DESCRIBE_CONFIGS, *([Operation.WRITE] if settings.writes == FORWARD else []))
     allowed = topic.topic_authorized_operations
     lacks = " and ".join(right.name for right in needed if allowed >= 0 and not allowed >> right & 1)
@@ -201,7 +201,7 @@ def why_no_room(needed: int | None, room: int | None, settings: LinkSettings) ->
 async def until_room(
     link: str, source: SourceCluster, image: Callable[[], MetadataImage], poll: Survey, tell: Callable[[str], None]
 ) -> None:
-    """Returns when a link may create its first mirrors, and logs its plan. `tell` gets the reason for waiting."""
+    """Waits until a link may create its first mirrors, and logs its plan. `tell` gets the reason for waiting."""
     known = ""
     while not mirrors_of(image(), link) and not promoted_topics(image(), link):
         try:
@@ -220,7 +220,7 @@ async def until_room(
 
 
 async def local_sizes(source: SourceCluster, brokers: list[int]) -> Mapping[str, int] | None:
-    """Returns the bytes of each topic, of one replica of each partition; None if the source does not tell them."""
+    """Returns each topic's size, counting one replica per partition, or None if the source does not report sizes."""
     largest: Counter[tuple[str, int]] = Counter()
     for broker in brokers:
         try:
@@ -244,7 +244,10 @@ def _log_dirs(answer: DescribeLogDirsResponse) -> DescribeLogDirsResponse:
 
 
 async def _room(context: DecisionContext, nodes: BrokerRequests) -> int | None:
-    """Returns the bytes of records that fit if replicas spread evenly; None if no node tells. Raises `ApiError`."""
+    """Returns the bytes of records that fit if replicas spread evenly; None if no broker reports its space.
+
+    Raises `ApiError`.
+    """
     free = []
     active = [broker.id for broker in context.image.brokers.values() if not broker.fenced]
     for node in active:

@@ -33,7 +33,7 @@ SourceSettings = Mapping[str, SourceSetting]
 
 
 def read_settings(answer: DescribeConfigsResponse) -> dict[str, SourceSettings | ErrorCode]:
-    """Returns the settings in force of each topic or group, or the source's error for it."""
+    """Returns the effective settings of each topic or group, or the source's error for it."""
     resources: dict[str, SourceSettings | ErrorCode] = {}
     for result in answer.results:
         settings = {
@@ -46,14 +46,18 @@ def read_settings(answer: DescribeConfigsResponse) -> dict[str, SourceSettings |
                 is_default = name not in settings or settings[name].origin == ConfigSource.DEFAULT
                 if name not in settings or (is_default and difference.origin != ConfigSource.DEFAULT):
                     settings[name] = difference
-        if "message.timestamp.type" in settings:  # a source without such limits, like Redpanda 24, takes any time
+        # A source without such limits, like Redpanda 24, accepts any timestamp.
+        if "message.timestamp.type" in settings:
             settings = dict.fromkeys(_TIMESTAMP_LIMITS, SourceSetting(str(FOREVER), ConfigSource.DEFAULT)) | settings
         resources[result.resource_name] = error_code(result.error_code) if result.error_code else settings
     return resources
 
 
 def settings_to_copy(settings: SourceSettings, inherited: TopicConfig) -> dict[str, str]:
-    """`inherited` has the values that a topic without own settings gets here."""
+    """Returns the source's topic settings that the mirror must set explicitly.
+
+    `inherited` has this cluster's topic defaults.
+    """
     return {
         name: setting.value
         for name, setting in settings.items()
@@ -84,7 +88,7 @@ def is_allowed(name: str, value: str) -> bool:
 
 
 def why_unknown(error: ErrorCode | None) -> str:
-    """Explains why a topic whose settings the source does not tell is not copied."""
+    """Explains that a topic is not copied because the source does not report its settings."""
     if error is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         return "the link's user lacks DESCRIBE_CONFIGS at the source"
     return f"the source did not report the topic's settings{'' if error is None else f' ({error.name})'}"

@@ -34,16 +34,16 @@ from sprawl_protocol.messages import (
 )
 
 _EVERY: Final = 5.0
-"""Seconds between two looks."""
+"""Seconds between polls."""
 _COMMITTED_AT_ONCE: Final = 50
 
 
 @dataclass(frozen=True, slots=True)
 class _SourceTopics:
-    """The topics of a source at one look."""
+    """The topics of a source at one poll."""
 
     answer: MetadataResponse
-    """Without its topics."""
+    """The Metadata response, without its topics."""
     followed: tuple[SourceTopic, ...]
     names: frozenset[str]
     """All topics."""
@@ -65,34 +65,35 @@ class LinkWatcher:
         self._clock = clock
         self._seen: _SourceTopics | None = None
         self._settings: dict[str, SourceSettings | ErrorCode] = {}
-        """Settings of topics at the source, or its reason for not telling them."""
+        """Topic settings at the source, or the error that it returned for them."""
         self._defaults: tuple[BrokerConfig, TopicConfig] | None = None
         """The settings of this node, with what topics inherit from them."""
         self._polls = 0
         self._done: tuple[object, ...] = ()
-        """Parts of the image at the end of the latest look, if nothing was left to do."""
+        """Parts of the image at the end of the latest poll, if nothing was left to do."""
         self._settled: dict[str, tuple[SourceTopic, TopicImage | None, OwnTopicSettings]] = {}
         """Topics that needed no change, with what was known of them at the source and here."""
         self.source_id = ""
-        """Cluster id of the source; empty until it has answered."""
+        """Cluster id of the source; empty until it has responded."""
         self.looked_at: int | None = None
-        """Time of the latest look that succeeded, in milliseconds since 1970."""
+        """Time of the last successful poll, in milliseconds since 1970."""
         self.problem = ""
-        """Reason why the latest look failed."""
+        """Reason why the latest poll failed."""
         self.left_out: dict[str, str] = {}
         """Topics that match, but are not followed, with the reasons."""
 
     async def run(self) -> None:
-        """Looks until it is cancelled."""
+        """Polls until it is cancelled."""
         self._source.forget_answers()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(GroupSettingsFollower(self._name, self._source, self._controller).run())
             await keep_polling(self, _EVERY, f"link {self._name}: the source currently cannot be mirrored")
 
     async def poll(self) -> None:
-        """Does nothing for topics that are as at the last look, because there may be thousands.
+        """Polls the source once. Unchanged topics are skipped, because there may be thousands.
 
-        Raises `ApiError`, `ClientError`."""
+        Raises `ApiError`, `ClientError`.
+        """
         request = MetadataRequest(topics=None, allow_auto_topic_creation=False)
         news = await self._source.news("topics", request, self._read_topics)
         if news is not None:
@@ -118,14 +119,14 @@ class LinkWatcher:
                 self._source.forget_answers()
 
     async def _remember_source(self, answer: MetadataResponse) -> None:
-        """Raises `ApiError`."""
+        """Stores the source's cluster ID and broker addresses if they have changed. Raises `ApiError`."""
         brokers = tuple(sorted((broker.host, broker.port) for broker in answer.brokers))
         identity = SourceIdentity(self._source.settings.bootstrap_servers, self.source_id, brokers)
         if answer.cluster_id and identity != source_identity(self._image(), self._name):
             await self._controller.commit(lambda context: remember_source(context.image, self._name, identity))
 
     async def _follow_all(self, seen: _SourceTopics) -> None:
-        """Raises `ApiError`."""
+        """Updates the mirrors to match the source's topics, in batches. Raises `ApiError`."""
         self._done = ()
         left_out: dict[str, str] = {}
         for first in range(0, len(seen.followed), _COMMITTED_AT_ONCE):
@@ -164,7 +165,7 @@ class LinkWatcher:
                 if refusal.code is ErrorCode.NOT_CONTROLLER:
                     raise
                 refused[topic.name] = refusal.message
-        await asyncio.gather(*under_way)  # takes the errors of all, which asyncio would log otherwise
+        await asyncio.gather(*under_way)  # retrieves all errors, which asyncio would otherwise log
         return refused
 
     def _decide(self, context: DecisionContext, topic: SourceTopic) -> list[MetadataRecord]:
@@ -191,9 +192,10 @@ class LinkWatcher:
         return self._defaults[1]
 
     async def _ask_settings(self, topics: Sequence[str]) -> bool:
-        """Asks for the settings of new topics at each look, and for those of all topics at each second one.
+        """Asks for the settings of new topics at each poll, and for those of all topics at every second poll.
 
-        Returns True if some have changed. Raises `ClientError`."""
+        Returns True if some have changed. Raises `ClientError`.
+        """
         self._polls += 1
         asks_all = self._polls % 2 == 1
         wanted = topics if asks_all else [topic for topic in topics if not isinstance(self._settings.get(topic), dict)]
@@ -207,7 +209,7 @@ class LinkWatcher:
 
 
 def check_source(answer: MetadataResponse, own_cluster: str) -> None:
-    """Raises `ApiError` for a link from a cluster to itself."""
+    """Rejects a link from a cluster to itself with `ApiError`."""
     if answer.cluster_id == own_cluster:
         raise ApiError(
             ErrorCode.INVALID_REQUEST, "the link points to this cluster itself: specify the brokers of another cluster"

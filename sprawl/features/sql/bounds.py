@@ -25,14 +25,15 @@ _FUNCTIONS: Final = frozenset(
         *("to_seconds", "to_minutes", "to_hours", "to_days", "to_weeks", "to_months", "to_years"),
     }
 )
-"""Functions that are computed to find a bound. Others may take long, or know more than the query may."""
+"""Functions that may be evaluated to find a bound. Others could be slow, or reveal what the query must not see."""
 _CLASSES: Final = ("FUNCTION", "CONSTANT", "CAST", "TYPE")  # the last one in DuckDB 2 only
 
 
 def time_bound(parser: duckdb.DuckDBPyConnection, select: Tree, table: Tree) -> int | None:
-    """Returns the time in milliseconds since 1970 before which no record of the table counts; None if all may count.
+    """Returns the time in milliseconds since 1970 before which no record can match, or None if there is no such bound.
 
-    `select` is a SELECT in DuckDB's JSON, from this table alone."""
+    `select` is a SELECT in DuckDB's JSON, from this table alone.
+    """
     paths = _paths(table, "timestamp", is_alone=True)
     times = [
         _computed(parser, bound, "epoch_ms(COLUMNS(*)::TIMESTAMPTZ)")
@@ -43,7 +44,7 @@ def time_bound(parser: duckdb.DuckDBPyConnection, select: Tree, table: Tree) -> 
 
 
 def key_bound(parser: duckdb.DuckDBPyConnection, select: Tree, table: Tree, *, is_alone: bool) -> list[str]:
-    """Returns the only keys of the table that count, in hexadecimal digits; none if all may count."""
+    """Returns the only keys that can match, in hex. The result is empty if any key can match."""
     paths = _paths(table, "key", is_alone=is_alone)
     for condition in _conditions(select.get("where_clause")):
         keys = _keys(parser, condition, paths)
@@ -92,7 +93,8 @@ def _keys(parser: duckdb.DuckDBPyConnection, condition: Any, paths: Paths) -> li
 
 def _decoded(value: Tree) -> Tree:
     """Returns the argument of `decode(...)`; an empty tree for any other expression."""
-    arguments = value.get("children") or [argument["expression"] for argument in value.get("arguments", ())]  # 1 and 2
+    # DuckDB 1 and 2.
+    arguments = value.get("children") or [argument["expression"] for argument in value.get("arguments", ())]
     return arguments[0] if value.get("function_name", "").lower() == "decode" and len(arguments) == 1 else {}
 
 
@@ -118,11 +120,11 @@ def _computed(parser: duckdb.DuckDBPyConnection, expression: Tree, form: str) ->
         query = f"SELECT {form} FROM json_execute_serialized_sql($1)"  # noqa: S608 - the form is a constant
         return parser.execute(query, [json.dumps(tree)]).fetchall()[0][0]
     except duckdb.Error:
-        return None  # the query itself will tell what is wrong
+        return None  # the query itself will report the error
 
 
 def _is_plain(value: Any) -> bool:
-    """Returns True for constants and the functions above, also in each other."""
+    """Returns True for constants and the functions above, including nested calls."""
     if isinstance(value, list):
         return all(map(_is_plain, value))
     if not isinstance(value, dict):

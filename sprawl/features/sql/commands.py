@@ -76,7 +76,7 @@ def _has_warnings(topic: SqlTopic) -> bool:
 
 
 def _distinct(names: Sequence[str]) -> list[str]:
-    """Returns names of which none repeats: a join may have two columns `id`."""
+    """Makes column names unique, because a join may have two columns named `id`."""
     distinct: list[str] = []
     for column in names:
         name = column

@@ -11,7 +11,7 @@ from sprawl.features.sql.messages import QueryMessage, QueryRefused, pack, unpac
 M = TypeVar("M", bound=QueryMessage)
 
 _SECONDS: Final = 60.0
-"""Longest time for any message but the query itself. A busy machine takes seconds to start the process."""
+"""Timeout for every message except the query itself. A busy host takes seconds to start the process."""
 
 
 class QueryError(Exception):
@@ -32,17 +32,17 @@ class Conversation:
 
     @property
     def is_over(self) -> bool:
-        """Returns True if the process has ended, or must end, because it still works."""
+        """Returns True if the process has exited, or must be killed because it is still busy."""
         return self._unanswered > 0
 
     async def ask(self, message: QueryMessage, answer: type[M], seconds: float = _SECONDS) -> M:
-        """Raises `QueryError`."""
+        """Sends a message to the query process, and returns its typed response. Raises `QueryError`."""
         reply = await self.say(message, seconds)
         assert isinstance(reply, answer), "the process answers each message in its own way"
         return reply
 
     async def say(self, message: QueryMessage, seconds: float = _SECONDS) -> QueryMessage:
-        """Returns any answer but a refusal. Raises `QueryError`."""
+        """Sends a message, and returns the response. Raises `QueryError` for a rejection."""
         self._unanswered += 1
         try:
             async with asyncio.timeout(seconds):

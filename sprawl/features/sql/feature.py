@@ -22,7 +22,7 @@ class SqlFeature(OptionalFeature):
         self._making = asyncio.Lock()
 
     async def service(self) -> SqlService:
-        """Most nodes never get a query, and save the memory."""
+        """Returns the service, which is created on first use, because most brokers never get a query."""
         async with self._making:
             if self._made is None:
                 await import_in_thread(self._runtime.in_thread, "sprawl.features.sql.service")

@@ -34,11 +34,11 @@ _LATEST_ROWS: Final = """
     WHERE NOT "all rows".kafka.tombstone
     UNION ALL FROM ({rows}) WHERE kafka.key IS NULL AND NOT kafka.tombstone
 """
-"""The newest record of each key. No record replaces one without a key."""
+"""The newest record of each key. Records without a key are never superseded."""
 
 
 def locked_connection(memory_bytes: int) -> duckdb.DuckDBPyConnection:
-    """Returns a connection that reaches nothing."""
+    """Returns a connection without external access."""
     connection = open_connection(memory_bytes)
     connection.execute(_LOCK)
     return connection
@@ -47,7 +47,7 @@ def locked_connection(memory_bytes: int) -> duckdb.DuckDBPyConnection:
 def open_connection(memory_bytes: int) -> duckdb.DuckDBPyConnection:
     connection = duckdb.connect(config={**_SETTINGS, "memory_limit": f"{memory_bytes}B"})
     connection.execute("SET TimeZone = 'UTC'; SET temp_directory = ''")
-    connection.execute("SET python_enable_replacements = false")  # variables are no tables
+    connection.execute("SET python_enable_replacements = false")  # Python variables must not be visible as tables
     return connection
 
 
@@ -78,7 +78,7 @@ class LockedDatabase:
             self._connection.execute(f"CREATE VIEW {'.'.join(map(quoted_name, name))} AS {view}")
 
     def run(self, query: str, *, seconds: float, rows: int, max_bytes: int) -> Result:
-        """Raises `duckdb.Error`."""
+        """Locks the database down, and runs a query with a timeout. Raises `duckdb.Error`."""
         paths = ", ".join(map(quoted_text, self._files))
         self._connection.execute(f"SET allowed_paths = [{paths}]")
         self._connection.execute(_LOCK)
@@ -93,7 +93,7 @@ class LockedDatabase:
         self._connection.close()
 
     def _create_place(self, name: TableName) -> None:
-        """DuckDB takes `a.b.c` for the table `c` in the schema `b` of the database `a`."""
+        """Creates a name's database and schema: DuckDB reads `a.b.c` as table `c` in schema `b` of database `a`."""
         database, schema = [None, None, *name[:-1]][-2:]
         if database is not None:
             self._connection.execute(f"ATTACH IF NOT EXISTS ':memory:' AS {quoted_name(database)}")
@@ -103,7 +103,7 @@ class LockedDatabase:
 
 
 def refusal_of(problem: Exception, seconds: float, memory_bytes: int) -> QueryRefused:
-    """Returns DuckDB's error, or the limit that the query has passed."""
+    """Returns DuckDB's error, or the limit that the query has exceeded."""
     limit = ""
     if isinstance(problem, duckdb.InterruptException):
         limit = f"takes longer than {seconds:g} s"

@@ -27,7 +27,7 @@ _RECORDS_AT_ONCE: Final = 50_000
 
 class MaskedRecords:
     def __init__(self, request: MaskTopic, codecs: LoadedCodecs, *, keeps_keys: bool = False) -> None:
-        """`keeps_keys`: collects `hidden_keys`."""
+        """Builds the topic's mask. With `keeps_keys`, it also collects `hidden_keys`."""
         self._may_alter = dict(request.may_alter)
         self._codecs = codecs
         self._keeps_keys = keeps_keys
@@ -36,7 +36,7 @@ class MaskedRecords:
         self.schemas: set[SchemaId] = set()
         """Schemas of the values that have become JSON without some fields."""
         self.hidden_keys: list[pa.RecordBatch] = []
-        """The real keys, which tell the records of one key from others. No query may reach them."""
+        """The unmasked keys, which are needed to group records by key. Queries must never access them."""
         self._unreadable: set[tuple[int, int]] = set()
         """Partitions and offsets of records and batches that cannot be read."""
 

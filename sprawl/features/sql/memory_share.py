@@ -27,7 +27,7 @@ def record_bytes(share: int) -> int:
 
 
 def queries_at_once(root: str = "") -> int:
-    """Returns 1 where the least memory of two queries would be more than half of all."""
+    """Returns the limit on concurrent queries, which is 1 if two minimal queries would take over half of the memory."""
     return 2 if min(_limits(root), default=_MAXIMUM) >= _MINIMUM * _SHARE else 1
 
 
@@ -35,7 +35,7 @@ def _limits(root: str) -> Iterator[int]:
     for line in _read(f"{root}/proc/meminfo").splitlines()[:1]:
         yield int(line.split()[1]) * 1024
     groups = [line.split(":", 2)[2] for line in _read(f"{root}/proc/self/cgroup").splitlines()]
-    for group in {"", *groups}:  # a container may see its own group as the topmost one
+    for group in {"", *groups}:  # a container may see its own cgroup as the root
         for limit in (f"{group}/memory.max", f"memory{group}/memory.limit_in_bytes"):
             text = _read(f"{root}/sys/fs/cgroup/{limit.lstrip('/')}").strip()
             if text.isdecimal():

@@ -22,20 +22,20 @@ TableName = tuple[str, ...]
 
 @dataclass(frozen=True, slots=True)
 class ParseQuery:
-    """Forgets the query before, and its topics."""
+    """Starts a query, and discards the previous one with its topics."""
 
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class TableUse:
-    """A name behind FROM or JOIN, which may be no topic."""
+    """A name after FROM or JOIN, which is not necessarily a topic."""
 
     name: TableName
     since_ms: int | None = None
-    """Time before which no record counts. None: all may count."""
+    """Time before which no record can match; None if there is no bound."""
     keys: Sequence[str] = ()
-    """The only keys that count, in hexadecimal digits. Empty: all may count."""
+    """The only keys that can match, in hex; empty if any key can."""
 
     @property
     def is_latest(self) -> bool:
@@ -53,10 +53,10 @@ class ParsedQuery:
 
 @dataclass(frozen=True, slots=True)
 class OpenTopic:
-    """Takes the place of the topic before it, unless that one is finished."""
+    """Opens a topic. It replaces the previous topic, unless that one is finished."""
 
     names: Sequence[TableName]
-    """Names that the query has for this topic. None for a sample, which only gives columns to the topic before it."""
+    """The query's names for this topic. Empty for a sample, which only adds columns to the previous topic."""
     table: BeginTable
     files: Sequence[str] = ()
     """Paths of the Parquet files that have the older records, the oldest first."""
@@ -67,12 +67,12 @@ class OpenTopic:
 
 @dataclass(frozen=True, slots=True)
 class FindOrigins:
-    """Asks for the topics that dead letters in the files were copied from. `MaskNeeds` answers."""
+    """Asks for the topics that dead letters in the files were copied from. The response is `MaskNeeds`."""
 
 
 @dataclass(frozen=True, slots=True)
 class FinishTopic:
-    """Ends the records of the topic that was opened last. `RowFacts` answers, or `MaskNeeds` for a key's schema."""
+    """Ends the current topic's records. The response is `RowFacts`, or `MaskNeeds` if a key's schema is missing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,17 +107,17 @@ class MaskTopic:
 
     topic: str
     rules: Sequence[str]
-    """Those of `sprawl.masked.fields`."""
+    """The rules of `sprawl.masked.fields`."""
     may_alter: Mapping[str, bool]
-    """Rights of the author of the query, by topic."""
+    """Whether the query's user has ALTER permission, by topic."""
 
 
 @dataclass(frozen=True, slots=True)
 class MaskNeeds:
-    """Answers `ForTopic` and `FinishTopic`: nothing was done. Send the message again after `MaskFacts`."""
+    """Response to a `ForTopic` or `FinishTopic` that was not processed. Resend that message after `MaskFacts`."""
 
     topics: Sequence[str] = ()
-    """Topics whose rights are not known."""
+    """Topics whose permissions are not known."""
     schema: tuple[str, str, str] = ("", "", "")
     """A topic, `key` or `value`, and the name of a schema."""
 
@@ -147,7 +147,7 @@ class ForTopic:
 
 @dataclass(frozen=True, slots=True)
 class TopicSize:
-    """Answers `ForTopic`."""
+    """The response to `ForTopic`."""
 
     bytes: int
     """Memory that the records of all topics take."""
@@ -177,12 +177,12 @@ class QueryRows:
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """Answers messages without another answer."""
+    """The response to messages that have no result."""
 
 
 @dataclass(frozen=True, slots=True)
 class QueryRefused:
-    """Answers any message."""
+    """The error response to any message."""
 
     reason: str
     is_unknown_name: bool = False
@@ -199,7 +199,7 @@ _KINDS: Final[dict[str, Any]] = {kind.__name__: kind for kind in get_args(QueryM
 
 
 def pack(message: QueryMessage) -> tuple[bytes, Buffer]:
-    """Returns the line, and the bytes behind it."""
+    """Returns the message's JSON line and its payload."""
     kind = type(message).__name__
     fields = {name: getattr(message, name) for name in message.__slots__}
     body: Buffer = fields.pop(_BODIES.get(kind, ""), b"")

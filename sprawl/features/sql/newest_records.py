@@ -64,7 +64,7 @@ class NewestRecords:
 
 class KeyVersions:
     def __init__(self, files: Sequence[str], rows: pa.Table, hidden: pa.Table, memory_bytes: int) -> None:
-        """`hidden` has the columns of `HIDDEN_KEYS`. Raises `duckdb.Error`."""
+        """Loads the records' keys into DuckDB. `hidden` has the columns of `HIDDEN_KEYS`. Raises `duckdb.Error`."""
         self._connection = open_connection(memory_bytes)
         self._connection.execute(_AS_WRITTEN)
         self._connection.register("records", rows)
@@ -75,7 +75,7 @@ class KeyVersions:
         """Empty if all keys are of one kind, so that their bytes tell them apart."""
 
     def newest(self, codecs: LoadedCodecs) -> NewestRecords:
-        """Raises `SchemaNeeded`, `duckdb.Error`."""
+        """Finds the latest record of each key. Raises `SchemaNeeded`, `duckdb.Error`."""
         known: dict[SchemaId, SchemaCodec] = {}
         namings = []
         problem = ""
@@ -113,5 +113,5 @@ class KeyVersions:
 
 
 def _framed(key: bytes, header: bytes) -> Framed:
-    """Raises `NotFramed`."""
+    """Splits a key into its schema ID and its payload. Raises `NotFramed`."""
     return unframe(RecordPart.KEY, key, [(RecordPart.KEY.header, header)])

@@ -34,15 +34,19 @@ from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
 
 _RENEWAL_SECONDS: Final = 15.0
-"""Time after which no older files get the columns that newer records demand."""
+"""Time limit for migrating older files to the columns that newer records require."""
 _FILE_SHARE: Final = 8
-"""A file needs about so many times its size while it gets other columns."""
+"""Approximate memory needed to migrate a file, as a multiple of its size."""
 _FIELDS: Final = 100
 
 
 class OpenedTopic:
     def __init__(self, opened: OpenTopic, file_bytes: int, database_bytes: int) -> None:
-        """`file_bytes` is the memory for files that get other columns, and `database_bytes` that for DuckDB."""
+        """Prepares a topic for conversion to rows.
+
+        `file_bytes` limits the memory for files that are rewritten with other columns, and `database_bytes` limits
+        DuckDB's.
+        """
         self._opened = opened
         self._file_bytes = file_bytes
         self._collected = CollectedRows()
@@ -85,7 +89,7 @@ class OpenedTopic:
             self._codecs.add(TopicPart(*facts.place), schema_id_of(known.name), _codec_of(known))
 
     def answer(self, message: conversion.Message) -> conversion.Message:
-        """Raises `SchemaNeeded`, `OriginNeeded`."""
+        """Passes a message to the converter, after masking its records. Raises `SchemaNeeded`, `OriginNeeded`."""
         if not isinstance(message, conversion.TakeRecords):
             return self._converter.answer(message)
         masked = message if self._mask is None else self._mask.masked(message)
@@ -96,7 +100,7 @@ class OpenedTopic:
         return replace(taken, next_offset=masked.end)  # the last offsets may have no visible record
 
     def add_file(self, content: Buffer) -> None:
-        """Takes a file that is older than those before it."""
+        """Adds a file, which must be older than those added before."""
         self._paths.insert(0, self._in_memory(content))
 
     def origins(self) -> list[str]:
@@ -161,12 +165,14 @@ class OpenedTopic:
             file.close()
 
     def _has_schemas(self, schema: TableSchema) -> bool:
-        """Tables of earlier releases have no counts, and do not tell whether their rows had schemas."""
+        """Returns True if rows may have schemas. Tables of earlier releases have no counts that would show it."""
         return bool(readers_of(schema.columns) or (self._paths and not self._opened.table.kinds))
 
     def _renew_files(self, rest: Counter[str]) -> int:
-        """Does for this query what the next commit will do for the table. Returns the number of rows without time or
-        memory for it."""
+        """Migrates files to the current columns for this query, as the next commit will for the table.
+
+        Returns the number of rows that were skipped for lack of time or memory.
+        """
         table = self._opened.table
         before = TableSchema(tuple(table.columns), table.last_id)
         if not self._paths or not has_renewed(before, self._converter.settled_schema()):

@@ -113,7 +113,7 @@ class QueryProcess:
             self._topics.pop().close()
 
     def _run(self, request: RunQuery) -> QueryRows:
-        """Raises `duckdb.Error`, `MemoryError`."""
+        """Runs the query on the loaded topics, and then discards them. Raises `duckdb.Error`, `MemoryError`."""
         database = LockedDatabase(self._database_bytes)
         try:
             for topic in self._topics:

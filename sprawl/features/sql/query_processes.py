@@ -47,7 +47,7 @@ class QueryProcesses:
             self._ending.cancel()
 
     async def _next(self) -> Worker:
-        """The system may have ended an idle process meanwhile. Raises `OSError`."""
+        """Returns a live process, since the system may have killed an idle one. Raises `OSError`."""
         while self._idle:
             worker = self._idle.pop()
             try:

@@ -60,7 +60,7 @@ Edit = tuple[int, int, str]
 
 
 def tokens_of(query: str) -> list[Token]:
-    """Leaves out comments. DuckDB tells only where each token starts, in bytes."""
+    """Splits a query into tokens, without comments. DuckDB reports only each token's starting byte offset."""
     encoded = query.encode()
     tokens = []
     position = start = 0
@@ -75,7 +75,7 @@ def tokens_of(query: str) -> list[Token]:
 
 
 def without_explain(query: str) -> str:
-    """Returns the query that `EXPLAIN`, `EXPLAIN ANALYZE` or `EXPLAIN (FORMAT JSON)` stands before."""
+    """Strips a leading `EXPLAIN`, `EXPLAIN ANALYZE` or `EXPLAIN (FORMAT JSON)`."""
     tokens = tokens_of(query)
     words = [token.word for token in tokens]
     if words[:1] != ["explain"] or len(words) < 3:
@@ -87,7 +87,7 @@ def without_explain(query: str) -> str:
 
 
 def check_query(query: str, forbidden_functions: Collection[str]) -> None:
-    """Raises `duckdb.Error` for several statements, for one that is no query, or for a call of a forbidden function."""
+    """Checks that the text is a single query without forbidden functions. Raises `duckdb.Error`."""
     tokens = tokens_of(query)
     while tokens and tokens[-1].word == ";":
         tokens.pop()
@@ -108,7 +108,7 @@ def is_pivot(query: str) -> bool:
 
 
 def table_names(query: str) -> list[TableName]:
-    """Returns the names in places of tables. Only for queries with PIVOT, of which DuckDB gives no tree."""
+    """Returns the names in table positions. It is only for PIVOT queries, for which DuckDB returns no syntax tree."""
     return [tuple(map(_unquoted, _NAME_PART.findall(name[0]))) for name in _names(query, tokens_of(query))]
 
 
@@ -137,7 +137,7 @@ def with_latest(query: str) -> str:
 
 
 def with_encoded_keys(query: str) -> str:
-    """Lets `kafka.key` be compared with any text. A key is bytes, for which DuckDB takes only texts in ASCII."""
+    """Lets `kafka.key` be compared with any text. A key is bytes, for which DuckDB accepts only ASCII literals."""
     tokens = tokens_of(query)
     words = [token.word for token in tokens]
     texts: dict[int, Token] = {}

@@ -40,7 +40,7 @@ class Result:
 
 
 def result_of(connection: duckdb.DuckDBPyConnection, query: str, max_rows: int, max_bytes: int) -> Result:
-    """Raises `duckdb.Error`."""
+    """Runs a query, and returns its rows as JSON, up to the limits. Raises `duckdb.Error`."""
     try:
         relation = connection.sql(query)
         columns = [(name, str(kind)) for name, kind in zip(relation.columns, relation.types, strict=True)]

@@ -24,7 +24,7 @@ from sprawl.features.sql.topic_report import QueriedTopic
 from sprawl.node.services import Services
 
 _QUOTA_SECONDS: Final = 10.0
-"""Time after which a query waits no longer for its author's quota."""
+"""Maximum time that a query waits for its user's quota."""
 
 
 class SqlRoutes(HttpRoutes):

@@ -32,12 +32,12 @@ if TYPE_CHECKING:
 
 _QUERY_SECONDS: Final = 30.0
 _GRACE: Final = 5.0
-"""Seconds after which a process that ignores its limit of time is ended."""
+"""Seconds after which a process that ignores its time limit is killed."""
 _ANSWER_BYTES: Final = 16 * 1024 * 1024
 _RECORDS: Final = 1_000_000
 _ANY_NUMBER: Final = 1 << 62
 _SAMPLE_RECORDS: Final = 100_000
-"""Newest records of a topic that tell the columns which the wanted ones lack."""
+"""Number of recent records that are sampled to find columns which the selected records lack."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class SqlService:
         schemas: Callable[[], CompiledSchemas],
         tables: Callable[[], Awaitable[NodeTables | None]],
     ) -> None:
-        """`tables` returns None on a node without tables."""
+        """Sets up the query processes. `tables` returns None on a broker without tables."""
         self._tables = tables
         self._cluster = cluster
         self._runtime = runtime
@@ -74,7 +74,10 @@ class SqlService:
         max_records: int | None,
         quota: ReadQuota | None = None,
     ) -> QueryAnswer:
-        """Raises `QueryError`, `QuotaUsedUp`, `ApiError`, and what `access` raises."""
+        """Runs a user's query within its quota.
+
+        Raises `QueryError`, `QuotaUsedUp`, `ApiError`, and what `access` raises.
+        """
         began = self._runtime.clock.monotonic()
         if asks_for_topics(query):
             query = list_of_topics(access.names())
@@ -104,9 +107,10 @@ async def run_query(
     *,
     samples: bool = False,
 ) -> tuple[QueryRows, list[QueriedTopic]]:
-    """Runs a query again with `samples` if it lacks a column that other records than the wanted ones may have.
+    """Runs a query, and retries it with `samples` if a missing column may exist in records that were not selected.
 
-    Raises `QueryError`, and what `access` raises."""
+    Raises `QueryError`, and what `access` raises.
+    """
     uses: dict[str, list[TableUse]] = {}
     for use in (await process.ask(ParseQuery(query), ParsedQuery)).tables:
         if (topic := access.find(use.topic)) is not None:
@@ -140,7 +144,7 @@ async def run_query(
 
 
 def _explained(problem: QueryError, reports: Sequence[QueriedTopic], access: TopicAccess) -> str:
-    """A column may be missing because its records are."""
+    """Extends an error, because a column may be missing only because its records were not read."""
     notes = [
         report.summary() for report in reports if problem.is_unknown_name and (report.warnings() or report.is_empty)
     ]

@@ -43,7 +43,8 @@ class Statements:
             tree = json.loads(serialized)
             if not tree["error"]:
                 return query, self._tables(tree)
-        if query_text.is_pivot(explained) and kinds[-1] in ("SELECT", "MULTI"):  # DuckDB 1 and 2 make several of it
+        # DuckDB 1 and 2 expand it to several statements.
+        if query_text.is_pivot(explained) and kinds[-1] in ("SELECT", "MULTI"):
             return query, list(map(TableUse, dict.fromkeys(query_text.table_names(explained))))
         raise duckdb.InvalidInputException(query_text.ONLY_QUERIES)
 
@@ -55,7 +56,7 @@ class Statements:
         return True
 
     def _tables(self, tree: Any) -> list[TableUse]:
-        """A table that the query reads in several places needs all its records."""
+        """Finds the query's tables. A table that is read in several places needs all its records."""
         counts = Counter(_name_of(table) for table in _nodes(tree, "BASE_TABLE"))
         uses = {name: TableUse(name) for name in counts}
         for select in _nodes(tree, "SELECT_NODE"):
@@ -69,7 +70,7 @@ class Statements:
 
 
 def _filtered_tables(source: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    """Yields the tables whose rows a WHERE removes as if they had never been there."""
+    """Yields the tables into which a WHERE clause can be pushed down without changing the result."""
     if source["type"] == "BASE_TABLE" and not source.get("sample") and not source.get("column_name_alias"):
         yield source
     elif source["type"] == "JOIN" and source["ref_type"] in ("REGULAR", "CROSS") and not source.get("sample"):

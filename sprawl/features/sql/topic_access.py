@@ -12,19 +12,19 @@ class TopicAccess(Protocol):
     """The topics as the author of a query sees them."""
 
     def find(self, name: str) -> str | None:
-        """Returns the topic that a query means; None if there is none that he may describe."""
+        """Resolves a name in a query to a topic that the user may describe, or returns None."""
         ...
 
     def names(self) -> Iterable[str]:
-        """Returns the topics that he may describe."""
+        """Returns the topics that the user may describe."""
         ...
 
     def similar(self, name: str) -> str:
-        """Returns a sentence about the topic that may be meant."""
+        """Returns a sentence that suggests a similar topic."""
         ...
 
     def settings(self, topic: str) -> TopicConfig:
-        """Raises an error for the author if he may not read the topic."""
+        """Returns a topic's settings, or raises a user-facing error if the user may not read the topic."""
         ...
 
     def masks(self) -> Sequence[str]:

@@ -23,7 +23,10 @@ def list_of_topics(topics: Iterable[str]) -> str:
 
 
 def with_topics(error: str, similar: Callable[[str], str]) -> str:
-    """Returns DuckDB's error about a missing table with the most similar topic. DuckDB itself offers its own tables."""
+    """Returns DuckDB's error about a missing table with the most similar topic.
+
+    DuckDB itself would suggest its own tables.
+    """
     return _MISSING.sub(lambda match: f"{match[1]}\n{similar(match[2])}", error)
 
 

@@ -67,13 +67,13 @@ _FILE: Final = "file://"
 _ENCODED_KEY: Final = "00"
 """First byte of a key with a schema id, in hex."""
 _SAMPLE: Final = 100
-"""Records that tell how many others have a place in the memory."""
+"""Number of records sampled to estimate how many fit in memory."""
 _FIRST_RECORDS: Final = 100_000
 _MIN_RECORDS: Final = 100
 _MIN_PART: Final = 0.05
-"""Part of the limit that is worth another look for the time since which so many records exist."""
+"""Minimum remaining fraction of the limit that justifies another timestamp search."""
 _SECONDS: Final = 15.0
-"""Time after which a query reads no further back. It reads the first records also on a busy machine."""
+"""Time after which a query stops reading older records. The first records are read even on a busy host."""
 _HIDDEN_FIELDS: Final = "its files contain fields that are masked for you"
 
 
@@ -134,7 +134,10 @@ class TopicReading:
         """Id of the schema that all values have; None if each names its own."""
 
     async def read(self, wanted: WantedRecords) -> QueriedTopic:
-        """Raises `QueryError`, `ApiError`, `RegistryError`."""
+        """Loads the records that the query needs, and reports what was read.
+
+        Raises `QueryError`, `ApiError`, `RegistryError`.
+        """
         records = self._records
         if wanted.keys and has_latest(wanted.names) and await self._have_schemas(wanted.keys):
             wanted = replace(wanted, keys=())  # the newest record of a key may have other bytes
@@ -169,7 +172,7 @@ class TopicReading:
             count = self._next_count(2 * count) if self._clock.monotonic() < deadline else 0
 
     async def _read_keys(self, keys: Sequence[str]) -> None:
-        """Only the records with the keys count against the limits, so that old keys are found, too."""
+        """Reads the records with these keys. Only they count against the limits, so that old keys are found too."""
         records = self._records
         partitions = {number for key in keys for number in usual_partitions(bytes.fromhex(key), records.partitions)}
         deadline = self._clock.monotonic() + _SECONDS
@@ -258,7 +261,7 @@ class TopicReading:
         return content.positions
 
     async def _load(self, table: TopicTable, files: Sequence[DataFile]) -> list[DataFile]:
-        """Gives the process the newest files of a bucket, as far as they have a place, and returns them."""
+        """Gives the process the newest files of a bucket, as many as fit in memory, and returns them."""
         loaded = []
         size = 0
         for file in reversed(files):
@@ -277,7 +280,7 @@ class TopicReading:
         return TopicMask(topic, self._masks, self._access.may_alter).hides_own_fields
 
     def _next_count(self, wanted: int) -> int:
-        """Returns the number of older records that have a place, too."""
+        """Returns how many more older records fit."""
         read = self._report.records
         if not read:
             return wanted
@@ -287,7 +290,7 @@ class TopicReading:
         return 0 if is_full else min(wanted, allowed, fitting)
 
     async def _take(self, fetched: Fetched, end: int) -> int:
-        """Returns the next offset."""
+        """Sends records to the process, and returns the next offset."""
         request = TakeRecords(
             fetched.partition, fetched.start, fetched.aborted, end, [], self._schema, fetched.batches, fetched.file
         )
@@ -313,9 +316,10 @@ class TopicReading:
         return unpack(bytes(answer.answer))
 
     async def _say(self, message: QueryMessage, *, needs_schemas: bool = True) -> QueryMessage:
-        """Repeats the message until the process knows all rights and schemas that it asks for.
+        """Resends the message until the process has all permissions and schemas that it asks for.
 
-        Raises `RegistryError` if it `needs_schemas`."""
+        Raises `RegistryError` if it `needs_schemas`.
+        """
         while isinstance(answer := await self._process.say(message), MaskNeeds):
             origin, part, name = answer.schema
             facts = MaskFacts({topic: self._access.may_alter(topic) for topic in answer.topics})

@@ -30,13 +30,13 @@ TakeBatches = Callable[[Fetched, int], Awaitable[int]]
 """Takes the records before an offset. Returns the next offset."""
 
 _TURN_BYTES: Final = 256 * 1024
-"""Bytes of a partition that a leader reads at once. Its producers wait for it."""
+"""Bytes per partition and fetch. The read delays the leader's producers."""
 _SECONDS: Final = 5.0
-"""Longest time without a record until a leader counts as silent."""
+"""Time without a record after which a leader counts as unresponsive."""
 _PAUSE: Final = 0.05
 _LONGER: Final = 4
 _STEPS: Final = 40
-"""Most steps that halve the time between too many records and too few."""
+"""Maximum steps of the binary search for a timestamp."""
 
 
 class TopicRecords:
@@ -62,10 +62,10 @@ class TopicRecords:
         self._is_aligned = True
         """All partitions were read back to the same time."""
         self.missing: set[int] = set()
-        """Partitions without an answer."""
+        """Partitions whose leader did not respond."""
         self.partitions = 0
         self.held_back = 0
-        """Offsets behind the start of open transactions, which no query reads."""
+        """Number of offsets past the last stable offset, which no query reads."""
 
     async def open(self, known: Mapping[int, int], since_ms: int | None = None) -> None:
         """Finds the partitions and their ends. Records before the offsets in `known`, or before a time, are not needed.
@@ -112,7 +112,7 @@ class TopicRecords:
         return self._since_ms if self._is_aligned else None
 
     async def sample(self, count: int, take: TakeBatches) -> None:
-        """Reads some of the newest records of each partition, which tell how large they are."""
+        """Reads some of the newest records of each partition, to estimate their size."""
         await self._read_back_to(self._by_share(count), take)
         self._is_aligned = False
 
@@ -121,7 +121,7 @@ class TopicRecords:
         await self._read_back_to(await self._back(count), take)
 
     async def older_of(self, partitions: Collection[int], count: int, take: TakeBatches) -> None:
-        """Reads about `count` older records of these partitions. Goes on with the others once these have no more."""
+        """Reads about `count` older records of these partitions. Continues with the others once these have no more."""
         unread = [partition for partition, begin in self._begins.items() if begin > self._starts[partition]]
         chosen = [partition for partition in unread if partition in partitions] or unread
         share = ceil(count / max(len(chosen), 1))
@@ -160,7 +160,7 @@ class TopicRecords:
         if self._is_aligned:
             self._since_ms = few
             return begins
-        return self._by_share(count)  # too many records have one time
+        return self._by_share(count)  # too many records share a timestamp
 
     def _by_share(self, count: int) -> dict[int, int]:
         """Returns offsets that divide `count` records among the partitions, whatever their times are."""
@@ -169,7 +169,7 @@ class TopicRecords:
         return {partition: begin - ceil((begin - self._starts[partition]) * share) for partition, begin in begins}
 
     async def _at(self, time_ms: int) -> dict[int, int]:
-        """Returns the first offsets as new as the time, and not above the present ones."""
+        """Returns the first offsets at or after a timestamp, capped at the current ones."""
         offsets = dict(self._begins)
         answers = await asyncio.gather(
             *(self._asked(group, lambda group=group: group.reader.since(time_ms)) for group in self._groups)  # type: ignore[misc]
@@ -198,7 +198,7 @@ class TopicRecords:
                 return
 
     async def _fetch(self, group: _Group, positions: Positions) -> list[Fetched] | None:
-        """Raises `QuotaUsedUp`."""
+        """Fetches records, and charges them to the quota. Raises `QuotaUsedUp`."""
         async with nullcontext() if self._quota is None else self._quota.turn():
             fetched = await self._asked(group, partial(group.fetch, positions))
             if self._quota is not None:
@@ -206,7 +206,7 @@ class TopicRecords:
         return fetched
 
     async def _asked(self, group: _Group, ask: Callable[[], Awaitable[T]]) -> T | None:
-        """Returns None if the leader gives no answer. Its partitions are missing then."""
+        """Runs a request. If the leader does not respond, it marks the partitions as missing and returns None."""
         if not group.partitions:
             return None
         try:
@@ -228,7 +228,7 @@ class _Group:
         self.partitions = partitions
 
     async def fetch(self, positions: Positions) -> list[Fetched]:
-        """Waits while the leader changes, or gets the records from the cloud tier."""
+        """Fetches records, and waits during a leader change or a read from the cloud tier."""
         while not (fetched := await self.reader.fetch(positions, 0)):
             await sleep(_PAUSE)
         return fetched

@@ -24,12 +24,12 @@ class QueriedTopic:
     has_key_schema: bool = False
     """The query compares keys with text, although a schema encodes the topic's keys."""
     left_out: int = 0
-    """Number of older ones that were not read. Offsets without a record count, too."""
+    """Number of older records that were not read. Offsets without a record count, too."""
     since_ms: int | None = None
     """Time since which all records were read; None if there are no older ones, or if it is not known."""
     missing_partitions: Sequence[int] = ()
     held_back: int = 0
-    """Number of offsets behind the start of open transactions."""
+    """Number of offsets past the last stable offset."""
     unread_table: str = ""
     """Reason why the topic's table was not read, which may have rows that the topic has lost."""
     drops_invalid: bool = False
@@ -54,7 +54,7 @@ class QueriedTopic:
         return f"{self.name}: {'; '.join([self._extent(), *self.warnings()])}."
 
     def warnings(self) -> list[str]:
-        """Returns the reasons why a number in the answer may not be that of all records."""
+        """Returns the reasons why the result may not cover all records."""
         return [*self._missing_records(), *self._changed_values()]
 
     def _extent(self) -> str:

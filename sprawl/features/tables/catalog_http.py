@@ -40,8 +40,11 @@ class TablesHttp:
         identify: Callable[[HttpRequest], Awaitable[Principal]],
         token: Callable[[HttpRequest], Awaitable[str]],
     ) -> None:
-        """`services` returns None while the node starts. `identify` returns the caller, and `token` a bearer token for
-        him. Both raise `Problem`."""
+        """Creates the catalog's HTTP service.
+
+        `services` returns None while the broker starts. `identify` returns the caller, and `token` the caller's bearer
+        token. Both raise `Problem`.
+        """
         self._services = services
         self._identify = identify
         self._token = token

@@ -26,7 +26,7 @@ class TableMode(enum.StrEnum):
     AUTO = "auto"
     """Values with a schema, and objects in JSON, have columns. All others are bytes in `kafka.value`."""
     JSON = "json"
-    """Values that are no JSON are invalid."""
+    """Values that are not JSON are invalid."""
     VALUE_SCHEMA_ID_PREFIX = "value_schema_id_prefix"
     """Values that name no schema are invalid."""
     VALUE_SCHEMA_LATEST = "value_schema_latest"
@@ -37,18 +37,18 @@ class TableMode(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class BeginTable:
-    """Starts with the table's schema, and forgets all records that were taken, and all schemas."""
+    """Starts from the table's schema, and discards all buffered records and cached schemas."""
 
     columns: Sequence[Column]
     last_id: int
     mode: str
     has_registry: bool
     types: dict[str, str] = field(default_factory=dict)
-    """Types of columns, which count more than the first value."""
+    """Configured column types, which override inferred ones."""
     rows: int = 0
     """Rows that the table has."""
     rest: Mapping[str, int] = field(default_factory=dict)
-    """Number of their values that have no place in their columns, by field."""
+    """Number of their values that do not fit their columns, by field."""
     kinds: str = ""
     """The table's stored `FieldKinds`."""
 
@@ -61,9 +61,9 @@ class TakeRecords:
     aborted: list[tuple[int, int]]
     """First offset and producer of aborted transactions."""
     end: int | None
-    """Offset behind the last record to take; None for all."""
+    """Exclusive end offset of the records to convert; None for all."""
     fatal: Sequence[int]
-    """Offsets of records that have ended the process, and are invalid."""
+    """Offsets of records that have crashed the process, and are invalid."""
     schema: int | None
     """Id of the schema that all values have; None if each names its own."""
     batches: Buffer
@@ -89,7 +89,7 @@ class KnownSchema:
     problem: str = ""
     """Reason why values with this schema are invalid."""
     is_unknown: bool = False
-    """The registry does not have it. So the value may just begin like one with a schema."""
+    """The registry has no such schema, so the value may only look as if it began with a schema ID."""
     newest: str = ""
     """Id of the newest version of its subject; empty if that is not known."""
 
@@ -103,7 +103,7 @@ class TakenRecords:
     is_full: bool = False
     """The process has so much in memory that it needs a `FinishFiles` now."""
     missing: Sequence[str] = ()
-    """Names of schemas. The records were not taken: send them again after the schemas."""
+    """Missing schemas. The records were not converted, and must be resent after these schemas."""
     is_damaged: bool = False
     """`TakeRecords.file` could not be read. No records were taken."""
 
@@ -126,7 +126,7 @@ class MergeFile:
 
 @dataclass(frozen=True, slots=True)
 class MarkTombstones:
-    """Notes the tombstones of a Parquet file for `EraseRows`."""
+    """Marks the tombstones of a Parquet file for `EraseRows`."""
 
     ends: Sequence[int]
     """The table has all records before these offsets, one for each partition. Later tombstones wait."""
@@ -142,19 +142,19 @@ class TombstoneCounts:
 
 @dataclass(frozen=True, slots=True)
 class MarkOlderRows:
-    """Finds the rows that noted tombstones of other partitions erase. A file without their keys `is_current`."""
+    """Finds the rows that marked tombstones of other partitions erase. A file without their keys `is_current`."""
 
     content: Buffer
 
 
 @dataclass(frozen=True, slots=True)
 class ForgetTombstones:
-    """Frees the memory of all noted tombstones."""
+    """Frees the memory of all marked tombstones."""
 
 
 @dataclass(frozen=True, slots=True)
 class EraseRows:
-    """If noted tombstones erase rows of a file, adds its other rows to the one that `FinishMerge` returns."""
+    """If marked tombstones erase rows of a file, adds its other rows to the one that `FinishMerge` returns."""
 
     columns: Sequence[Column]
     last_id: int
@@ -163,7 +163,7 @@ class EraseRows:
 
 @dataclass(frozen=True, slots=True)
 class RowKeys:
-    """The answer of `converter/row_keys.py`."""
+    """The result of `converter/row_keys.py`."""
 
     batches: dict[int, bytearray]
     """By partition: a record with an empty value for each row that is no tombstone."""
@@ -178,7 +178,7 @@ class FinishMerge:
 
 @dataclass(frozen=True, slots=True)
 class GetColumns:
-    """Asks for the columns that all records need which were taken."""
+    """Requests the columns that the records converted so far need."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,7 +190,10 @@ class TableColumns:
 
 @dataclass(frozen=True, slots=True)
 class LearnRest:
-    """Gives columns to values in `rest` of a file by an earlier version, which counted none and renewed no columns."""
+    """Adds columns for the values in a file's `rest`.
+
+    It is for files from an earlier version, which neither counted such values nor renewed columns.
+    """
 
     content: Buffer
 
@@ -201,7 +204,7 @@ class RenewFile:
 
     content: Buffer
     with_rest: bool
-    """Renews also a file with values in `rest`, which may have a place now."""
+    """Also rewrites a file with values in `rest`, which may fit a column now."""
     columns: Sequence[Column]
     last_id: int
     kinds: str
@@ -242,13 +245,12 @@ class Files:
 
 @dataclass(frozen=True, slots=True)
 class ReadFile:
-    """Asks for the content of one of the `Files` in the answer before."""
+    """Asks for the content of one of the `Files` in the previous response."""
 
     number: int
     """Files of invalid records follow those of rows."""
     path: str = ""
-    """The converter stores the file at this path, and answers with its content only if that fails. Empty: it only
-    answers with the content."""
+    """Where the converter stores the file. It returns the content only if that fails, or if the path is empty."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -293,7 +295,7 @@ _KINDS: Final[dict[str, Any]] = {each.__name__: each for each in get_args(Messag
 
 
 def pack(message: Message) -> tuple[bytes, Buffer]:
-    """Returns the line, and the bytes behind it."""
+    """Returns the message's JSON line and its payload."""
     kind = type(message).__name__
     fields = {name: getattr(message, name) for name in message.__slots__}
     body: Buffer = fields.pop(_BODIES.get(kind, ""), b"")
@@ -313,7 +315,7 @@ def unpack(data: bytes) -> Message:
 
 
 def data_files(descriptions: Sequence[dict[str, Any]]) -> list[DataFile]:
-    """Reads descriptions of files from JSON, whose names are text."""
+    """Reads descriptions of files from JSON, whose object keys are strings."""
     return [
         DataFile(
             **{

@@ -84,7 +84,7 @@ class TablesFeature(OptionalFeature):
                     log.warning("cannot list the tables of the former cluster, retrying: %s", problem)
 
     async def _list_former(self) -> dict[str, str]:
-        """Raises `StoreError`."""
+        """Lists the tables from before the last recovery or restore that have no topic. Raises `StoreError`."""
         node = self.services
         await import_in_thread(node.runtime.in_thread, "sprawl.features.tables.former_tables")
         from sprawl.features.tables.former_tables import former_tables  # few clusters had a recovery
@@ -143,7 +143,7 @@ class TablesFeature(OptionalFeature):
         return self.service
 
     async def _catch_up(self, requester: Requester, query: OneTopic) -> None:
-        """Raises `ApiError`, `ClientError`."""
+        """Waits briefly until a topic's table has caught up. Raises `ApiError`, `ClientError`."""
         tables = await self.begun()
         if tables is not None:
             with suppress(TimeoutError):

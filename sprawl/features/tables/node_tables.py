@@ -45,14 +45,14 @@ log = logging.getLogger("sprawl.lake.node_tables")
 R = TypeVar("R", bound=Response)
 
 _POLL_SECONDS: Final = 1.0
-"""Shortest time between two looks at changed metadata."""
+"""Minimum interval between checks of changed metadata."""
 _CATCH_UP_SECONDS: Final = 10.0
 """Longest time that a query waits for the newest records."""
 _TURN_BYTES: Final = 512 * 1024
-"""Bytes of a partition that are read in one turn of the event loop. Producers wait for it: 0.1 ms, or 3 ms if each
-batch has one small record. Smaller turns cost more time in all."""
+"""Bytes of a partition that are read in one iteration of the event loop. Producers wait for it: 0.1 ms, or 3 ms if each
+batch has one small record. Smaller reads cost more time in total."""
 _AGAIN_AFTER: Final = 600.0
-"""Seconds until a table is looked at again that cannot go on by itself."""
+"""Seconds before retrying a table that cannot continue by itself."""
 _HOW_TO_GO_ON: Final = (
     ". The table is no longer updated, because it contains rows for the lost records. To delete the rows and "
     "continue, set unclean.leader.election.enable=true on the topic"
@@ -92,7 +92,7 @@ class NodeTables:
         self._opening = asyncio.Lock()
         self._converter = ConverterProcess(runtime)
         self._apart = ConverterProcess(runtime)
-        """For topics with records that may end it."""
+        """A separate converter for topics whose records may crash it."""
         self._lake: Lake | None = None
         self._writing: dict[_WantedTable, asyncio.Task[None]] = {}
         self._deletions = TableDeletions(config().data_dir, runtime, self._delete)
@@ -101,7 +101,7 @@ class NodeTables:
         self._begun = asyncio.Event()
         """Is set, and replaced, when a writer begins, or pauses."""
         self._paused: set[str] = set()
-        """Topics whose tables cannot go on now."""
+        """Topics whose tables cannot continue now."""
         self._wanted = asyncio.Event()
         """Set if a query waits for a writer that has not begun."""
         self.progress = WriterProgress()
@@ -120,7 +120,7 @@ class NodeTables:
         }
 
     async def run(self, changed: asyncio.Event) -> None:
-        """Starts and stops writers as topics and leaders change. Metadata that changes sets `changed`."""
+        """Starts and stops writers as topics and leaders change. Each metadata change sets `changed`."""
         try:
             await self._deletions.open()
             while True:
@@ -163,11 +163,11 @@ class NodeTables:
             self._writing[each] = asyncio.create_task(self._write(each), name=f"table of {each.topic}")
 
     async def _delete(self, topic: str, number: UUID) -> None:
-        """Raises `StoreError`."""
+        """Deletes a topic's table. Raises `StoreError`."""
         await (await self._opened()).delete(topic, number)
 
     async def _opened(self) -> Lake:
-        """Raises `StoreError`."""
+        """Returns the lake, and opens its store on first use. Raises `StoreError`."""
         async with self._opening:
             if self._lake is None:
                 for_readers = location(self.url)
@@ -176,7 +176,7 @@ class NodeTables:
             return self._lake
 
     async def table(self, topic: str) -> TopicTable | None:
-        """Returns None for a topic that does not exist. Raises `StoreError`."""
+        """Returns a topic's table, or None if the topic does not exist. Raises `StoreError`."""
         found = self._cluster.image.topics.get(topic)
         if found is None:
             return None

@@ -33,7 +33,7 @@ class TableContent:
 
 
 async def table_content(table: TopicTable) -> TableContent | None:
-    """Returns None for a table that has no version yet. Raises `StoreError`.
+    """Returns the table's content, or None for a table that has no version yet. Raises `StoreError`.
 
     The files stay in the store for an hour at least, also if the table changes meanwhile.
     """

@@ -31,7 +31,7 @@ _BEFORE_MS: Final = 1000
 
 @dataclass(frozen=True, slots=True)
 class CatalogError(Exception):
-    """An answer in place of a result."""
+    """An error response of the catalog."""
 
     status: int
     kind: str
@@ -49,10 +49,12 @@ class RestCatalog:
         now_ms: Callable[[], int],
         reader_settings: Callable[[], Awaitable[Mapping[str, str]]],
     ) -> None:
-        """`topics` are those with tables that the user may read, and `may_read` answers for one of them. `catch_up`
-        returns once a topic's table has the present records, or after a few seconds. `now_ms` returns the time.
-        `reader_settings` tell where the files are. A client's own settings go before them, because it may reach the
-        bucket at another address."""
+        """Creates the catalog as one user sees it.
+
+        `topics` are the topics whose tables the user may read, and `may_read` checks a single one. `catch_up` waits a
+        few seconds at most until a table has the topic's current records. `reader_settings` specify where the files
+        are. A client's own settings take precedence, because it may reach the bucket at another address.
+        """
         self._reader_settings = reader_settings
         self._now_ms = now_ms
         self._tables = tables
@@ -61,7 +63,10 @@ class RestCatalog:
         self._catch_up = catch_up
 
     async def answer(self, method: str, path: str, query: str = "") -> Mapping[str, Any]:
-        """`path` begins after `/v1/`. Raises `CatalogError`, `StoreError`."""
+        """Handles a request of the Iceberg REST API.
+
+        `path` begins after `/v1/`. Raises `CatalogError`, `StoreError`.
+        """
         if method not in ("GET", "HEAD"):
             raise CatalogError(
                 403, "ForbiddenException", "the catalog is read-only, because only the cluster writes these tables"
@@ -86,7 +91,11 @@ class RestCatalog:
         raise CatalogError(404, "NoSuchEndpointException", f"there is no {path}")
 
     async def _table(self, namespace: str, topic: str, *, only_newest: bool) -> Mapping[str, Any]:
-        """Spark asks for `topics.orders.snapshots` as for a table, and takes only a missing table for a part of one."""
+        """Loads a table.
+
+        Spark first requests `topics.orders.snapshots` as an ordinary table, and treats it as a metadata table only if
+        it is reported as missing.
+        """
         asked_ms = self._now_ms()
         if namespace in NAMESPACES and self._may_read(topic):
             await self._catch_up(topic)

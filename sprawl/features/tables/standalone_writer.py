@@ -35,7 +35,7 @@ R = TypeVar("R", bound=Response)
 
 
 class SessionRequests:
-    """A session as a table writer needs it."""
+    """Adapts an admin session to the table writer's interface."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -75,7 +75,7 @@ async def write_table(
     *,
     once: bool,
 ) -> WriterProgress:
-    """Raises `ClusterRefusedError`, `ClientError`."""
+    """Writes a topic's table from outside the cluster. Raises `ClusterRefusedError`, `ClientError`."""
     runtime = RealRuntime()
     reader = TopicReader(SessionRequests(session), topic)
     store: TableStore | None = None
@@ -119,5 +119,5 @@ async def write_table(
 
 
 async def _own_registry(session: Session) -> TopicRegistry | None:
-    """Returns None if the cluster keeps no schemas."""
+    """Returns the cluster's built-in registry, or None if it has none."""
     return TopicRegistry(session) if await leaders_of(session, [SCHEMAS_TOPIC], all_there=False) else None

@@ -51,7 +51,7 @@ _KAFKA_COLUMN: Final = _column(
     },
     required=True,
 )
-"""The place of each record in its topic, and all that it has beside the value. A value without columns is here, too."""
+"""Each record's position in its topic, and everything except its value. It also holds values that have no columns."""
 NEW_TABLE: Final = TableSchema((_KAFKA_COLUMN,), 11)
 INVALID_RECORDS: Final = TableSchema((_KAFKA_COLUMN, _column(12, "reason", "string")), 12)
 """Their values are in `kafka.value`."""
@@ -65,7 +65,10 @@ def readers_of(columns: Sequence[Column]) -> dict[str, str]:
 
 
 def with_readers(schema: TableSchema, readers: Mapping[str, str], *, renew: bool = False) -> TableSchema:
-    """`renew` gives `kafka.schema` a new id, so that the files with such rows are written again."""
+    """Returns the schema with `readers` recorded in the `kafka.schema` column.
+
+    `renew` gives that column a new ID, so that files with such rows are rewritten.
+    """
     if readers == readers_of(schema.columns):
         return schema
     present = _schema_column(schema.columns)

@@ -26,12 +26,16 @@ log = logging.getLogger("sprawl.lake.table_deletions")
 
 _AGAIN_AFTER: Final = 600.0
 _LATER: Final = 60.0
-"""Seconds in which a node looks for the table of a deleted topic that another node wrote. That node may be down."""
+"""Maximum delay before a broker checks for the table of a deleted topic that another, possibly offline,
+broker wrote."""
 
 
 class TableDeletions:
     def __init__(self, directory: str, runtime: Runtime, delete: Callable[[str, UUID], Awaitable[None]]) -> None:
-        """`delete` deletes the table of a topic, if it is still there, or raises `StoreError`."""
+        """Sets up the tracking of tables.
+
+        `delete` deletes the table of a topic, if it is still there, or raises `StoreError`.
+        """
         self._path = f"{directory}/{TABLES_FILE}"
         self._runtime = runtime
         self._delete = delete
@@ -57,7 +61,10 @@ class TableDeletions:
             log.warning("%s cannot be read: %s; tables of previously deleted topics may remain", self._path, problem)
 
     async def follow(self, image: MetadataImage, tables: Mapping[UUID, str], written_here: Collection[UUID]) -> None:
-        """Begins to delete the tables of topics that are gone. `tables` are those that go with their topics."""
+        """Begins to delete the tables of topics that are gone.
+
+        `tables` are those that are deleted with their topics.
+        """
         cluster = image.cluster_id + last_recovery_id(image)
         if self._known and cluster != self._cluster:
             self._known = {}  # tables may be all that is left of another cluster, or of topics that a recovery lost

@@ -33,7 +33,7 @@ async def follow_table_offsets(cluster: NodeRequests, unwritten: UnwrittenRecord
 
 
 async def _committed(cluster: NodeRequests, topic: TopicImage) -> dict[tuple[UUID, int], int]:
-    """Raises `ApiError`, `ClientError`."""
+    """Returns the committed offsets of a table's writer. Raises `ApiError`, `ClientError`."""
     group = GROUP + topic.name
     request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=None)])
     answer = await cluster.ask(request, OffsetFetchResponse, await cluster.coordinator(group))

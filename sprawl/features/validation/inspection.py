@@ -17,7 +17,7 @@ from sprawl_protocol.records import Record
 
 _LONGEST_REASON: Final = 500
 _MAX_FAULTS: Final = 100_000
-"""Wrong records, and unknown ids, after which an inspection ends. A small batch may have millions."""
+"""Number of invalid records and unknown IDs after which an inspection stops. A small batch may have millions."""
 
 
 class SchemaUse(NamedTuple):
@@ -38,13 +38,13 @@ class SchemaUse(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class SchemaVerdict:
-    """The registry's word on a `SchemaUse`."""
+    """The registry's result for a `SchemaUse`."""
 
     subject: str
     refusal: str = ""
-    """Empty if the topic takes the schema."""
+    """Empty if the topic accepts the schema."""
     codec: SchemaCodec | None = None
-    """Present if the topic takes a record only after a look at its content."""
+    """Present if the topic also validates each record's content."""
     messages: frozenset[str] | None = None
     """Protobuf messages whose subjects have the schema. None: all."""
 
@@ -79,7 +79,7 @@ class Inspection:
     faults: list[RecordFault] = field(default_factory=list)
     used: set[SchemaUse] = field(default_factory=set)
     in_doubt: set[SchemaUse] = field(default_factory=set)
-    """Uses without a verdict, and plain JSON that a newer schema might take. The faults count only once the registry
+    """Uses without a verdict, and plain JSON that a newer schema might accept. The faults count only once the registry
     was asked about these."""
     is_slow: bool = False
     """A pattern has run into its time limit."""
@@ -90,7 +90,10 @@ def inspect_records(
     rules: Iterable[tuple[str, SchemaRule]],
     verdicts: Mapping[SchemaUse, SchemaVerdict],
 ) -> Inspection:
-    """`rules` come with the names of their topics. Ends at a slow pattern, because each record could take as long."""
+    """Checks records against the rules, each of which is paired with its topic.
+
+    Stops at a slow pattern, because every record could take as long.
+    """
     inspection = Inspection()
     for index, record in enumerate(records):
         for topic, rule in rules:

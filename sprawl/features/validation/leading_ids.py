@@ -19,12 +19,15 @@ _ID_HEADER: Final = b"_schema_id"
 _SMALL_RECORD: Final = 500
 """Bytes. The loop is faster for larger records, because it searches for `_ID_HEADER` only if they have headers."""
 _RECORDS_PER_MATCH: Final = 4096
-"""A match holds the interpreter lock: under a millisecond for so many records."""
+"""A regex match holds the GIL, for under a millisecond with this many records."""
 
 
 def leading_ids(view: memoryview, count: int, *, of_keys: bool) -> set[int] | None:
-    """`view` holds `count` records. Returns None if a record has no id in front, may have one in a header, or ends
-    behind the batch. Null keys and values need no id."""
+    """Returns the schema IDs that prefix the keys or values of the `count` records in `view`.
+
+    Returns None if a record has no ID prefix, may have its ID in a header, or extends past the batch. Null keys and
+    values need no ID.
+    """
     content = bytes(view)
     same_id = _SAME_KEY_ID if of_keys else _SAME_VALUE_ID
     if len(content) < count * _SMALL_RECORD and _ID_HEADER not in content and (ids := _match(content, count, same_id)):
@@ -39,7 +42,7 @@ def leading_ids(view: memoryview, count: int, *, of_keys: bool) -> set[int] | No
 
 
 def _match(content: bytes, count: int, same_id: re.Pattern[bytes]) -> set[int] | None:
-    """Returns None if the loop must read the records."""
+    """Extracts the IDs with a regular expression, or returns None if the loop must read the records."""
     ids = set()
     at = 0
     for _ in range(0, count, _RECORDS_PER_MATCH):
@@ -70,7 +73,7 @@ def _long_lengths(below: int) -> list[str]:
 
 
 def _with_same_id(fields_before: str) -> re.Pattern[bytes]:
-    """Returns a pattern for records in which the field behind `fields_before` is null, or begins as in the first."""
+    """Returns a pattern for records in which the field after `fields_before` is null, or begins as in the first."""
     varint = r"[\x80-\xff]*+."
     to_field = f"{varint}.{varint}{varint}{fields_before}"  # length, attributes, timestamp, offset
     five_or_more = r"(?:[\x80-\xff][\x01-\x7f]|[\x0a-\x7f])"
@@ -81,7 +84,7 @@ def _with_same_id(fields_before: str) -> re.Pattern[bytes]:
 
 _SAME_KEY_ID: Final = _with_same_id("")
 _SAME_VALUE_ID: Final = _with_same_id(_either([r"\x01", *_short_lengths(), *_long_lengths(256)]))
-"""Passes a key, which is null or has a length. Alternatives are tried in order, so the usual ones come first."""
+"""Skips a key, which is null or has a length. Alternatives are tried in order, so the usual ones come first."""
 
 
 def _read_in_a_loop(content: bytes, count: int, of_keys: bool) -> tuple[set[bytes], bool]:

@@ -16,18 +16,18 @@ _WITHHELD: Final = "the reason is hidden because it may quote the record; upgrad
 
 
 def without_content(refusal: NodeSchemaRefusal) -> NodeSchemaRefusal:
-    """Returns the refusal for users who may not see all of the record."""
+    """Returns the rejection for users who may not see all of the record."""
     return with_fields(refusal, reason=refusal.summary or _WITHHELD)
 
 
 class SchemaRefusals:
     def __init__(self) -> None:
         self.counts: Counter[tuple[str, str]] = Counter()
-        """Refused records by topic and client id."""
+        """Rejected records by topic and client id."""
         self._latest: OrderedDict[str, OrderedDict[SchemaRefusal, SchemaRefusal]] = OrderedDict()
 
     def observe(self, topic: str, refusal: SchemaRefusal) -> None:
-        """Adds the refusal to an earlier one of the same client with the same reason."""
+        """Records a rejection, merged with an earlier one for the same client and reason."""
         labels = (topic, refusal.client_id)
         self.counts[labels if labels in self.counts or len(self.counts) < _MAX_COUNTERS else _OTHER] += refusal.records
         reasons = self._latest.pop(topic, OrderedDict())
@@ -43,7 +43,7 @@ class SchemaRefusals:
         return list(self._latest[topic].values()) if topic in self._latest else []
 
     def forget(self, topic: str) -> None:
-        """A new topic of the same name may belong to other users."""
+        """Drops a topic's latest rejections, because a re-created topic may belong to other users."""
         self._latest.pop(topic, None)
 
     @property

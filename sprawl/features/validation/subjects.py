@@ -23,13 +23,13 @@ from sprawl.features.validation.inspection import SchemaUse, SchemaVerdict
 
 class SubjectLookup:
     def __init__(self, addresses: Sequence[RegistryAddress], schemas: CompiledSchemas) -> None:
-        """`addresses` lead to the registry from which `schemas` reads."""
+        """Takes the addresses of the registry from which `schemas` reads."""
         self._addresses = addresses
         self._schemas = schemas
         self._subjects = TopicSubjects(self._find)
 
     async def verdict_on(self, use: SchemaUse) -> SchemaVerdict:
-        """Raises `RegistryError` if the registry cannot tell now."""
+        """Decides whether a schema may be used. Raises `RegistryError` if the registry is unavailable."""
         try:
             if use.schema is None:
                 return await self._on_plain_json(use.place)
@@ -48,7 +48,7 @@ class SubjectLookup:
         return SchemaVerdict(subject, codec=await self._schemas.codec(await self._schemas.newest(subject), subject))
 
     async def _on_id(self, use: SchemaUse, schema: SchemaId) -> SchemaVerdict:
-        """An association counts under each strategy, because serializers prefer it."""
+        """Checks a schema ID. An association applies under every strategy, because serializers prefer it."""
         by_topic = use.rule.strategy is SubjectStrategy.TOPIC
         own = await (self._subjects.own(use.place) if by_topic else self._subjects.associated(use.place))
         expected = own[0] if by_topic else use.subject()
@@ -74,7 +74,7 @@ class SubjectLookup:
         return SchemaVerdict(use.subject(fitting[0]), codec=codec if checks_content else None, messages=messages)
 
     async def _find(self, path: str, *, is_optional: bool = False, at_present: bool = False) -> Any:
-        """A `FindInRegistry` whose answers are always the present ones."""
+        """Implements `FindInRegistry` without a cache."""
         problems = []
         for address in self._addresses:
             try:

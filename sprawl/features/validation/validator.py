@@ -38,11 +38,11 @@ _BYTES_AT_ONCE: Final = 2 * 1024 * 1024
 _COMPRESSED_AT_ONCE: Final = 256 * 1024
 """Size of records that the slowest codec decompresses in about a millisecond."""
 _RECORDS_AT_ONCE: Final = 12_000
-"""Records whose ids are read before other requests get a turn: about 2 ms in large batches."""
+"""Records whose ids are read before yielding to the event loop: about 2 ms in large batches."""
 _MAX_REFUSED_IDS: Final = 8
-"""Wrong ids of a batch about which the registry is asked. Binary data without ids can look like thousands."""
+"""Maximum number of invalid IDs per batch to look up. Binary data without IDs can look like thousands of them."""
 _MAX_REASONS: Final = 1000
-"""Wrong records of a batch that get a message of their own."""
+"""Maximum number of invalid records per batch that get their own message."""
 
 
 class SchemaValidator:
@@ -54,11 +54,11 @@ class SchemaValidator:
         self._used: set[SchemaUse] = set()
         """Uses since the last refresh."""
         self._unbroken_work = 0
-        """Records since the last turn that this validator gave to others."""
+        """Records checked since this validator last yielded to the event loop."""
         self._log_limiter = LogLimiter()
 
     def passes_at_once(self, batch: ProducedBatch) -> bool:
-        """False says nothing against the batch."""
+        """Returns True if the fast path accepts the batch. False only means that it needs the full check."""
         header = batch.header
         self._unbroken_work += header.record_count
         if self._unbroken_work > _RECORDS_AT_ONCE or header.size > _BYTES_AT_ONCE or batch.needs_contents:
@@ -86,7 +86,10 @@ class SchemaValidator:
         return True
 
     async def check(self, batch: ProducedBatch, client: RequestContext) -> None:
-        """Raises `ApiError`: INVALID_RECORD, or an error that clients retry if the registry cannot be asked."""
+        """Validates a batch against its topic's schemas.
+
+        Raises `ApiError` with INVALID_RECORD, or with a retriable code if the registry is unavailable.
+        """
         await sleep(0)
         self._unbroken_work = 0
         if self.passes_at_once(batch):
@@ -119,7 +122,7 @@ class SchemaValidator:
             raise ApiError(ErrorCode.INVALID_RECORD, f"the batch's content is not valid: {problem}") from None
 
     async def _ask_about(self, uses: set[SchemaUse], verdicts: dict[SchemaUse, SchemaVerdict]) -> None:
-        """Adds the verdicts. Raises `RegistryError`."""
+        """Queries the registry, and adds the results. Raises `RegistryError`."""
         refused = 0
         for use in sorted(uses, key=str):
             if refused < _MAX_REFUSED_IDS:
@@ -129,7 +132,7 @@ class SchemaValidator:
                 verdicts[use] = SchemaVerdict(use.subject(), f"its batch has at least {refused} invalid schema IDs")
 
     async def _ask(self, use: SchemaUse) -> SchemaVerdict:
-        """Raises `RegistryError`."""
+        """Queries the registry about a schema, and caches an acceptance. Raises `RegistryError`."""
         verdict = await self._lookup.verdict_on(use)
         if verdict.refusal:
             self._accepted.pop(use, None)
@@ -169,7 +172,7 @@ class SchemaValidator:
             await self.refresh()
 
     async def refresh(self) -> None:
-        """Asks again about accepted schemas, because they may be deleted. Forgets those that no producer uses."""
+        """Revalidates accepted schemas, because they may be deleted. Forgets those that no producer uses."""
         used, self._used = self._used, set()
         try:
             for use in list(self._accepted):
@@ -185,7 +188,7 @@ def _pieces(batch: ProducedBatch) -> Iterator[BatchPiece | LeftOut]:
 
 
 def _records(batch: ProducedBatch) -> Iterator[Record | LeftOut]:
-    """Raises `ProtocolError`."""
+    """Yields the records of a batch. Raises `ProtocolError`."""
     for piece in _pieces(batch):
         if isinstance(piece, BatchPiece):
             yield from piece.records()

@@ -18,7 +18,7 @@ from sprawl.features.links.changes import promote_topic
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _KEEP_ALL: Final = {"retention.ms": "-1", "retention.bytes": "-1"}
-"""Retention after a failover, because the lost source cannot tell its own."""
+"""Retention after a failover, because the lost source cannot report its own."""
 
 
 async def plan_failover(context: DecisionContext, topics: Sequence[str], nodes: BrokerRequests) -> dict[str, str]:

@@ -80,7 +80,7 @@ class HomeOrders:
         return _rows(problems)
 
     async def low_ids(self) -> list[LowProducer]:
-        """Asks all nodes for producers whose ids may meet (`producer_ids.py`). Raises `ApiError`."""
+        """Asks all nodes for producers whose IDs may collide (`producer_ids.py`). Raises `ApiError`."""
         image = self._quorum.proposed
         if not has_older_ids(image):
             return []
@@ -119,7 +119,7 @@ class HomeOrders:
 
 
 def reject_any(problems: Mapping[str, str], done: str) -> None:
-    """Raises `ApiError` if a topic has a problem."""
+    """Rejects the whole operation with `ApiError` if any topic has a problem."""
     if refused := next((f"{topic}: {reason}" for topic, reason in problems.items() if reason), ""):
         raise ApiError(ErrorCode.POLICY_VIOLATION, f"Nothing was {done}. {refused}")
 

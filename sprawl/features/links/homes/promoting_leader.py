@@ -58,7 +58,7 @@ class PromotingLeader:
         self._watches: set[asyncio.Task[None]] = set()
 
     async def prepare(self, key: TopicIdPartition, question: PreparePartitions) -> ReadyToPromote | NotReady:
-        """Waits until all in-sync replicas have the source's records. Holds producers if the question says so."""
+        """Waits until all in-sync replicas have the source's records. Holds producers if requested."""
         mirror = self._follower.mirrors.get(key)
         if mirror is None or not mirror.partition.leading:
             return NotReady("its leader is not fetching from the source")
@@ -93,7 +93,7 @@ class PromotingLeader:
         await cancel_all(self._watches)
 
     def hold(self, key: TopicIdPartition, partition: Partition) -> None:
-        """Lets new records of producers wait until the next leader epoch, which comes soon."""
+        """Holds new produce requests until the next leader epoch, which comes soon."""
         self._forwarder.hold(partition)
         watch = asyncio.create_task(self._end_hold(key, partition), name=f"promotion of {partition}")
         self._watches.add(watch)
@@ -125,7 +125,7 @@ class PromotingLeader:
         return partition.high_watermark
 
     async def _source_end(self, key: TopicIdPartition, partition: Partition) -> int:
-        """Asks again while the source's leader changes. Raises `_NotReadyError`."""
+        """Returns the source's end offset, retrying while the source's leader changes. Raises `_NotReadyError`."""
         place = partition.topic, partition.index
         while True:
             broker = self._follower.broker_of(key)
@@ -140,7 +140,10 @@ class PromotingLeader:
             await sleep(_PAUSE)
 
     async def _check_end(self, key: TopicIdPartition, partition: Partition, end: int) -> None:
-        """Raises `_NotReadyError` if the source may commit more later, which would end the way back."""
+        """Confirms that the source's log ends at `end`.
+
+        Raises `_NotReadyError` if the source may still commit more records, which would make a rollback impossible.
+        """
         broker = self._follower.broker_of(key)
         try:
             if broker is not None and await self._source.ends_at((partition.topic, partition.index), broker, end):
@@ -153,7 +156,10 @@ class PromotingLeader:
         )
 
     async def _check(self, mirror: MirrorPartition, question: PreparePartitions, end: int) -> None:
-        """Raises `_NotReadyError`."""
+        """Checks that no transaction is open, and that the source has been quiet for long enough.
+
+        Raises `_NotReadyError`.
+        """
         partition = mirror.partition
         quiet = question.quiet
         if partition.last_stable_offset < partition.high_watermark and not question.force:

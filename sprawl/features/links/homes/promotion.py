@@ -62,7 +62,7 @@ class Promotion:
         return ""
 
     async def _check(self, image: MetadataImage, topic: str) -> str:
-        """Returns the leaders' reason against a promotion, and notes its effects."""
+        """Returns the leaders' objection to a promotion, and records its side effects."""
         checked = await self._leaders.prepare(image.topics[topic], ReadyToPromote, hold=False)
         if isinstance(checked, NotReady):
             is_transactional = bool(checked.transactions)
@@ -98,7 +98,7 @@ class Promotion:
         return "" if self._forwards(image) else await self._left_behind(topic, ends)
 
     async def _explain(self, refusal: NotReady) -> str:
-        """Returns the problem, with the ids of the open transactions as far as the source tells them."""
+        """Returns the problem, with the ids of the open transactions as far as the source reports them."""
         names: set[str] = set()
         try:
             for broker in await self._source.brokers() if refusal.transactions else ():
@@ -127,9 +127,10 @@ class Promotion:
         return f"a producer still writes to the source; missing here: {', '.join(late)}" if late else ""
 
     async def _retention(self, topics: Sequence[str]) -> dict[str, dict[str, str]]:
-        """Returns the source's retention. Without it, this cluster's default might delete old records at once.
+        """Returns the source's retention. Without it, this cluster's default might delete old records immediately.
 
-        Raises `ApiError`, `ClientError`."""
+        Raises `ApiError`, `ClientError`.
+        """
         retention = {}
         for result in await self._source.topic_settings(topics, RETENTION):
             values = {setting.name: setting.value for setting in result.configs if setting.value is not None}

@@ -20,7 +20,7 @@ from sprawl.features.links.writes.back_writer import BackWriter, WrittenPartitio
 
 class ReturningLeader:
     def __init__(self, writer: BackWriter, hold: Callable[[TopicIdPartition, Partition], None]) -> None:
-        """`hold` lets the new records of producers wait until the next leader epoch."""
+        """Takes the writer to the former source. `hold` delays newly produced records until the next leader epoch."""
         self._writer = writer
         self._hold = hold
 

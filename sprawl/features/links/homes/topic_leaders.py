@@ -27,7 +27,7 @@ from sprawl.features.links.changes import raise_epochs
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _AT_ONCE: Final = 8
-"""Topics whose producers wait at the same time."""
+"""Maximum number of topics whose producers are held concurrently."""
 _SECONDS: Final = 15.0
 """Time after which no further topic is begun, because the caller does not wait forever."""
 
@@ -43,7 +43,7 @@ class PreparedTopic(Generic[Ready]):
 
     topic: TopicImage
     partitions: Sequence[Ready]
-    """The leaders' answers, by partition index."""
+    """The leaders' responses, by partition index."""
 
 
 class TopicLeaders:
@@ -56,7 +56,7 @@ class TopicLeaders:
         self._clock = clock
         self._returning = returning
         self._turns = asyncio.Semaphore(_AT_ONCE)
-        """Limits the topics that are prepared, because each question takes a connection to the leader."""
+        """Limits concurrent preparations, because each call occupies a connection to the leader."""
 
     async def change_all(self, topics: Sequence[str], change: Callable[[str], Awaitable[str]]) -> dict[str, str]:
         """Calls `change` for a few topics at a time. Returns each topic with the problem that `change` returns."""
@@ -111,9 +111,10 @@ class TopicLeaders:
         prepared: PreparedTopic[Ready],
         decide: Callable[[DecisionContext], list[MetadataRecord]],
     ) -> str:
-        """Commits the records of `decide`. If that is refused, releases the topic and returns the reason.
+        """Commits the records of `decide`. If that is rejected, releases the topic and returns the reason.
 
-        `before`: the image in which the topic was prepared. Raises `ApiError`."""
+        `before`: the image in which the topic was prepared. Raises `ApiError`.
+        """
         link = self._order.link_name
         answered = [
             (partition.leader, answer.leader_epoch)
@@ -137,9 +138,10 @@ class TopicLeaders:
         return ""
 
     async def release(self, topic: TopicImage) -> None:
-        """Begins new leader epochs, so that held producers go on as before. Raises `ApiError`.
+        """Begins new leader epochs, so that held producers continue as before. Raises `ApiError`.
 
-        If this fails, the leaders ask for new epochs themselves."""
+        If this fails, the leaders ask for new epochs themselves.
+        """
 
         def decide(context: DecisionContext) -> list[MetadataRecord]:
             present = context.image.topics_by_id.get(topic.id)

@@ -31,7 +31,7 @@ class ComparedGroup:
 
 
 def refusal_finding(group: str, error: ErrorCode) -> LinkFinding:
-    """Explains why the source does not tell the positions of a group."""
+    """Explains why the source does not report the positions of a group."""
     subject = f"group {group}"
     if error.retriable:
         return LinkFinding.of(FindingKind.UNCHECKED, subject, f"the source returned {error.name}", "try again")

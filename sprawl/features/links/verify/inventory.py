@@ -75,7 +75,7 @@ _PART_SECONDS: Final = 12.0
 _OPTIONAL_SECONDS: Final = 2.8
 _BROKERS: Final = "settings of brokers"
 _ANY_TIME: Final = 0
-"""Asks for the offset of the first record."""
+"""ListOffsets timestamp that finds the first record."""
 _PLACES_AT_ONCE: Final = 500
 _CATCH_UP_PAUSE: Final = 0.1
 _CATCH_UP_ATTEMPTS: Final = 15
@@ -118,7 +118,8 @@ class SourceInventory:
         self._states: dict[str, MirrorState] = {}
         self.bounds: dict[Place, PartitionBounds] = {}
         self.suspects: list[RecordRange] = []
-        """Last records of the source that a forgotten producer may have written. Only their content tells."""
+        """Last records of the source that a forgotten producer may have written. Only comparing their content can
+        decide that."""
 
     async def take(self, only: Collection[str] = ()) -> LinkVerification:
         """Compares everything but the content of records, which the result has as `unread`.
@@ -203,7 +204,8 @@ class SourceInventory:
         return findings
 
     async def _hidden(self, answer: MetadataResponse) -> list[LinkFinding]:
-        """The source's disks show the topics that its metadata hides from the link's user."""
+        """Finds topics that are hidden from the link's user in the metadata, but appear in the source's log
+        directories."""
         sizes = await local_sizes(self._source, [broker.node_id for broker in answer.brokers])
         if sizes is None:
             text = "the link cannot list topics and groups that its user is not authorized to describe"
@@ -279,7 +281,7 @@ class SourceInventory:
         return findings
 
     async def _offsets(self, cluster: BrokerRequests, leaders: Mapping[Place, Leader], which: int) -> dict[Place, int]:
-        """Leaves out the partitions whose leaders do not answer."""
+        """Returns the partitions' offsets, omitting those whose leaders do not respond."""
         offsets: dict[Place, int] = {}
         places = list(leaders)
         for first in range(0, len(places), _PLACES_AT_ONCE):
@@ -294,7 +296,7 @@ class SourceInventory:
     async def _ends(
         self, cluster: BrokerRequests, leaders: Mapping[Place, Leader], goals: Mapping[Place, int]
     ) -> dict[Place, int]:
-        """Returns the ends of partitions. Waits a moment for records that are on their way to these `goals`."""
+        """Returns the partitions' end offsets, after waiting briefly for in-flight records to reach `goals`."""
         ends = await self._offsets(cluster, leaders, LATEST)
         idle = 0
         for _ in range(_CATCH_UP_ATTEMPTS):
@@ -375,7 +377,7 @@ class SourceInventory:
         return [_not_copied("groups", f"the offsets of {some_names(excluded)}", "groups.include")] if excluded else []
 
     async def _clients(self) -> list[LinkFinding]:
-        """Names what belongs to clients, and is not copied. A source that does not tell it gets a note, too."""
+        """Lists client state that is not copied. It also adds a note if the source does not report that state."""
         findings = []
         for subject, request, read in (
             ("ACLs", DescribeAclsRequest, self._other_acls),
@@ -401,7 +403,8 @@ class SourceInventory:
         return findings
 
     async def _users(self) -> list[LinkFinding]:
-        request = DescribeUserScramCredentialsRequest(users=[])  # Kafka does not answer null if it refuses the request
+        # If Kafka denies a request with null, it sends no response.
+        request = DescribeUserScramCredentialsRequest(users=[])
         answer = await self._source.ask(request, DescribeUserScramCredentialsResponse, channel=OPTIONAL)
         check(answer.error_code, "")
         unknown = sorted({user.user for user in answer.results} - {name for name, _ in self._image.security.scram})
@@ -424,7 +427,7 @@ class SourceInventory:
         return [LinkFinding.of(FindingKind.NOTE, "transactional producers", text, remedy)] if ids else []
 
     async def _transactional_ids(self) -> dict[int, list[str]]:
-        """Returns them by their coordinators."""
+        """Returns the source's transactional IDs, by coordinator."""
         return {
             broker: await self._source.read(ListTransactionsRequest(), _ids_in, broker, channel=OPTIONAL)
             for broker in await self._source.brokers()
@@ -453,7 +456,8 @@ class SourceInventory:
         return list(broker_findings(described, own, None if is_alike else await self._longest_transaction_ms()))
 
     async def _longest_transaction_ms(self) -> int | None:
-        """Returns the longest timeout of the source's transactional producers; None if the source does not tell it."""
+        """Returns the longest timeout of the source's transactional producers; None if the source does not
+        report it."""
         timeouts = [0]
         try:
             for broker, ids in (await self._transactional_ids()).items():
@@ -473,13 +477,13 @@ def _principals(answer: DescribeAclsResponse) -> tuple[int, set[str]]:
 
 
 def _ids_in(answer: ListTransactionsResponse) -> list[str]:
-    """Raises `ApiError`."""
+    """Returns the transactional IDs in a response. Raises `ApiError`."""
     check(answer.error_code, "")
     return [state.transactional_id for state in answer.transaction_states]
 
 
 def _timeouts_in(answer: DescribeTransactionsResponse) -> list[int]:
-    """Raises `ApiError`."""
+    """Returns the transaction timeouts in a response. Raises `ApiError`."""
     for state in answer.transaction_states:
         check(state.error_code, "")
     return [state.transaction_timeout_ms for state in answer.transaction_states]

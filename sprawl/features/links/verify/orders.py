@@ -41,7 +41,7 @@ class VerifyOrders:
         await self._controller.commit(lambda context: _remember(context.image, report.gap))
 
     def _check_topics(self, name: str, topics: Sequence[str]) -> None:
-        """Raises `ApiError` unless all topics belong to the link."""
+        """Checks that all topics belong to the link. Raises `ApiError`."""
         image = self._controller.context().image
         link_settings(image, name)
         if others := [topic for topic in topics if _link_of(image, topic) != name]:

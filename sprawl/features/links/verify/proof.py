@@ -73,7 +73,7 @@ class RecordProof:
         self._clock = clock
         self._run: _ComparisonRun | None = None
         self._begun: dict[RecordRange, RangeComparison] = {}
-        """Comparisons that the last request has left unfinished, by the range that its answer names as unread."""
+        """Comparisons that the last request has left unfinished, by the range that its response lists as unread."""
         self._equal_ends: dict[Place, int] = {}
         """Ends of ranges whose last record is known to be equal."""
 

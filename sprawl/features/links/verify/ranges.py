@@ -35,7 +35,7 @@ class LinkSide(Enum):
 
 
 class RecordMismatch(StrEnum):
-    """The values are stored."""
+    """The kinds of difference between two records. These values are persisted."""
 
     ONLY_THERE = "only-there"
     ONLY_HERE = "only-here"
@@ -70,7 +70,7 @@ class _SideRecord(NamedTuple):
 
 
 class _SideBatches:
-    """The whole batches of an answer, from an offset on."""
+    """The whole batches of a fetch response, from an offset on."""
 
     def __init__(self, side: LinkSide, answer: SideAnswer, start: int) -> None:
         self._side = side
@@ -107,7 +107,10 @@ class _SideBatches:
                     yield _SideRecord(self._side, record, header.is_control, counts and record.key is not None)
 
     def _is_aborted(self, header: BatchHeader, markers: Mapping[int, int]) -> bool:
-        """`markers`: the latest marker of each producer, which has ended its earlier transactions."""
+        """Returns True if a batch belongs to an aborted transaction.
+
+        `markers` has the offset of each producer's latest marker, which ended its earlier transactions.
+        """
         ended = markers.get(header.producer_id, -1)
         return header.is_transactional and any(
             producer == header.producer_id and ended < first <= header.last_offset for producer, first in self._aborted
@@ -119,7 +122,7 @@ class RangeComparison:
         self.offsets = offsets
         self.compacted = compacted
         self.equal = 0
-        """Number of records that both sides have alike."""
+        """Number of records that are identical in both clusters."""
         self.difference: tuple[int, RecordMismatch] | None = None
         self._position = offsets.start
         self._unmatched: dict[LinkSide, dict[bytes, int]] = {side: {} for side in LinkSide}
@@ -158,7 +161,7 @@ class RangeComparison:
             self._ahead = {}
 
     def take(self, answers: Mapping[LinkSide, SideAnswer]) -> None:
-        """Takes the answers for `wanted`. Raises `ProtocolError`, `SilentSideError`."""
+        """Processes the fetch responses for `wanted`. Raises `ProtocolError`, `SilentSideError`."""
         sides = {side: _SideBatches(side, answers[side], start) for side, start in self.wanted().items()}
         if self._ahead:
             self._search(sides, answers)

@@ -28,13 +28,13 @@ _AT_ONCE: Final = 8
 """Partitions that are read at the same time."""
 _BYTES: Final = 1024 * 1024
 _WAIT_MS: Final = 3000
-"""Time for records from tiered storage. Others come at once."""
+"""Fetch wait time for records in tiered storage. Other records are returned immediately."""
 _OVERTIME: Final = 7.0
-"""Seconds for the answers that are on their way when the time is over."""
+"""Extra seconds for responses that are in flight at the deadline."""
 
 
 class _ThrottledReader:
-    """Asks a side, and keeps the pause that its answer to a fetch demands."""
+    """Sends requests to one cluster, and honors the throttle time of its fetch responses."""
 
     def __init__(self, cluster: BrokerRequests) -> None:
         self._cluster = cluster
@@ -86,7 +86,7 @@ class RecordReading:
                 while not comparison.is_done and self._clock.monotonic() < self._until:
                     await self._advance(comparison)
             except TimeoutError:
-                if not (self._has_read or self.is_throttled):  # otherwise the next request goes on with it
+                if not (self._has_read or self.is_throttled):  # otherwise the next request resumes it
                     self._fail(comparison, "no response in time")
             except (ApiError, ClientError, ProtocolError, SilentSideError) as problem:
                 self._fail(comparison, str(problem))
@@ -97,7 +97,10 @@ class RecordReading:
         self.failures[comparison] = unchecked(LinkAspect.RECORDS, f"topic {offsets.topic}", text, [offsets.topic])
 
     async def _advance(self, comparison: RangeComparison) -> None:
-        """Raises `ApiError`, `ClientError`, `ProtocolError`, `SilentSideError`, `TimeoutError`."""
+        """Fetches and compares the next records, within the rate limit.
+
+        Raises `ApiError`, `ClientError`, `ProtocolError`, `SilentSideError`, `TimeoutError`.
+        """
         answers: dict[LinkSide, SideAnswer] = {}
         async with asyncio.timeout(self._until + _OVERTIME - self._clock.monotonic()):
             for side, offset in comparison.wanted().items():
@@ -124,7 +127,7 @@ class RecordReading:
         size = 1 if is_one_batch else self._rate.max_bytes(_BYTES) // 2
         ids = {topic.name: topic.id} if is_here else None
         fetch = partial(fetch_of, reader, {place: leader}, {place: offset}, ids, partition_bytes=size)
-        committed = comparison.compacted  # only such answers name the aborted transactions, which compaction drops
+        committed = comparison.compacted  # only such responses list the aborted transactions, which compaction drops
         data = (await fetch(committed=committed, wait_ms=0 if committed else _WAIT_MS))[place]
         if committed and not (data.records or data.error_code or reader.pause):
             committed = offset < data.last_stable_offset or comparison.is_searching
@@ -133,7 +136,7 @@ class RecordReading:
         if reader.pause:
             self.is_throttled = True
             await sleep(min(reader.pause, max(self._until - self._clock.monotonic(), 0)))
-            if not data.records:  # Kafka's answer to a fetch beyond the quota
+            if not data.records:  # Kafka's response to a fetch beyond the quota
                 return None
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             first = (await offsets_of(reader, {place: leader}, EARLIEST))[place].offset

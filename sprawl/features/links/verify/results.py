@@ -107,7 +107,7 @@ def remember_all_compared(image: MetadataImage, link: str, now_ms: int) -> list[
 
 
 def forget_results(image: MetadataImage, link: str, topics: Iterable[str]) -> list[MetadataRecord]:
-    """Forgets all about topics that are copied anew, because the new copies have the same ids."""
+    """Deletes the results for topics that are copied again, because the new copies have the same ids."""
     prefixes = [f"{kind}{image.topics[topic].id}" for topic in topics for kind in (_DIFFERENCE, _PROGRESS)]
     return forget_facts(image, link, (*prefixes, _COMPLETE))
 

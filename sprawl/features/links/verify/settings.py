@@ -34,7 +34,7 @@ _OF_STORAGE: Final = (
     *("segment.", "internal.segment.", "index.", "flush.", "file.", "local.", "remote.", "diskless."),
     *("compression.", "min.cleanable."),
 )
-"""Beginnings of settings that only decide how a cluster stores records."""
+"""Prefixes of settings that only decide how a cluster stores records."""
 _OF_VALIDATION: Final = tuple(
     name for name in TOPIC_DEFINITIONS if name.startswith(("confluent.", "redpanda.", "sprawl.schema."))
 )
@@ -53,7 +53,7 @@ _UPPER_LIMITS: Final = (
     "group.streams.max.size",
     "socket.request.max.bytes",
 )
-"""Settings of brokers with which a lower value here refuses or forgets something."""
+"""Broker settings for which a lower local value rejects or expires something that the source would not."""
 _MIN_SESSION: Final = "group.min.session.timeout.ms"
 _DELETION: Final = "delete.topic.enable"
 _MASKS: Final = "sprawl.masked.fields"
@@ -166,7 +166,10 @@ def _as_limit(value: int) -> float:
 def broker_findings(
     described: SourceSettings, broker: BrokerConfig, longest_transaction_ms: int | None
 ) -> Iterator[LinkFinding]:
-    """`longest_transaction_ms`: the longest timeout that a producer at the source uses; None: unknown."""
+    """Yields the differences in broker settings that can affect clients.
+
+    `longest_transaction_ms` is the longest transaction timeout in use at the source, or None if unknown.
+    """
     for name in BROKER_SETTINGS:
         if name not in described:
             continue
@@ -191,7 +194,7 @@ def broker_findings(
 
 
 def _is_worse(name: str, there: Any, here: Any) -> bool:
-    """Returns True if this cluster refuses something that the source takes, or lacks a guard of the source."""
+    """Returns True if this cluster rejects something that the source accepts, or lacks a guard of the source."""
     if name == _MASKS:
         return not set(there) <= set(here)
     return bool(here > there if name in (_MIN_SESSION, _DELETION) else here < there)

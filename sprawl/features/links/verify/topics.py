@@ -40,8 +40,11 @@ _REMEDIES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class PartitionBounds:
-    """The source's end was read before the end here, and its start after the start here. So records and deletions on
-    their way are no difference."""
+    """A partition's offsets in both clusters.
+
+    The source's end is read before the local end, and its start after the local start, so that in-flight records and
+    deletions do not appear as differences.
+    """
 
     source_start: int
     source_end: int
@@ -150,7 +153,7 @@ class TopicComparison:
             )
 
     def of_topics_here(self, at_source: Collection[str]) -> Iterator[LinkFinding]:
-        """`at_source`: the names of all topics that the source shows."""
+        """Yields the issues of the link's topics in this cluster. `at_source` has all topics visible at the source."""
         own = self._image.configured(ConfigKind.TOPIC)
         linked = {name: topic for name in own if (topic := linked_topic(self._image, name)).link == self._link}
         promoted = sorted(name for name, topic in linked.items() if topic.state is MirrorState.PROMOTED)
@@ -173,7 +176,10 @@ class TopicComparison:
             yield from self._only_here(at_source)
 
     def _only_here(self, at_source: Collection[str]) -> Iterator[LinkFinding]:
-        """A topic that is older than the first promotion is no part of the move, and gets only a note."""
+        """Reports topics that exist only here.
+
+        One that predates the first promotion is not part of the migration, and gets only a note.
+        """
         earlier_ids = earlier_topics(self._image, self._link)
         earlier = []
         for name in sorted(self._image.topics.keys() - at_source):
@@ -267,7 +273,10 @@ class TopicComparison:
             yield self._older(topic, older)
 
     def _older(self, topic: str, records: str) -> LinkFinding:
-        """Old records may be missing on purpose. `groups.py` finds the groups that still need them."""
+        """Reports old records that only the source has.
+
+        Old records may be missing on purpose. `groups.py` finds the groups that still need them.
+        """
         own = topic_settings(self._image, topic)
         config = own.in_force(self._context.broker)
         text = f"the oldest {records} are only at the source"

@@ -43,9 +43,9 @@ from sprawl_protocol.errors import ApiError
 log = logging.getLogger("sprawl.links.verify.verifier")
 
 _EVERY: Final = 20.0
-"""Seconds between two inventories of a link that no operator looks at."""
+"""Seconds between periodic inventories of a link."""
 _RECENT: Final = 2.0
-"""Age up to which an inventory answers `link describe`."""
+"""Maximum age of an inventory that `link describe` reuses."""
 _REST_FACTOR: Final = 20
 """Both times grow to this multiple of an inventory's duration, because a source may have thousands of topics."""
 _MANY: Final = 100
@@ -66,7 +66,7 @@ class _LinkState:
 
     @classmethod
     def of(cls, image: MetadataImage, link: str) -> _LinkState:
-        """Raises `ApiError` if there is no such link."""
+        """Reads a link's state from the metadata. Raises `ApiError` if there is no such link."""
         topics = mirrors_of(image, link), promoted_topics(image, link)
         return cls(link_settings(image, link), *topics, gaps_of(image, link), accepted_of(image, link))
 
@@ -121,7 +121,7 @@ class LinkVerifier:
         await cancel_all([task for name in names if (task := self._links.pop(name).task) is not None])
 
     def alerts(self) -> dict[str, list[LinkFinding]]:
-        """Returns the lasting findings of each link for which an operator must act. Only the controller has some."""
+        """Returns each link's persistent issues that need an operator. Empty except on the controller."""
         names = self._quorum.image.configured(ConfigKind.LINK) if self._quorum.in_charge else ()
         return {
             name: [
@@ -202,7 +202,7 @@ class LinkVerifier:
 
     @asynccontextmanager
     async def _source(self, name: str) -> AsyncIterator[SourceCluster]:
-        """Raises `ApiError`."""
+        """Opens a temporary client for a link's source. Raises `ApiError`."""
         settings = LinkSettings.of(self._secrets.open(stored_link(self._quorum.image, name)))
         source = SourceCluster(name, settings, self._runtime, lambda: self._quorum.image, self._in_thread)
         try:
@@ -211,6 +211,6 @@ class LinkVerifier:
             await source.close()
 
     async def _state(self, name: str) -> _LinkState:
-        """Raises `ApiError`."""
+        """Reads a link's state in a thread. Raises `ApiError`."""
         state: _LinkState = await self._in_thread(partial(_LinkState.of, self._quorum.image, name))
         return state

@@ -51,20 +51,20 @@ from sprawl_protocol.messages import (
 log = logging.getLogger("sprawl.links.back_writer")
 
 _EVERY: Final = 5.0
-"""Seconds between two looks at the ends of all partitions."""
+"""Seconds between checks of all partitions' end offsets."""
 _PAUSE: Final = 0.2
 _MAX_BYTES: Final = 8 * 1024 * 1024
 """Size of a round at which no further partition is added."""
 _READ_BYTES: Final = 1024 * 1024
-"""Most bytes of one partition in a round, or in a comparison."""
+"""Maximum bytes of one partition in a round, or in a comparison."""
 _BATCHES_AT_ONCE: Final = 200
-"""Batches that are planned, or sent, in one turn of the event loop."""
+"""Batches that are planned, or sent, in one iteration of the event loop."""
 _PARTITIONS_AT_ONCE: Final = 32
-"""Partitions whose questions to the former source share a round trip."""
+"""Partitions whose requests to the former source share a round trip."""
 _ACK_MS: Final = 10_000
 _ROUND_SECONDS: Final = 30.0
 _FAILURES: Final = (ApiError, ClientError, ProtocolError, OSError)
-"""Errors of reading here, and of asking the former source. Each is followed by another attempt."""
+"""Errors from local reads and from requests to the former source. All of them are retried."""
 
 
 class WrittenPartition:
@@ -86,8 +86,8 @@ class WrittenPartition:
         """Reason why they are no longer written."""
         self.left_behind: LeftBehind | None = None
         self.is_only_ahead = False
-        """The former source has all records that are here, and more. A passed-on batch may have reached it after the
-        promotion. Then the producer repeats the batch here, and both logs are equal again."""
+        """The former source has all records that are here, and more. A forwarded batch may have reached it after the
+        promotion. Then the producer retries the batch here, and both logs are equal again."""
 
     @property
     def end(self) -> int | None:
@@ -101,7 +101,7 @@ class WrittenPartition:
 
     @property
     def is_watched(self) -> bool:
-        """Returns True if a look at the former source can change something."""
+        """Returns True if checking the former source can change something."""
         if self.is_only_ahead and self.left_behind is not None:
             return self.partition.high_watermark > self.left_behind.first
         return not self.stopped
@@ -126,7 +126,7 @@ class BackWriter:
         self._sending: dict[int, asyncio.Task[None]] = {}
         self._due = asyncio.Event()
         self._progress = asyncio.Event()
-        """Set with the next records that the former source has."""
+        """Set when the former source confirms further records."""
 
     def write(self, key: TopicIdPartition, partition: Partition, start: int) -> None:
         """Writes back the records from offset `start` on, at which the partition was promoted."""
@@ -175,7 +175,7 @@ class BackWriter:
             await self._progress.wait()
 
     async def leader_epoch_there(self, written: WrittenPartition) -> int:
-        """Raises `ClientError`."""
+        """Returns the partition's leader epoch at the former source. Raises `ClientError`."""
         name, index = written.place
         for partition in (await self._source.metadata([name])).topics[0].partitions:
             if partition.partition_index == index:
@@ -195,7 +195,7 @@ class BackWriter:
                     self._take_leader(written, topics.get(written.partition.topic))
 
     def _has(self, written: WrittenPartition) -> bool:
-        """Returns False for a partition that was left."""
+        """Returns False for a partition that has been removed from this writer."""
         return self.partitions.get((written.partition.topic_id, written.partition.index)) is written
 
     def _take_leader(self, written: WrittenPartition, topic: MetadataResponseTopic | None) -> None:
@@ -311,9 +311,10 @@ class BackWriter:
         return left_behind(low, theirs, await _batch_here(written.partition, low), self._spare)
 
     async def _batches_there(self, written: WrittenPartition, offset: int) -> Iterator[LinkedBatch]:
-        """Returns the batches from `offset` on, as far as one answer has them; none if they were deleted.
+        """Returns the batches from `offset` on, as far as one response has them; none if they were deleted.
 
-        Raises one of `_FAILURES`."""
+        Raises one of `_FAILURES`.
+        """
         place = written.place
         answers = await fetch_of(
             self._source, {place: Leader(written.broker)}, {place: offset}, committed=False, partition_bytes=_READ_BYTES
@@ -361,7 +362,7 @@ class BackWriter:
             del waiting[written]
             if written.broker != broker or not written.is_due:
                 continue
-            waiting[written] = None  # behind the others
+            waiting[written] = None  # moves to the back of the queue
             if planned is None:
                 unplanned.append(written)
                 continue
@@ -389,7 +390,8 @@ class BackWriter:
     async def _ask_spare_sequence(self, written: WrittenPartition) -> None:
         """Asks for the spare producer's next sequence number. Raises `ApiError`, `ClientError`.
 
-        An earlier attempt may be there without a commit. The batch would be stored again with the next number."""
+        An earlier attempt may have been appended but not committed, and the next number would duplicate that batch.
+        """
         name, index = written.place
         end = written.end
         if end is None:
@@ -415,7 +417,7 @@ class BackWriter:
                 self._lose(written, str(problem) or f"the former source has not responded within {_ROUND_SECONDS:g} s")
             return
         for written, sent in rounds.items():
-            if written.broker == broker:  # otherwise it was left meanwhile
+            if written.broker == broker:  # otherwise it was removed meanwhile
                 self._take(written, sent, answers[written.place], throttled=producer.is_throttled)
         if pause := self._rate.spend(sum(sent.size for sent in rounds.values()), self._clock.monotonic()):
             await sleep(pause)
@@ -458,7 +460,7 @@ class BackWriter:
 async def _produce_rounds(
     producer: SourceProducer, rounds: Mapping[WrittenPartition, WriteRound]
 ) -> Mapping[tuple[str, int], PartitionProduceResponse]:
-    """Sends the rounds side by side, and returns the answers to their last batches. Raises `ClientError`."""
+    """Sends the rounds concurrently, and returns the responses to their last batches. Raises `ClientError`."""
     longer = dict(rounds)
     index = count = 0
     while longer := {written: sent for written, sent in longer.items() if index < len(sent.batches) - 1}:
@@ -485,7 +487,7 @@ async def _batch_here(partition: Partition, offset: int) -> LinkedBatch | None:
 
 
 def _reject(code: int) -> None:
-    """Raises `ApiError` for an error of the former source."""
+    """Converts an error code from the former source into an `ApiError`."""
     if code:
         error = error_code(code)
         raise ApiError(error, f"the former source returned {error.name}")

@@ -25,7 +25,7 @@ from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import BatchHeader
 
 WAIT_LIMIT_SECONDS: Final = 5.0
-"""Seconds for which batches wait while the source takes none. After that, their producer must repeat them."""
+"""Seconds for which batches wait while the source accepts none. After that, their producer must retry them."""
 NOT_TAKEN: Final = frozenset(
     {
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
@@ -37,11 +37,11 @@ NOT_TAKEN: Final = frozenset(
         ErrorCode.NOT_ENOUGH_REPLICAS,
     }
 )
-"""Errors after which the batch can be sent again, because the source has not taken it."""
+"""Errors after which the batch can be sent again, because the source has not appended it."""
 _UNCERTAIN: Final = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
 _MAX_PRODUCERS: Final = 1000
 MAX_WAITING_BYTES: Final = 256 * 1024 * 1024
-"""Limit for producers with acks=0, which wait for no answer. The node's memory for requests slows the others down."""
+"""Limit for producers with acks=0, which wait for no response. The request memory limit throttles all others."""
 _BYTES_BESIDE_BATCH: Final = 1000
 
 
@@ -54,7 +54,7 @@ class QueuedBatch:
     """Bytes of all earlier batches of its queue."""
     attempts: int = 0
     may_be_there: bool = False
-    """True if the source may have taken an earlier attempt."""
+    """True if the source may have appended an earlier attempt."""
 
     @property
     def is_idempotent(self) -> bool:
@@ -83,12 +83,12 @@ class ForwardQueue(Generic[B]):
         self._to_repeat: list[B] = []
         """Batches that return to the front of `waiting` once `in_flight` is empty."""
         self._flows = False
-        """True if the latest answer was a success."""
+        """True if the latest response was a success."""
         self._confirmed: set[tuple[int, int]] = set()
         """Ids and epochs of producers whose sequence numbers the source checks."""
         self._added_bytes = 0
         self.progress_at = 0.0
-        """Time of the latest success, or of the first batch after a rest."""
+        """Time of the latest success, or of the first batch after an idle period."""
         self.problem = ""
         """Reason why the latest attempt failed; empty after a success."""
 
@@ -109,7 +109,7 @@ class ForwardQueue(Generic[B]):
         return list(chain(self._to_repeat, self.in_flight, self.waiting))
 
     def knows(self, producer_id: int) -> bool:
-        """Returns True if the source has confirmed a batch of the producer, or if one is on its way."""
+        """Returns True if the source has confirmed a batch of the producer, or if one is in flight."""
         return any(known == producer_id for known, _ in self._confirmed) or any(
             batch.header.producer_id == producer_id for batch in self.batches()
         )
@@ -122,7 +122,10 @@ class ForwardQueue(Generic[B]):
         self.waiting.append(batch)
 
     def may_send(self, *, held: bool) -> bool:
-        """`held`: the home of the partition is changing. Then only batches go that the source may have already."""
+        """Returns True if the next batch may be sent.
+
+        `held` means that the partition's home is changing, so only batches that the source may already have are sent.
+        """
         if not self.waiting or (held and not self._must_repeat()):
             return False
         if not self.in_flight:
@@ -142,7 +145,7 @@ class ForwardQueue(Generic[B]):
     # -- the end of an attempt --------------------------------------------------------------------------------------
 
     def confirmed(self, batch: B, now: float) -> None:
-        """The source has the batch."""
+        """Handles the source's acknowledgment of a batch."""
         if len(self._confirmed) >= _MAX_PRODUCERS:
             self._confirmed.clear()
         self._confirmed.add(batch.producer)
@@ -152,7 +155,7 @@ class ForwardQueue(Generic[B]):
         self._end_attempt(batch)
 
     def refused(self, batch: B, error: ErrorCode, reason: str) -> list[BatchRefusal[B]]:
-        """The source has answered with an error."""
+        """Handles an error response from the source."""
         self._flows = False
         follows_gap = error is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER and any(
             earlier.producer == batch.producer for earlier in self._to_repeat
@@ -173,7 +176,7 @@ class ForwardQueue(Generic[B]):
         return refusals
 
     def lost(self, batch: B, reason: str, *, was_sent: bool) -> list[BatchRefusal[B]]:
-        """The connection has ended without an answer."""
+        """Handles a connection that closed without a response."""
         self._flows = False
         if batch.is_idempotent or not was_sent:
             batch.may_be_there |= was_sent
@@ -197,7 +200,7 @@ class ForwardQueue(Generic[B]):
     # -- giving up --------------------------------------------------------------------------------------------------
 
     def expire(self, now: float) -> list[BatchRefusal[B]]:
-        """Refuses all waiting batches if the first one has waited too long, so that its producer repeats them all."""
+        """Rejects all waiting batches if the first one has waited too long, so that its producer retries them all."""
         if not self.waiting:
             return []
         is_stuck = not self.in_flight and now > self.progress_at + WAIT_LIMIT_SECONDS
@@ -210,7 +213,7 @@ class ForwardQueue(Generic[B]):
         return self.reject_waiting(ErrorCode.LEADER_NOT_AVAILABLE, reason)
 
     def close(self, code: ErrorCode, reason: str) -> list[BatchRefusal[B]]:
-        """Refuses all batches. No answer may follow."""
+        """Rejects all batches. No response may be passed in afterwards."""
         refusals = [BatchRefusal(batch, code, reason) for batch in self._to_repeat]
         refusals += [_give_back(batch, reason) for batch in self.in_flight]
         self._to_repeat.clear()

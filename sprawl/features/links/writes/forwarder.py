@@ -38,14 +38,14 @@ from sprawl_protocol.records import BatchHeader
 
 _ACK_MS: Final = 5_000
 _SILENT_SECONDS: Final = 10.0
-"""Time without an answer and without throttling, after which a connection counts as lost."""
+"""Time without a response and without throttling, after which a connection counts as lost."""
 _THROTTLED_SECONDS: Final = 60.0
 """Time for which the batches of a throttled producer wait, whatever the timeout of their request."""
 _CHECK_EVERY: Final = 0.1
 _IDLE_QUEUE_SECONDS: Final = 2.0
 _IDLE_CHANNEL_SECONDS: Final = 60.0
 _FEW_IN_FLIGHT: Final = 5
-"""Requests of a channel in flight, from which on batches wait to share a request with those of other partitions."""
+"""In-flight requests per channel at which batches start waiting, to share a request with other partitions."""
 _MAX_IN_FLIGHT: Final = 96
 """The limit if a partition has several batches waiting, because a request takes only one batch of each partition."""
 _MAX_BYTES: Final = 8 * 1024 * 1024
@@ -61,7 +61,7 @@ _SHARED: Final = Sender("", 0)
 class _ProducerChannel:
     producer: SourceProducer
     active_at: float
-    """Time of the latest answer, or of the first request after a rest."""
+    """Time of the latest response, or of the first request after an idle period."""
     in_flight: int = 0
     is_opening: bool = False
 
@@ -79,7 +79,7 @@ class _Stream(NamedTuple):
 
 class WriteForwarder:
     def __init__(self, source: SourceCluster, follower: LinkFollower, clock: Clock) -> None:
-        """`follower` knows the leaders at the source."""
+        """Creates the forwarder. `follower` provides the partition leaders at the source."""
         self._source = source
         self._follower = follower
         self._clock = clock
@@ -94,7 +94,7 @@ class WriteForwarder:
         """The channel that each queue used last. Its batches in flight are all on this channel."""
         self._due = asyncio.Event()
         self._answered = asyncio.Event()
-        """Set with the next answers to producers."""
+        """Set whenever producers get responses."""
 
     def pass_on(
         self,
@@ -105,9 +105,12 @@ class WriteForwarder:
         seconds: float,
         context: RequestContext,
     ) -> Appended:
-        """Returns at once. The result has the offsets when its commit is settled. `seconds`: the request's timeout.
+        """Queues a batch for forwarding, without waiting.
 
-        Raises `ApiError`."""
+        The result has the offsets when its commit is settled. `seconds`: the request's timeout.
+
+        Raises `ApiError`.
+        """
         batch = ForwardedBatch(header, self._clock.monotonic() + seconds, records=records, append_here=append_here)
         sender = Sender(context.client_id, context.connection_id % _SLOTS)
         writes = self._writes_to(partition)
@@ -134,7 +137,7 @@ class WriteForwarder:
         return partition in self._mirrors and self._mirrors[partition].held_in is not None
 
     async def answered(self, partition: Partition) -> None:
-        """Waits until the source has answered all batches of a held partition that it got."""
+        """Waits until the source has responded to all batches of a held partition that were sent to it."""
         while partition in self._mirrors and self._mirrors[partition].has_unanswered:
             await self._answered.wait()
 
@@ -146,7 +149,7 @@ class WriteForwarder:
                 await self._answered.wait()
 
     def recheck(self) -> None:
-        """Partitions may have begun new leader epochs."""
+        """Triggers a check, because partitions may have new leader epochs."""
         if self._mirrors:
             self._due.set()
 
@@ -173,7 +176,7 @@ class WriteForwarder:
             self._reject_all()
 
     def close(self) -> None:
-        """Ends all holds. The controller changes no home any more if the settings of the link have changed."""
+        """Releases all holds. Once the link's settings have changed, the controller no longer changes any home."""
         self._reject_all()
         for writes in self._held:
             writes.partition.replica.hold_producers(False)
@@ -196,7 +199,7 @@ class WriteForwarder:
         return any(more)
 
     def _ready_streams(self) -> Mapping[_ProducerChannel, list[_Stream]]:
-        """Returns the streams whose next batch may go, by channel."""
+        """Returns the streams whose next batch may be sent, by channel."""
         ready = defaultdict[_ProducerChannel, list[_Stream]](list)
         for stream in list(self._waiting):
             writes, sender, queue = stream
@@ -251,7 +254,7 @@ class WriteForwarder:
                 batch.leader_epoch = stream.writes.partition.replica.leader_epoch
                 size += len(batch.records)
                 chosen[stream.writes] = stream, batch
-                self._waiting[stream] = self._waiting.pop(stream)  # behind the streams that had no room
+                self._waiting[stream] = self._waiting.pop(stream)  # moves behind the streams that did not fit
         return chosen
 
     async def _open(self, channel: _ProducerChannel, streams: Sequence[_Stream]) -> None:
@@ -287,7 +290,7 @@ class WriteForwarder:
         self._observe_answers()
 
     def _take(self, stream: _Stream, batch: ForwardedBatch, answer: PartitionProduceResponse) -> None:
-        """Takes the source's answer for one batch."""
+        """Handles the source's response for one batch."""
         writes = stream.writes
         if answer.error_code:
             error = error_code(answer.error_code)
@@ -313,7 +316,7 @@ class WriteForwarder:
     # -- timeouts ---------------------------------------------------------------------------------------------------
 
     def _check_mirrors(self) -> None:
-        """Refuses batches that have waited too long, and forgets what is idle."""
+        """Rejects batches that have waited too long, and drops idle state."""
         now = self._clock.monotonic()
         for partition, writes in list(self._mirrors.items()):
             writes.answer_confirmed()

@@ -23,7 +23,7 @@ from sprawl.features.links.writes.forward_queue import MAX_WAITING_BYTES, BatchR
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _APPENDED_AT_ONCE: Final = 64
-"""Held batches that are appended in one turn of the event loop."""
+"""Held batches that are appended in one iteration of the event loop."""
 
 
 class Sender(NamedTuple):
@@ -83,11 +83,14 @@ class MirrorWrites:
 
     @property
     def has_unanswered(self) -> bool:
-        """Returns True if the source may have a batch whose producer has no answer yet."""
+        """Returns True if the source may have a batch whose producer has no response yet."""
         return bool(self.confirmed) or any(queue.has_unanswered for queue in self.queues.values())
 
     def add(self, sender: Sender, batch: ForwardedBatch) -> ForwardQueue[ForwardedBatch]:
-        """Returns the batch's queue. Raises `ApiError` if that is full, or if the batch would overtake another."""
+        """Enqueues a batch, and returns its queue.
+
+        Raises `ApiError` if that is full, or if the batch would overtake another.
+        """
         now = self._clock.monotonic()
         queue = self.queues.get(sender)
         if queue is not None and queue.is_full:
@@ -125,7 +128,7 @@ class MirrorWrites:
             refusal.batch.answer.settle(error)
 
     def answer_confirmed(self) -> None:
-        """Answers producers whose records the source has, unless another node might lead the partition."""
+        """Responds to producers whose records the source has, unless another node might lead the partition."""
         replica = self.partition.replica
         while self.confirmed:
             if not replica.leads_in(self.confirmed[0].leader_epoch):

@@ -29,12 +29,12 @@ _ACKS_NONE: Final = 0
 _BY_NAME: Final = 12
 """The last version of Produce that names topics."""
 _LONGEST_SECONDS: Final = 3600.0
-"""Limit for an answer. Callers end a wait much earlier, unless the broker throttles them."""
+"""Response timeout. Callers stop waiting much earlier, unless the broker throttles them."""
 
 
 class SourceProducer:
     def __init__(self, source: SourceCluster, broker: int, client_id: str, clock: Clock) -> None:
-        """`client_id`: empty for the link's own."""
+        """Creates a producer for one source broker. An empty `client_id` selects the link's own."""
         self._source = source
         self._broker = broker
         self._client_id = client_id
@@ -61,13 +61,13 @@ class SourceProducer:
             self._client, self._login_ends = await self._source.connect(self._broker, self._client_id)
 
     def close(self) -> None:
-        """Lets the requests in flight fail."""
+        """Closes the connection, which fails all in-flight requests."""
         if self._client is not None:
             self._client.abort()
             self._client = None
 
     async def produce(self, batches: Mapping[Place, Buffer], timeout_ms: int) -> dict[Place, PartitionProduceResponse]:
-        """Returns an answer for each batch, once the broker's in-sync replicas have it. Raises `ClientError`."""
+        """Sends with acks=all, and returns a response for each batch. Raises `ClientError`."""
         client = self._connected()
         request = _request(batches, _ACKS_ALL, timeout_ms)
         response = await client.request(request, _version(client), timeout=_LONGEST_SECONDS, expect=ProduceResponse)
@@ -79,7 +79,7 @@ class SourceProducer:
         return {place: answers.get(place) or _left_out() for place in batches}
 
     async def produce_without_answer(self, batches: Mapping[Place, Buffer]) -> None:
-        """Sends with acks=0. If the broker refuses a batch, it closes the connection. Raises `ClientError`."""
+        """Sends with acks=0. If the broker rejects a batch, it closes the connection. Raises `ClientError`."""
         client = self._connected()
         await client.send(_request(batches, _ACKS_NONE, 0), _version(client))
 

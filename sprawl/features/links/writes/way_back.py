@@ -25,7 +25,7 @@ from sprawl_protocol.batches import HEADER_SIZE, NO_PRODUCER_ID, BatchHeader, as
 from sprawl_protocol.errors import ErrorCode
 
 _SEQUENCES: Final = 2**31
-"""Sequence numbers begin at 0 again behind this number."""
+"""Sequence numbers wrap to 0 at this value."""
 _LARGEST_ROUND: Final = 1024
 _GROWTH: Final = 4
 _OF_PRODUCER: Final = frozenset(
@@ -36,7 +36,7 @@ _OF_PRODUCER: Final = frozenset(
         ErrorCode.UNKNOWN_PRODUCER_ID,
     }
 )
-"""Errors for batches that the former source does not take from their own producer."""
+"""Errors with which the former source rejects a batch under its original producer ID."""
 
 
 class NoWayBackError(Exception):
@@ -81,7 +81,7 @@ class LinkedBatch:
 
 
 def linked_batches(records: memoryview) -> Iterator[LinkedBatch]:
-    """Raises `ProtocolError`."""
+    """Splits a buffer into batches. Raises `ProtocolError`."""
     position = 0
     while position < len(records):
         header = read_header(records, position)
@@ -91,7 +91,7 @@ def linked_batches(records: memoryview) -> Iterator[LinkedBatch]:
 
 @dataclass(frozen=True, slots=True)
 class WriteRound:
-    """The batches of one partition that go back in one round trip."""
+    """The batches of one partition that are written back in one round trip."""
 
     batches: list[tuple[LinkedBatch, tuple[int, int, int]]]
     """Each batch, with the producer id, epoch and sequence number under which it is sent."""
@@ -113,7 +113,7 @@ class WriteRound:
 
 
 class WayBack:
-    """Knows where one partition ends at the former source, and plans the next round."""
+    """Tracks where one partition ends at the former source, and plans the next round."""
 
     def __init__(self, spare: int) -> None:
         self._spare = spare
@@ -122,15 +122,15 @@ class WayBack:
         self.spare_sequence: int | None = None
         """Next sequence number of the spare producer; None: unknown."""
         self.round_size = 1
-        """Most batches of the next round. It is 1 after a failure, so that the former source names its reason."""
+        """Maximum batches in the next round. It is 1 after a failure, so that the former source returns its error."""
         self._refused_at = -1
-        """Offset of a batch that the former source did not take from its own producer."""
+        """Offset of a batch that the former source rejected under its original producer ID."""
         self._refused_producers: set[tuple[int, int]] = set()
-        """Ids and epochs of producers whose batches go as those of the spare producer, because their sequence there has
-        a gap."""
+        """Ids and epochs of producers whose batches are sent under the spare producer's ID, because their sequence
+        there has a gap."""
 
     def resume(self, end: int) -> None:
-        """Both clusters have the same batches below `end`, which is the former source's high watermark."""
+        """Resumes at `end`, the former source's high watermark, below which both clusters have the same batches."""
         self.lose()
         self.end = end
 
@@ -171,7 +171,7 @@ class WayBack:
         return WriteRound(batches, sequence)
 
     def answered(self, sent: WriteRound, error: ErrorCode, base_offset: int, *, throttled: bool) -> bool:
-        """Takes the answer to the last batch of a round. Returns False if the end is unknown now."""
+        """Handles the response to the last batch of a round. Returns False if the end is unknown now."""
         last = sent.last
         if error in _OF_PRODUCER and len(sent.batches) == 1:
             self._refused_at = last.base_offset
@@ -188,10 +188,10 @@ class WayBack:
 
 
 class WayBackLag:
-    """Measures how far one partition of the former source is behind, also while it does not answer."""
+    """Measures the write-back lag of one partition, even while the former source does not respond."""
 
     def __init__(self, start: int) -> None:
-        """`start`: the offset at which the partition was promoted."""
+        """Starts tracking at `start`, the offset at which the partition was promoted."""
         self._start = start
         self._committed = start
         self._written: int | None = None
@@ -214,7 +214,7 @@ class WayBackLag:
 
     @property
     def records(self) -> int | None:
-        """Returns None if the former source has not told its end yet."""
+        """Returns the lag in records, or None if the former source has not reported its end offset yet."""
         if self._written is None:
             return None if self._committed > self._start else 0
         return max(self._committed - self._written, 0)

@@ -14,7 +14,7 @@ _EMPTY: Final = {NO_FIELDS, None}
 
 
 def from_rows(rows: Sequence[Any], kind: pa.StructType) -> pa.StructArray:
-    """Returns dicts as an array. Arrow makes no UUIDs from them, only bytes."""
+    """Converts dicts to an array. Arrow builds only bytes from them, not UUIDs."""
     return projected(pa.array(rows, _without_uuids(kind)), kind)
 
 
@@ -74,7 +74,7 @@ def _has_no_fields(kind: pa.DataType) -> bool:
 
 
 def _compact(array: pa.Array) -> tuple[pa.Array, pa.Array]:
-    """Returns the offsets and items of lists or maps, also of a part of an array."""
+    """Returns the offsets and items of lists or maps, even for a sliced array."""
     if array.offset:
         array = pa.concat_arrays([array, array.slice(0, 0)])
     if pa.types.is_list(array.type):

@@ -50,7 +50,7 @@ _PRIMITIVES: Final = {
 _MOMENTS: Final = {"timestamp": pa.timestamp("us", "UTC"), "local-timestamp": pa.timestamp("us")}
 _MAX_DIGITS: Final = 38
 _MAX_DIGITS_BEHIND_POINT: Final = 18
-"""For schemas that allow more digits than a column has, such as Kafka Connect's 64. Their values rarely use them."""
+"""Maximum scale for schemas with more digits than a column has, such as Kafka Connect's 64, which values rarely use."""
 _EXACT_DECIMAL: Final = "sprawl-exact-decimal"
 """fastavro rounds decimals that have more digits than the schema says. Its readers serve the whole process, which may
 be a user's tests, so Sprawl's reader has a logical type of its own."""
@@ -70,7 +70,7 @@ def _with_exact_decimal(schema: dict[str, Any]) -> dict[str, Any]:
 
 class AvroValues:
     def __init__(self, text: str, references: Sequence[str]) -> None:
-        """Raises `SchemaError`."""
+        """Derives the column types from an Avro schema. Raises `SchemaError`."""
         self._codec = AvroCodec(text, references)
         types = _AvroTypes(self._codec)
         for reference in references:
@@ -89,7 +89,7 @@ class AvroValues:
         return self._type
 
     def read(self, framed: Framed) -> tuple[dict[str, Any], str]:
-        """Returns the value, and no message. Raises `SchemaError`."""
+        """Returns the value, and an empty message name. Raises `SchemaError`."""
         if self._fast is not None:
             source = io.BytesIO(framed.data)
             try:
@@ -97,7 +97,7 @@ class AvroValues:
                 if source.tell() == len(framed.data):
                     return record, ""
             except (ValueError, OverflowError, EOFError, IndexError, TypeError, ArithmeticError):
-                pass  # the codec reads it, or knows the reason
+                pass  # Sprawl's codec decodes it, or reports the reason
         value, _ = self._codec.decode(framed)
         return (value if self._is_record else {WHOLE: value}), ""
 
@@ -105,7 +105,7 @@ class AvroValues:
     def resolve_scalars(writer: ValueType, reader: ValueType) -> Resolution | None:
         source = writer.details.get("type")
         target = reader.details.get("type")
-        if source is None or target is None:  # a type within itself is JSON
+        if source is None or target is None:  # a recursive type becomes JSON
             return (
                 Resolution(reader.column)
                 if source == target and writer.column == reader.column == pa.string()
@@ -201,7 +201,7 @@ class _AvroTypes:
                 return self._union(schema, space)
             case {"type": "array", "items": items}:
                 item = self.type_of(items, space)
-                self.is_plain = self.is_plain and item is not None  # a few bytes could have any number of them
+                self.is_plain = self.is_plain and item is not None  # a few bytes could encode any number of such items
                 return item and list_type(item)
             case {"type": "map", "values": values}:
                 item = self.type_of(values, space)
@@ -248,7 +248,7 @@ class _AvroTypes:
         return RecordField(field["name"], self.type_of(field["type"], space), default, field.get("aliases", ()))
 
     def _union(self, schemas: Sequence[Any], space: str) -> ValueType | None:
-        """Several types have a field each, with the name that Avro's JSON has for them."""
+        """Converts a union. With several types, each branch gets a field, named as in Avro's JSON encoding."""
         others = [schema for schema in schemas if schema != "null"]
         if len(others) == 1:
             return self.type_of(others[0], space)

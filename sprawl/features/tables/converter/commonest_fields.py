@@ -34,7 +34,7 @@ _RAREST_SHARE: Final = 100
 
 
 class _ColumnClaim(NamedTuple):
-    """A field without fields of its own that has a column, or wants one."""
+    """A leaf field that has a column, or competes for one."""
 
     values: float
     paths: tuple[str, ...]
@@ -97,7 +97,10 @@ def _claims(
     prefix: str = "",
     maximum: float = inf,
 ) -> Iterator[_ColumnClaim]:
-    """`maximum`: the number of values of the object around. Fields in long lists must not count more."""
+    """Yields a claim for each leaf column, with its number of values.
+
+    `maximum` is the count of the enclosing object, so that fields in long lists get no extra weight.
+    """
     if pa.types.is_map(wanted):
         yield from _claims(wanted.item_type, None, None, paths, f"{prefix}value.", maximum)
     elif pa.types.is_list(wanted):

@@ -76,13 +76,13 @@ _KAFKA_TYPE: Final = arrow_schema(INVALID_RECORDS).field(KAFKA).type
 _FIRST_RECORDS: Final = 200
 _WAITING_BYTES: Final = 16 * 1024 * 1024
 _FULL_BYTES: Final = 128 * 1024 * 1024
-"""Size of a topic's records, or memory for the rows of all topics, that is enough for files. With 180 MB of rows, the
+"""Size of a topic's records, or of all topics' rows in memory, at which files are written. With 180 MB of rows, the
 process needs 700 MB."""
 _MICROSECONDS: Final = 1000
 _LATEST_MS: Final = (1 << 63) // _MICROSECONDS
-"""Times beyond it have no place in a table."""
+"""The latest timestamp that a table can store."""
 _TAKEN_BYTES: Final = 64 * 1024 * 1024
-"""Decompressed records of one message. The writer sends the others again, after files if the memory is full."""
+"""Limit on decompressed bytes per message. The writer resends the rest, after requesting files if memory is full."""
 
 
 class Converters:
@@ -92,7 +92,7 @@ class Converters:
         self._topics: dict[bytes, Converter] = {}
 
     def __call__(self, message: bytes) -> bytes:
-        """Answers nothing if the topic's table was not begun in this process."""
+        """Handles a message. The response is empty if the topic's table was not begun in this process."""
         topic, _, rest = message.partition(b"\n")
         if not rest:
             self._topics.pop(topic, None)
@@ -123,8 +123,11 @@ class Converter:
         keys: Collection[bytes] = (),
         largest: int = MAX_DECOMPRESSED,
     ) -> None:
-        """`rows` takes the rows in place of files. With `keys`, records with other keys are left out. Records
-        with more than `largest` bytes are invalid."""
+        """Starts converting a table's records.
+
+        If `rows` is given, it receives the rows instead of Parquet files. If `keys` is given, records with other keys
+        are skipped. Records larger than `largest` bytes are invalid.
+        """
         self._keys = keys
         self._largest = largest
         types = {column_name(name): parse_type(kind) for name, kind in begin.types.items()}
@@ -134,7 +137,7 @@ class Converter:
             self._schema = with_rest(self._schema)
         self._types = types
         self._values = ValueColumns(TableMode(begin.mode), types, begin.kinds, has_registry=begin.has_registry)
-        if begin.rows and not readers_of(begun.columns):  # releases that name schemas also count
+        if begin.rows and not readers_of(begun.columns):  # releases that record schemas also store counts
             self.kinds.add_uncounted(begun, begin.rows, begin.rest)
         self._has_new_schemas = True
         self._files, self._invalid, self._merged = FileWriter(), FileWriter(), FileWriter()
@@ -152,7 +155,7 @@ class Converter:
         """Bytes of all records that were taken since the last `FinishFiles`."""
         self._has_begun = False
         self._waiting: dict[int, RecordColumns] = {}
-        """Records that wait for more, by partition, because Arrow takes 0.7 ms to begin."""
+        """Records buffered by partition, because each Arrow call has 0.7 ms of overhead."""
         self._finished: list[WrittenFile] = []
         """Files that the writer may read now."""
 
@@ -214,7 +217,7 @@ class Converter:
         return self._values.kinds
 
     def settled_schema(self) -> TableSchema:
-        """Returns the schema of all rows, once all records that were taken have one."""
+        """Converts all buffered records to rows, and returns their schema."""
         self._convert_waiting()
         self._follow_newest_schemas()
         self._settle_kinds()
@@ -235,7 +238,7 @@ class Converter:
         self._settled_rows = self._table_rows
 
     def take(self, take: TakeRecords) -> TakenRecords:
-        """Takes fewer records if it lacks the memory or a schema for those behind them. Raises `ProtocolError`."""
+        """Converts records, and stops early if it runs out of memory or lacks a schema. Raises `ProtocolError`."""
         committed = ReadCommitted(take.stored(b"").aborted)
         budget = ReadBudget(min(_TAKEN_BYTES, self._largest))
         taken = TakenRecords(take.start, -1, 0)
@@ -342,7 +345,7 @@ class Converter:
             self._rows.add(valid, self._schema)
 
     def _change_schema(self, schema: TableSchema, units: Mapping[Path, int] | None = None) -> None:
-        """Takes a schema for all rows since the last `FinishFiles`. Their times have the `units`, if these differ."""
+        """Applies a schema to all rows since the last `FinishFiles`. Their times have the `units`, if these differ."""
         if has_renewed(self._schema, schema):
             schema = self._with_decimals(schema, self._rows.held())
             refitter = Refitter(schema, self._values, self._schema, units or {})
@@ -399,7 +402,7 @@ class Converter:
         return self._described(schema, self._files.finish(schema), invalid, self._rest)
 
     def _merge(self, merged: MergeFile) -> TakenRecords:
-        """Older files lack the columns that came later."""
+        """Adds a file's rows to the merged file. Older files lack the columns that were added later."""
         self._merge_schema = TableSchema(tuple(merged.columns), merged.last_id)
         for rows in rows_of_file(merged.content):
             for partition, end in merged.ends:
@@ -439,7 +442,7 @@ class Converter:
 
 
 def _stored_or_given(content: bytes, path: str) -> bytes:
-    """Returns the content unless it could be stored. The node can say why, because it has the same problem."""
+    """Stores a file, or returns its content on failure. The broker then gets the same error, and reports it."""
     if path:
         with suppress(OSError):
             write_atomic(path, content)
@@ -486,7 +489,7 @@ def _headers(records: RecordColumns) -> pa.ListArray:
 
 
 def _readable(name: str) -> str:
-    """Names that are not UTF-8 get marks in place of the wrong bytes."""
+    """Replaces the invalid bytes in names that are not UTF-8."""
     return name.encode(errors="surrogateescape").decode(errors="replace")
 
 

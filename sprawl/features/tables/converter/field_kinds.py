@@ -38,7 +38,7 @@ from sprawl_protocol.text import is_unicode
 DEEPEST: Final = 4
 """Levels of objects that have columns. Deeper ones are text."""
 UNITS: Final = (1, 1000, 1_000_000, 1_000_000_000)
-"""Parts of a second in which times may be counted."""
+"""Timestamp units, in ticks per second."""
 _UNIT_ENDS: Final = tuple(7_258_118_400 * unit for unit in UNITS[:-1])
 """The year 2200 in each unit."""
 _MAX_FIELDS: Final = 2 * MAX_COLUMNS
@@ -48,7 +48,8 @@ _MAX_COUNTED: Final = 100_000
 _MISTAKES: Final = 10
 _VALUES_PER_MISTAKE: Final = 100
 _LARGE_TABLE: Final = 1_000_000
-"""Text of so many values becomes numbers only with half as many mistakes, because a change rewrites all files."""
+"""With this many values, a text column becomes numeric only at half the usual mismatch rate, because the change
+rewrites all files."""
 _WIDER: Final = {
     pa.int64(): (pa.float64(), WHOLE_DECIMAL, EXACT_DECIMAL),
     pa.float64(): (EXACT_DECIMAL,),
@@ -87,7 +88,10 @@ class FieldCounts(msgspec.Struct, omit_defaults=True):
         self.values[kind] = self.values.get(kind, 0) + number
 
     def kind(self, *, is_text: bool = False) -> JsonKind | None:
-        """Returns the kind that has the column; None without values. `is_text`: the column is text at present."""
+        """Returns the kind that determines the column's type; None without values.
+
+        `is_text`: the column is text at present.
+        """
         total = self.total
         if not total:
             return None
@@ -169,7 +173,7 @@ class FieldKinds:
                 yield from _doubts(column.name, column.type, counts)
 
     def _field(self, parent: FieldCounts, name: str) -> FieldCounts:
-        """Names can be data. The counts of too many fields are not kept."""
+        """Returns a field's counts. The number of counted fields is limited, because field names can be data."""
         counts = parent.fields.get(name)
         if counts is None:
             counts = FieldCounts()
@@ -269,7 +273,7 @@ def _without_column(
 
 
 def _kind_of(column: pa.DataType) -> JsonKind | None:
-    """Returns None for the types that only a schema or a setting gives."""
+    """Returns a column type's kind, or None for types that only a schema or a setting can produce."""
     if pa.types.is_struct(column):
         return JsonKind.OBJECT
     if pa.types.is_list(column):
@@ -333,9 +337,10 @@ def _parts(column: pa.DataType, counts: FieldCounts) -> Iterator[tuple[str, pa.D
 
 
 def _change_units(column: pa.DataType, counts: FieldCounts) -> bool:
-    """Gives times the unit of most of their numbers. Returns True if rows have another one.
+    """Sets each time column to the unit of most of its numbers. Returns True if existing rows use another unit.
 
-    A unit stays if some of the times were text, because the rows do not tell which."""
+    The unit is kept if some of the times were text, because the rows do not record which.
+    """
     if not pa.types.is_timestamp(column):
         changes = [_change_units(part, part_counts) for _, part, part_counts in _parts(column, counts)]
         return any(changes)

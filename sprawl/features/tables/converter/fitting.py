@@ -33,12 +33,12 @@ from sprawl.features.tables.table_columns import TableSchema
 from sprawl_protocol.text import is_unicode
 
 NOTHING: Final = object()
-"""Stands for no rest, because null is a value."""
+"""Sentinel for "no remainder", because null is a valid value."""
 Fitter = Callable[[Any], tuple[Any, Any]]
 _JSON_STARTS: Final = tuple("{[-0123456789tf")
 _EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
 _FRACTION: Final = re.compile(r"(\.\d{6})\d+")
-"""Digits behind microseconds."""
+"""Matches the digits beyond microseconds."""
 _MANY_DIGITS: Final = Context(prec=100)
 """Python's usual context has fewer digits than a column."""
 
@@ -71,7 +71,7 @@ def content_of(left: Any) -> Any:
 
 
 def paths_of(left: Any, path: str = "") -> Iterator[str]:
-    """Yields the fields of an object that have a value in themselves: `customer.name`."""
+    """Yields the paths of an object's leaf values, such as `customer.name`."""
     if not isinstance(left, dict):
         yield path
         return
@@ -107,7 +107,7 @@ def _typed_struct(columns: pa.StructType, shape: pa.StructType, places: Mapping[
 
 
 def value_of_row(row: Any, shape: pa.DataType, places: Mapping[str, str], path: str = "") -> Any:
-    """Returns the value that `typed_fitter` has made a row of."""
+    """Reconstructs the value from a row that `typed_fitter` produced."""
     if pa.types.is_nested(shape):
         row = _unquoted(row)  # the user may have chosen text for it
     if isinstance(row, dict) and pa.types.is_struct(shape):
@@ -151,7 +151,7 @@ def _column_fitter(column: pa.Field) -> Fitter:
         return _fitter(column.type)
 
     def fit(value: Any) -> tuple[Any, Any]:
-        """Hands back the value, too, because its shape may be new."""
+        """Fits a value, and also returns it as the remainder, because its shape may be new."""
         is_new = value is None or not isinstance(value, (dict, list)) or has_content(value)
         return None if is_new else _without_content(value, column.type), NOTHING if value is None else value
 
@@ -176,7 +176,7 @@ def _fitter(kind: pa.DataType) -> Fitter:
     unquotes = pa.types.is_boolean(kind) or pa.types.is_integer(kind) or pa.types.is_floating(kind)
 
     def fit(value: Any) -> tuple[Any, Any]:
-        """A number with too many digits is rounded, and handed back, too."""
+        """Fits a number. One with too many digits is rounded, and also returned as the remainder."""
         if value is None:
             return None, NOTHING
         try:
@@ -192,7 +192,7 @@ def _fitter(kind: pa.DataType) -> Fitter:
 
 
 def _struct(parts: Mapping[str, tuple[str, Fitter]]) -> Fitter:
-    """`parts`: the column of each field, and its fitter."""
+    """Returns the fitter for a struct. `parts` maps each field to its column and its fitter."""
 
     def fit(value: Any) -> tuple[Any, Any]:
         fields = _unquoted(value)
@@ -234,7 +234,7 @@ def _list(element: Fitter) -> Fitter:
 
 
 def _whole(items: list[Any], rests: list[Any], value: Any) -> tuple[Any, Any]:
-    """Keeps a list or map together: its column has all content of the items, or none."""
+    """Fits a list or map as a whole: its column gets all of the items' content, or none of it."""
     if all(rest is NOTHING for rest in rests):
         return items, NOTHING
     left = [None if rest is NOTHING else rest for rest in rests]
@@ -329,14 +329,14 @@ def as_bytes(value: Any) -> bytes:
 
 
 def _moment(value: Any, *, in_utc: bool) -> datetime:
-    """Reads text as ISO 8601 has it. `time_units.py` has turned numbers into times before."""
+    """Parses an ISO 8601 timestamp. `time_units.py` has turned numbers into times before."""
     time = value if isinstance(value, datetime) else datetime.fromisoformat(_FRACTION.sub(r"\1", _text(value)))
     time = time.replace(tzinfo=UTC) if time.tzinfo is None else time.astimezone(UTC)
     return time if in_utc else time.replace(tzinfo=None)
 
 
 def _handed_back(value: Any) -> Any:
-    """An empty object or list is no content, also if an earlier column of text has had it."""
+    """Returns a value as the remainder. An empty object or list is not content, even if it comes from a text column."""
     plain = _unquoted(value)
     return value if has_content(plain) else plain
 
@@ -356,7 +356,7 @@ def _text(value: Any) -> str:
 
 
 def as_string(value: Any) -> str:
-    """Columns of text take any value: all others as JSON has them."""
+    """Converts any value for a text column. Values other than strings are serialized as JSON."""
     if isinstance(value, (dict, list, int, float)):
         return as_text(value)
     return _text(value if isinstance(value, str) else _plain(value))

@@ -56,7 +56,7 @@ class JsonSchemaValues:
         return None
 
     def read(self, framed: Framed) -> tuple[dict[str, Any], str]:
-        """Returns the value, and no message. Raises `SchemaError`."""
+        """Returns the value, and an empty message name. Raises `SchemaError`."""
         try:
             value = json.loads(framed.data, parse_float=_number)
         except (ValueError, RecursionError) as problem:
@@ -68,7 +68,10 @@ class JsonSchemaValues:
         return (value if self._is_object else {WHOLE: value}), ""
 
     def _kind(self, schema: Any, root: Any, around: tuple[int, ...]) -> pa.DataType:
-        """`root` is the document that `#/...` refers to. Returns text for all that has no other column."""
+        """Returns the Arrow type for a schema, or string if no other type fits.
+
+        `root` is the document that `#/...` refers to.
+        """
         parts = list(parts_of(schema, root, self._others))
         if any(id(part) in around for part, _ in parts) or next(self._left, None) is None:
             return pa.string()

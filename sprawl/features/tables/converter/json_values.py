@@ -48,15 +48,16 @@ class JsonColumns:
     """Reads JSON into columns, and remembers the fields that have been empty so far."""
 
     def __init__(self, types: Mapping[str, pa.DataType] = NO_TYPES) -> None:
-        """`types` are chosen for some fields, by their paths."""
+        """Takes the configured column types, by field path."""
         self._types = types
         self._empty: dict[str, Shape] = {}
-        """Fields that had no content each time, so that a column for it has no type yet."""
+        """Fields that have always been empty so far, and therefore have no column type yet."""
 
     def read(self, values: Sequence[bytes], schema: TableSchema) -> pa.StructArray | None:
         """Returns a row for each value; None if one of them is unusual.
 
-        Each value becomes `{"v": value}`. So none can end early or be two without an error or another number of rows.
+        Each value becomes `{"v": value}`. A value that ends early, or contains two documents, therefore causes an error
+        or a wrong row count.
         """
         fields = [
             column.with_name(source_name(column.name)) for column in arrow_schema(schema) if source_name(column.name)
@@ -69,7 +70,7 @@ class JsonColumns:
             explicit_schema=pa.schema([("v", expected)]), unexpected_field_behavior="error"
         )
         try:
-            data.decode()  # Arrow takes any bytes for text
+            data.decode()  # Arrow does not validate UTF-8
             block = arrow_json.ReadOptions(use_threads=False, block_size=len(data) + 1)
             rows = arrow_json.read_json(pa.BufferReader(data), block, options)["v"].combine_chunks()
             if len(rows) != len(values) or not _is_exact(rows) or _has_rounded_fraction(data, expected):
@@ -82,8 +83,10 @@ class JsonColumns:
     def learn(
         self, unusual: Iterable[dict[str, Any]], objects: Iterable[dict[str, Any]], schema: TableSchema
     ) -> TableSchema:
-        """Returns the schema with columns for new fields, and for new types of numbers. `unusual` are the parts of the
-        objects that have no place yet."""
+        """Returns the schema with columns for new fields, and for new types of numbers.
+
+        `unusual` are the parts of the objects that have no column yet.
+        """
         grown = self._learned(unusual, schema)
         return self._learned(objects, schema) if has_renewed(schema, grown) else grown
 
@@ -93,7 +96,7 @@ class JsonColumns:
             _joined(shape, _shape(document, DEEPEST))
         _joined(self._empty, _unsettled(shape))
         if _size(self._empty) > MAX_COLUMNS:
-            self._empty = {}  # Arrow gets slow with so many
+            self._empty = {}  # Arrow is slow with this many fields
         schema = self._extended(schema, shape)
         return self._extended(schema, _numbers(shape))  # other values of a field must not hide its numbers
 
@@ -141,7 +144,7 @@ def _joined(first: Shape, other: Shape) -> Shape:
 
 
 def _covers(kind: Shape, part: Shape) -> bool:
-    """Returns True if `kind` has place for each value of the shape `part`, from which it was joined."""
+    """Returns True if `kind` can hold each value of the shape `part`, from which it was joined."""
     if kind is part or part == _UNKNOWN:
         return True
     if isinstance(kind, Simple) and isinstance(part, Simple):
@@ -178,7 +181,7 @@ def _fields(shape: dict[str, Shape]) -> list[pa.Field]:
 
 
 def _settled(shape: Shape) -> pa.DataType:
-    """Returns the type of a column. Without content, lists have texts, and objects are text."""
+    """Returns a shape's column type. Empty lists default to lists of strings, and empty objects to strings."""
     if isinstance(shape, list):
         return pa.list_(_settled(shape[0]))
     if isinstance(shape, dict):

@@ -17,7 +17,7 @@ from sprawl.features.tables.converter.schema import arrow_schema
 from sprawl.features.tables.table_columns import KAFKA, OFFSET_ID, PARTITION_ID, TIMESTAMP_ID, TableSchema
 
 _ROW_GROUP_BYTES: Final = 16 * 1024 * 1024
-"""Memory of the rows that wait. Larger row groups make files hardly smaller."""
+"""Buffered bytes per row group. Larger row groups make files hardly smaller."""
 _BOUNDED: Final = {"partition": PARTITION_ID, "offset": OFFSET_ID, "timestamp": TIMESTAMP_ID}
 """Columns by which engines skip files. Parquet's own statistics have the others."""
 
@@ -66,7 +66,10 @@ class FileWriter:
         return self._waiting_bytes + written + (0 if self._open is None else self._open.size)
 
     def add(self, rows: pa.StructArray, schema: TableSchema) -> None:
-        """`rows` has all columns of the schema, which may only have grown since the last call."""
+        """Buffers rows, and writes a row group when it is full.
+
+        `rows` has all columns of the schema, which may only have grown since the last call.
+        """
         self._waiting.append(rows)
         self._waiting_bytes += rows.nbytes
         if self._waiting_bytes >= _ROW_GROUP_BYTES:

@@ -69,7 +69,7 @@ _ENCODINGS: Final = (
     {FieldDescriptor.TYPE_FIXED64, FieldDescriptor.TYPE_SFIXED64},
     {FieldDescriptor.TYPE_STRING, FieldDescriptor.TYPE_BYTES},
 )
-"""Types that read each other's values."""
+"""Sets of wire-compatible types."""
 _UNSIGNED: Final = {
     FieldDescriptor.TYPE_UINT32: 32,
     FieldDescriptor.TYPE_FIXED32: 32,
@@ -86,13 +86,13 @@ _WIDENINGS: Final = {
 
 class ProtobufValues:
     def __init__(self, text: str, references: Mapping[str, str]) -> None:
-        """Raises `SchemaError`."""
+        """Compiles the Protobuf schema. Raises `SchemaError`."""
         self._codec = ProtobufCodec(text, references)
         self._descriptors = {message.full_name: message for message in self._codec.messages.values()}
         self._messages: dict[str, tuple[ValueType, Reader]] = {}
 
     def type_of(self, message: str) -> ValueType | None:
-        """Returns None if the schema has no such message."""
+        """Returns a message's type, or None if the schema has no such message."""
         return self._message(self._descriptors[message])[0] if message in self._descriptors else None
 
     def read(self, framed: Framed) -> tuple[dict[str, Any], str]:
@@ -149,7 +149,10 @@ def _cast(source: ValueType, target: ValueType) -> Convert:
 
 
 def _message(kind: Descriptor, around: tuple[str, ...], left: Iterator[int]) -> tuple[ValueType | None, Reader]:
-    """`around`: messages in which this one is. One that contains itself is JSON. `left`: see `MAX_MESSAGES`."""
+    """Returns the column type and the reader for a message type.
+
+    `around` has the enclosing messages: a recursive message becomes JSON. For `left`, see `MAX_MESSAGES`.
+    """
     name = kind.full_name
     if name == "google.protobuf.Timestamp":
         return ValueType(pa.timestamp("us", "UTC")), _moment
@@ -214,7 +217,7 @@ def _moment(value: Any) -> Any:
 
 
 def _date(value: Any) -> Any:
-    """A date may lack its year, its day, or both day and month. Then it is text, which has no place in the column."""
+    """A date may lack its year, its day, or both day and month. Then it is text, which does not fit the column."""
     try:
         return date(value.year, value.month, value.day)
     except ValueError:

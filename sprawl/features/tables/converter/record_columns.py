@@ -21,7 +21,7 @@ _AT_ONCE: Final = 10_000
 """Records that are converted together. More need more memory, and are no faster."""
 _BYTES_AT_ONCE: Final = 8 * 1024 * 1024
 _FEW: Final = 20
-"""Columns take longer than a loop for batches of so many records."""
+"""For batches this small, a loop is faster than columnar decoding."""
 
 
 @dataclass(slots=True)
@@ -138,7 +138,7 @@ def _columns(piece: BatchPiece, start: int, end: int) -> Iterator[RecordColumns]
 
 
 def _all_columns(piece: BatchPiece) -> Iterator[RecordColumns]:
-    """What columns cannot read is left to the loop, which is slower, and begins with the first record again."""
+    """Decodes records as columns. If that fails, the slower loop starts again from the first record."""
     if piece.count > _FEW:
         content = bytes(piece.content)
         place, left = 0, piece.count

@@ -79,7 +79,7 @@ def decimals_needed(array: pa.Array, kind: pa.DataType) -> pa.DataType | None:
 
 
 def rest_of(rows: pa.StructArray) -> list[Any]:
-    """Returns the objects that have no place in their columns."""
+    """Returns the objects that do not fit their columns."""
     if rows.type.get_field_index(REST) < 0:
         return []
     return [json.loads(text, parse_float=exact_number) for text in rows.field(REST).drop_null().to_pylist()]
@@ -151,7 +151,7 @@ class Refitter:
         return pa.concat_arrays(parts) if parts else pa.array([], self._kind)
 
     def _objects(self, rows: pa.StructArray) -> pa.StructArray:
-        """Fits each row as the object that the record had."""
+        """Reconstructs each row's original object, and fits it to the new columns."""
         kafka = projected(rows.field(KAFKA), self._kind.field(KAFKA).type)
         writers = kafka.field(SCHEMA).to_pylist() if self._views else [""] * len(rows)
         values = projected(rows, pa.struct([column for column in rows.type if column.name != KAFKA]))
@@ -217,7 +217,7 @@ def _is_number(kind: pa.DataType) -> bool:
 
 
 def _as_json(cell: Any) -> Any:
-    """Returns a cell as the record most likely had it: without fields that are null, or zeros behind the point."""
+    """Returns a cell as the record most likely had it: without fields that are null, or trailing zeros."""
     if isinstance(cell, dict):
         return {name: _as_json(part) for name, part in cell.items() if part is not None}
     if isinstance(cell, list):

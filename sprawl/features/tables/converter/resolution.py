@@ -188,7 +188,10 @@ class Resolver:
         )
 
     def _repeated(self, writer: ValueType, reader: ValueType) -> Resolution | None:
-        """A field of Protobuf may become repeated, or single. Then the last item counts."""
+        """Resolves a Protobuf field that changed between repeated and singular.
+
+        A singular reader gets the last item.
+        """
         if isinstance(reader, ListType) and not isinstance(writer, ListType):
             item = self.resolve(writer, reader.item)
             if item is None:
@@ -203,7 +206,7 @@ class Resolver:
         return self.resolve(writer, reader)
 
     def _unions(self, writer: ValueType, reader: ValueType) -> Resolution | None:
-        """The branch of a type that is no union has an empty name here."""
+        """Resolves unions. A type that is not a union counts as one branch with an empty name."""
         sources = writer.branches if isinstance(writer, UnionType) else {"": writer}
         targets = reader.branches if isinstance(reader, UnionType) else {"": reader}
         routes = {name: route for name, source in sources.items() if (route := self._branch(source, targets))}
@@ -237,7 +240,7 @@ class Resolver:
 
 
 def _paired(sources: Sequence[RecordField], targets: Sequence[RecordField]) -> dict[str, RecordField]:
-    """Returns the writer's field for each field of the reader that has one. Names go before aliases."""
+    """Returns the writer's field for each field of the reader that has one. Names take precedence over aliases."""
     unpaired = {source.number or source.name: source for source in sources}
     pairs = {}
     for target in targets:

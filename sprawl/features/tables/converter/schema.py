@@ -58,7 +58,7 @@ _COMMON: Final = {
 """The type of one column for the numbers of two schemas."""
 _GROWS: Final = {("int", "long"), ("float", "double")}
 _TURKISH_I: Final = {ord(each): "i" for each in "İı"}
-"""Java, and so Spark, takes these letters for an i if it ignores the case. It cannot read tables with both."""
+"""Letters that Java, and so Spark, treats as "i" when it ignores case. Spark cannot read a table with both forms."""
 _DECIMAL: Final = re.compile(r"decimal\((\d+), ?(\d+)\)")
 _FIXED: Final = re.compile(r"fixed\[(\d+)\]")
 
@@ -124,7 +124,7 @@ def in_order_of(schema: TableSchema, before: TableSchema) -> TableSchema:
 
 
 def with_joined_numbers(schema: TableSchema, shape: pa.StructType) -> TableSchema:
-    """Gives a field of a schema one column again whose numbers an earlier release has split, as in `amount_double`."""
+    """Merges the numeric columns into which an earlier release split one field, such as `amount_double`."""
     columns = value_type(schema)
     for name, other in split_fields(columns):
         if name not in shape.names or other in shape.names or "." in name:
@@ -158,7 +158,7 @@ def leaves(kind: pa.DataType, path: tuple[str, ...] = ()) -> Iterator[tuple[tupl
 
 
 def type_at(kind: pa.DataType, path: Sequence[str]) -> pa.DataType | None:
-    """Returns None if the type has no such part."""
+    """Returns the type at a path, or None if there is none."""
     if not path:
         return kind
     part = next((part for part in _parts(kind) if part.name == path[0]), None)
@@ -180,7 +180,7 @@ def is_column_of(column: str, field: str) -> bool:
 
 
 def chosen_type(types: Mapping[str, pa.DataType], path: str) -> pa.DataType | None:
-    """Users need not name the step into a list."""
+    """Returns the configured type for a path. Users may omit the step into a list."""
     return types.get(path) or types.get(path.replace(f".{ELEMENT}.", "."))
 
 
@@ -189,7 +189,7 @@ def has_no_content(field: pa.Field) -> bool:
 
 
 def column_name(source: str) -> str:
-    """Returns the column of a value's field. The table's own columns get no second meaning."""
+    """Returns the column of a value's field. It never collides with the table's built-in columns."""
     return f"{source}_" if _RESERVED.fullmatch(source) else source
 
 
@@ -254,7 +254,7 @@ def _common_number(first: str, second: str) -> str | None:
 
 
 def _is_outgrown(column: Any, wanted: pa.DataType) -> bool:
-    """Returns True if numbers of JSON need another type for a column, which Iceberg does not let grow so."""
+    """Returns True if JSON numbers need a column type to which Iceberg cannot promote the current one."""
     if isinstance(column, dict):
         return (
             column["type"] == "list" and pa.types.is_list(wanted) and _is_outgrown(column["element"], wanted.value_type)
@@ -293,9 +293,9 @@ class _Extension:
         return result
 
     def _add(self, columns: list[Column], field: pa.Field, path: str) -> bool:
-        """Returns False if the column is one too many, or has the name of another one in a query.
+        """Adds a column, or returns False if it exceeds the limit, or if its name collides with another in queries.
 
-        Names cannot be empty or have a zero character, at which DuckDB ends them.
+        Names cannot be empty or contain NUL, at which DuckDB truncates them.
         """
         here = name_in_queries(f"{path}{field.name}")
         too_many = field.name != REST and len(self._paths) >= MAX_COLUMNS
@@ -319,7 +319,7 @@ class _Extension:
         return column if kind else None
 
     def _changed(self, column: Column, field: pa.Field, path: str) -> Column | None:
-        """Returns the column with place for the field, too; None if it can have none."""
+        """Returns the column, widened to hold the field too, or None if that is impossible."""
         chosen = chosen_type(self._types, path)
         if chosen is not None:
             return column if column["type"] == type_name(chosen) else self._column(field, path)
@@ -406,7 +406,7 @@ def arrow_type(kind: Any) -> pa.DataType:
 
 
 def name_in_queries(path: str) -> str:
-    """Returns the same for names that engines take for one, because many ignore the case."""
+    """Normalizes a name for comparison, because many query engines ignore case."""
     return path.translate(_TURKISH_I).casefold()
 
 

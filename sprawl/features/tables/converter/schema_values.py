@@ -47,10 +47,10 @@ SchemaReader = AvroValues | ProtobufValues | JsonSchemaValues
 
 @dataclass(frozen=True, slots=True, eq=False)
 class SchemaView:
-    """The values of one schema as a version of it sees them."""
+    """A writer schema's values, as resolved to one reader version."""
 
     writer: str
-    """Id of the schema, with the name of a Protobuf message behind `#`."""
+    """Id of the schema, with the name of a Protobuf message after `#`."""
     reader: str
     resolution: Resolution
     reader_shape: pa.StructType
@@ -64,7 +64,7 @@ class SchemaView:
 
 class SchemaValues:
     def __init__(self, types: Mapping[str, pa.DataType] = NO_TYPES) -> None:
-        """`types` are chosen for some fields, by their paths."""
+        """Takes the configured column types, by field path."""
         self._types = types
         self._readers: dict[SchemaId, SchemaReader | SchemaError] = {}
         self._newest: dict[str, str] = {}
@@ -99,7 +99,10 @@ class SchemaValues:
         return view.resolution.forward(value), view
 
     def view(self, writer: str, reader: str) -> SchemaView | None:
-        """Returns None if the writer's schema is not known. A reader that cannot read it leaves its values alone."""
+        """Returns a view, or None if the writer's schema is unknown.
+
+        An incompatible reader leaves the values unchanged.
+        """
         if (writer, reader) not in self._views:
             self._views[writer, reader] = self._new_view(writer, reader)
         return self._views[writer, reader]
@@ -142,7 +145,7 @@ class SchemaValues:
         return schema
 
     def fit(self, value: dict[str, Any], view: SchemaView, schema: TableSchema) -> tuple[Any, Any]:
-        """Returns the row, by columns, and what has no place in it."""
+        """Returns the row, by columns, and what does not fit into it."""
         known = self._fitters.get(view)
         if known is None or known[0] is not schema:
             known = self._fitters[view] = schema, typed_fitter(schema, view.shape, self.places(schema, view))
@@ -162,7 +165,7 @@ class SchemaValues:
 
         decimals = {path for shape in shapes for path, field in leaves(shape) if pa.types.is_decimal(field.type)}
         for path, column in leaves(columns):
-            if not types_at(path):  # after a way back, text is beside the decimals
+            if not types_at(path):  # after a rollback, a text column exists beside the decimals
                 alike = (field for field in decimals if len(field) == len(path) and all(map(is_column_of, path, field)))
                 path = next(alike, path)
             is_text = pa.types.is_string(column.type) and chosen_type(self._types, ".".join(path)) is None
@@ -187,7 +190,7 @@ class SchemaValues:
 
 
 def framed_value(records: RecordColumns, at: int, schema: int | None = None) -> Framed | None:
-    """Returns None for a value without a schema. `schema` is the one that all values have."""
+    """Splits off a value's schema ID, or returns None if it has none. `schema` is the one that all values have."""
     value = records.values[at]
     if schema is not None:
         return None if value is None else Framed(schema, value, _FIRST_MESSAGE)

@@ -9,18 +9,18 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 
 EXACT_FLOAT: Final = 1 << 53
-"""Up to it, a double can be any whole number."""
+"""A double represents every integer up to this value exactly."""
 _TEXTS: Final = 100
-"""A new column is text if at least one in so many values is no number."""
+"""A new column is text if at least one in this many values is not a number."""
 _LONG: Final = range(-(1 << 63), 1 << 63)
 _UNSIGNED: Final = 10**20
 _LARGE: Final = 10**38
 WHOLE_DECIMAL: Final = pa.decimal128(38, 0)
 EXACT_DECIMAL: Final = pa.decimal128(38, 9)
-"""Holds 64 bits, also unsigned ones, and fractions. With more digits for these, sums of some thousand values would not
-fit into 128 bits."""
+"""Holds signed and unsigned 64-bit integers, and fractions. With a larger scale, the sum of a few thousand values would
+overflow 128 bits."""
 _DOUBLE_DIGITS: Final = 15
-"""A double holds any number with so many digits."""
+"""A double holds any number with this many digits."""
 
 
 def double_rounds(text: str) -> bool:

@@ -23,7 +23,7 @@ Path = tuple[str | None, ...]
 
 class TimeUnits:
     def __init__(self, schema: TableSchema, kinds: FieldKinds, only: Mapping[str, pa.DataType] | None = None) -> None:
-        """`only` limits the columns to those with these chosen types."""
+        """Finds the schema's time columns. `only` restricts them to those with a configured type."""
         self._kinds = kinds
         self._paths = [
             path for column in value_type(schema) for path in _time_paths((source_name(column.name),), column.type)

@@ -36,7 +36,7 @@ class MarkedTombstones:
         return self._size >= _FULL_BYTES
 
     def observe(self, content: Buffer, ends: Sequence[int]) -> TombstoneCounts:
-        """Notes the tombstones of a Parquet file that lie before the `ends` of their partitions."""
+        """Marks the tombstones of a Parquet file that lie before the `ends` of their partitions."""
         recorded = later = 0
         for kafka in _kafka_columns(content):
             for rank, key, offset in _ranked(kafka.filter(kafka.field("tombstone"))):
@@ -66,7 +66,7 @@ class MarkedTombstones:
         self._offsets[partition, key] = max(offset, self._offsets.get((partition, key), offset))
 
     def erase_rows_of(self, content: Buffer) -> bool:
-        """Returns True if a Parquet file has rows that must go."""
+        """Returns True if a Parquet file has rows that must be erased."""
         return not all(all(self._stay(kafka)) for kafka in _kafka_columns(content))
 
     def kept(self, rows: pa.StructArray) -> pa.StructArray:

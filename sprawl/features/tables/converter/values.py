@@ -33,11 +33,11 @@ from sprawl.features.tables.converter.time_units import TimeUnits
 from sprawl.features.tables.table_columns import REST, TableSchema, has_renewed
 
 FEW_VALUES: Final = 50
-"""So many are read faster one by one: Arrow takes 0.7 ms to begin."""
+"""This many values are faster to parse one by one, because each Arrow call has 0.7 ms of overhead."""
 _RARE_FIELDS: Final = 10_000
 """Further fields that are counted within one call, before the rarest are forgotten."""
 _SEARCHED: Final = 500
-"""Fewer values are read one by one if one of them is unusual."""
+"""Below this count, all values are parsed one by one if any of them is irregular."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,14 +52,14 @@ class ConvertedValues:
     unusual: int = 0
     """Number of values that cannot be read together with others."""
     rest: Mapping[str, int] = field(default_factory=dict)
-    """Number of values that have no place in their columns, by field."""
+    """Number of values that do not fit their columns, by field."""
     writers: Mapping[int, str] = field(default_factory=dict)
     """Names of the values' schemas, by index."""
     documents: Sequence[dict[str, Any] | pa.StructArray] = ()
     """The values in JSON, whose kinds are counted: single ones, and those that were read together."""
 
     def followed_by(self, other: ConvertedValues) -> ConvertedValues:
-        """Returns both. They must have the same schema."""
+        """Concatenates two results, which must have the same schema."""
         before = len(self.rows)
         return ConvertedValues(
             self.schema,
@@ -77,7 +77,7 @@ class ValueColumns:
     def __init__(
         self, mode: TableMode, types: Mapping[str, pa.DataType] = NO_TYPES, kinds: str = "", *, has_registry: bool
     ) -> None:
-        """`types` are chosen for some fields, by their paths. `kinds` are the table's stored `FieldKinds`."""
+        """Takes the configured column `types` by field path, and the table's stored `FieldKinds`."""
         self.kinds = FieldKinds(kinds)
         self._types = types
         self.has_registry = has_registry and mode not in (TableMode.JSON, TableMode.KEY_VALUE)
@@ -137,7 +137,7 @@ class ValueColumns:
         return halves[0].followed_by(halves[1])
 
     def _together(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
-        """Returns None if a value is unusual."""
+        """Parses all values in bulk, or returns None if any of them is irregular."""
         values = records.values
         if self._mode in (TableMode.AUTO, TableMode.JSON) and len(values) > FEW_VALUES:
             tombstones = values.count(None)
@@ -198,7 +198,7 @@ class ValueColumns:
     def fit_typed(
         self, typed: Mapping[int, tuple[dict[str, Any], SchemaView]], schema: TableSchema
     ) -> dict[int, tuple[Any, Any]]:
-        """Returns the row of each value with a schema, and the part that has no place in the row."""
+        """Returns the row of each value with a schema, and the part that does not fit into the row."""
         values: Sequence[dict[str, Any]] = [fields for fields, _ in typed.values()]
         if self._types and typed:
             values = TimeUnits(schema, self.kinds, only=self._types).with_times(values)
@@ -225,8 +225,10 @@ class ValueColumns:
         lefts: dict[int, Any],
         schema: TableSchema,
     ) -> TableSchema:
-        """Fits objects into rows, and notes what is left of them. Those with new fields are fitted again, once there
-        are columns for them."""
+        """Fits objects into rows, and records their remainders.
+
+        Those with new fields are fitted again, once there are columns for them.
+        """
         fitted = self._fitted(objects, schema)
         unusual = {at: objects[at] for at, (_, left) in fitted.items() if left is not NOTHING}
         if unusual:

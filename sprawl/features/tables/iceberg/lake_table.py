@@ -52,22 +52,22 @@ KnownManifests = dict[str, list[ManifestEntry]]
 _HINT: Final = "version-hint.text"
 _VERSION: Final = re.compile(r".*/v(\d+)\.metadata\.json")
 _DELETED: Final = "deleted/metadata"
-"""Place of manifests with removed files. Version aab9c99 takes all files of all manifests for present ones, and finds a
-manifest by the last two parts of its path. So it finds an empty one in `metadata` instead, while a cluster is
-upgraded."""
+"""Directory for manifests that list removed files. Version aab9c99 treats every file in every manifest as live, and
+locates a manifest by the last two parts of its path. During a rolling upgrade, it therefore finds an empty manifest in
+`metadata` instead."""
 _DIRECTORIES: Final = ("data", "metadata", _DELETED)
 _MAX_MANIFESTS: Final = 100
-"""More become one: each commit reads and writes their list."""
+"""Above this count, manifests are merged, because each commit reads and writes their list."""
 _FILES_PER_MANIFEST: Final = 1000
 _YOUNG_MS: Final = 86_400_000
-"""Writing all files again for a renewed column can take hours."""
+"""Grace period for unreferenced files, because rewriting all files for a renewed column can take hours."""
 _KEPT_VERSIONS: Final = 20
 _READERS_MS: Final = 3_600_000
-"""Least age of a manifest that is deleted."""
+"""Minimum age of a manifest that is deleted."""
 _READ_AT_ONCE: Final = 16
 _ATTEMPT_SECONDS: Final = 300.0
-"""Longest time between looking for the newest version and adding the next one. Young objects stay much longer, so that
-the next version names no deleted ones."""
+"""Maximum time between reading the latest version and committing the next. Recent objects are kept much longer, so that
+the next version never references deleted ones."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class TableChange:
     kinds: str = ""
     """The stored `FieldKinds` of all rows; empty if they stay."""
     erases: bool = False
-    """No snapshot may name the removed files any more. So all earlier snapshots leave."""
+    """If set, all earlier snapshots expire, because none may reference the removed files any more."""
 
 
 VerifyStore = Callable[[], Awaitable[None]]
@@ -106,8 +106,11 @@ class LakeTable:
         confirm: ConfirmHistory,
         verify: VerifyStore | None = None,
     ) -> None:
-        """`place` is the table's directory in the store, `location` the same for readers. Objects of one table may
-        share `known`."""
+        """Creates a handle for a table.
+
+        `place` is its directory in the store, and `location` is that directory's URL for readers. Handles for the same
+        table may share `known`.
+        """
         self._store = store
         self._place = place
         self._confirm = confirm
@@ -118,12 +121,12 @@ class LakeTable:
         self._checked_at = 0.0
         self._known = {} if known is None else known
         self.snapshot_age_ms = SNAPSHOT_AGE_MS
-        """Age at which snapshots leave."""
+        """Age at which snapshots expire."""
         self._texts: dict[tuple[int, int, str], str] = {}
         """JSON of the snapshots of the last version, by id, time and offsets."""
 
     async def newest(self) -> TableVersion | None:
-        """Returns None if there is no table yet. Raises `StoreError`."""
+        """Returns the latest version, or None if there is no table yet. Raises `StoreError`."""
         self._checked_at = self._runtime.clock.monotonic()
         number = max(await self._hint(), 0 if self._newest is None else self._newest.number)
         version = self._newest
@@ -138,7 +141,7 @@ class LakeTable:
         return version
 
     async def create(self, schema: TableSchema, properties: dict[str, str]) -> TableVersion:
-        """Returns the new table, or that of a writer who was quicker. Raises `StoreError`."""
+        """Creates the table, or returns the one that another writer created first. Raises `StoreError`."""
         number = str(UUID(bytes=self._runtime.token_bytes(16), version=4))
         first = TableVersion.first(self.location, number, schema, properties, self._runtime.clock.agreed_ms())
         await self._add(first)
@@ -147,7 +150,7 @@ class LakeTable:
         return version
 
     async def store(self, file: DataFile, read: Callable[[str], Awaitable[Buffer]]) -> DataFile:
-        """Stores a data file, which counts once a snapshot names it. Raises `StoreError`.
+        """Stores a data file, which becomes visible once a snapshot references it. Raises `StoreError`.
 
         `read` takes a path where it may store the file itself, or nothing. It returns the content unless it did so.
         """
@@ -161,7 +164,7 @@ class LakeTable:
         return replace(file, path=f"{self.location}/data/{name}")
 
     async def read(self, file: DataFile) -> Content:
-        """Raises `StoreError`."""
+        """Returns the content of a data file. Raises `StoreError`."""
         return await self._store.get(self._key(file.path))
 
     async def files(self, version: TableVersion) -> list[ManifestEntry]:
@@ -175,8 +178,8 @@ class LakeTable:
     async def clean(self, version: TableVersion) -> int:
         """Deletes objects that no snapshot of the newest version needs. Returns their number. Raises `StoreError`.
 
-        Young ones stay, because another writer may be about to commit them. A writer cannot commit manifests that are
-        older than the oldest snapshot, because these belong to a version that exists already.
+        Recent ones are kept, because another writer may be about to commit them. A writer cannot commit manifests that
+        are older than the oldest snapshot, because these belong to a version that exists already.
         """
         used = await self._used_names(version)
         now_ms = self._runtime.clock.expiry_ms()
@@ -217,16 +220,16 @@ class LakeTable:
         return [stored.key async for stored in self._listed("data/")]
 
     async def unused_files(self, version: TableVersion) -> list[str]:
-        """Returns the keys of data files that no snapshot names, also young ones. Raises `StoreError`."""
+        """Returns the keys of data files that no snapshot references, including recent ones. Raises `StoreError`."""
         used = await self._used_names(version)
         return [stored.key async for stored in self._listed("data/") if stored.key.rsplit("/", 1)[1] not in used]
 
     async def announce_sweep(self, base: TableVersion) -> bool:
-        """Adds the version after `base`. Returns False if another writer was quicker. Raises `StoreError`."""
+        """Adds the version after `base`. Returns False if another writer committed first. Raises `StoreError`."""
         return await self._add(base.before_sweep())
 
     async def delete_files(self, keys: Sequence[str]) -> None:
-        """Raises `StoreError`."""
+        """Deletes files, with a confirmation before each batch. Raises `StoreError`."""
         await delete_objects(self._store, keys, self._confirm)
 
     async def delete(self) -> None:
@@ -235,7 +238,7 @@ class LakeTable:
             await self.delete_files([stored.key async for stored in self._listed(f"{directory}/")])
 
     async def add(self, base: TableVersion, change: TableChange) -> TableVersion | None:
-        """Returns the next version after `base`; None if another writer was quicker. Raises `StoreError`."""
+        """Commits and returns the version after `base`; None if another writer committed first. Raises `StoreError`."""
         version = await self._changed(base, change)
         in_time = self._runtime.clock.monotonic() - self._checked_at < _ATTEMPT_SECONDS
         return version if in_time and await self._add(version) else None
@@ -288,7 +291,7 @@ class LakeTable:
         return base.then(snapshot, self._runtime.clock.agreed_ms(), self.snapshot_age_ms)
 
     async def _manifests(self, version: TableVersion) -> list[dict[str, Any]]:
-        """Returns those with present files."""
+        """Returns the manifests that have live files."""
         manifests = [] if version.snapshot is None else await self._listed_in(version.snapshot["manifest-list"])
         return [manifest for manifest in manifests if not manifest["deleted_files_count"]]
 
@@ -300,7 +303,7 @@ class LakeTable:
         return self._known.get(path) or await read_manifest(await self._get(path))
 
     async def _add(self, version: TableVersion) -> bool:
-        """Returns False if another writer was quicker."""
+        """Commits a version. Returns False if another writer committed first."""
         await self._verify_store()
         try:
             await self._store.put(self._version_key(version.number), self._encoded(version), if_absent=True)
@@ -328,7 +331,7 @@ class LakeTable:
         return joined(others, list(self._texts.values())).encode()
 
     async def _raise_hint(self, number: int) -> int:
-        """Lets readers find the version, and returns the hint. Another writer may have stored a higher number."""
+        """Advances the version hint for readers, and returns it. Another writer may have stored a higher number."""
         key = f"{self._place}/metadata/{_HINT}"
         while True:
             try:
@@ -382,7 +385,7 @@ class LakeTable:
         return bytes(await self._store.get(self._key(path)))
 
     def _key(self, path: str) -> str:
-        """Finds the file also if the directory was moved."""
+        """Returns a file's key in the store, even if the table's directory was moved."""
         directory, name = path.rsplit("/", 1)
         return f"{self._place}/{next(known for known in _DIRECTORIES[::-1] if directory.endswith(f'/{known}'))}/{name}"
 
@@ -391,7 +394,10 @@ class LakeTable:
 
 
 def _operation(change: TableChange) -> str:
-    """Returns Iceberg's name. Readers that follow changes skip a `replace`, because it has the same rows."""
+    """Returns Iceberg's name for the operation.
+
+    Readers that follow changes skip a `replace`, because it has the same rows.
+    """
     if change.erases:
         return "overwrite"
     if not change.removed:
@@ -402,7 +408,7 @@ def _operation(change: TableChange) -> str:
 
 
 async def _each(read: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
-    """Reads some at a time: a table with a commit each second has thousands, and its writer waits."""
+    """Reads several objects concurrently: a table with a commit each second has thousands, and its writer waits."""
     results: list[R] = []
     for at in range(0, len(items), _READ_AT_ONCE):
         results += await asyncio.gather(*map(read, items[at : at + _READ_AT_ONCE]))

@@ -22,7 +22,7 @@ ADDED: Final = 1
 EXISTING: Final = 0
 DELETED: Final = 2
 _TURN: Final = 32
-"""Files per turn of the event loop. A manifest with 1,000 takes 10 ms to read and 23 ms to write."""
+"""Files per iteration of the event loop. A manifest with 1,000 takes 10 ms to read and 23 ms to write."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +141,7 @@ async def write_manifest(
 
 
 async def read_manifest(data: bytes) -> list[ManifestEntry]:
-    """Returns the files that a manifest of this program has."""
+    """Returns the files in a manifest that Sprawl wrote."""
     found = []
     each: Any
     async for each in cooperatively(fastavro.reader(io.BytesIO(data)), _TURN):
@@ -160,7 +160,7 @@ async def read_manifest(data: bytes) -> list[ManifestEntry]:
 def listed(
     path: str, size: int, entries: Sequence[ManifestEntry], snapshot_id: int, sequence: int, *, deleted: bool = False
 ) -> dict[str, Any]:
-    """Returns a manifest as the list of a snapshot has it."""
+    """Returns a manifest's entry for a manifest list."""
     gone = [entry.file.rows for entry in entries if deleted]
     added = [entry.file.rows for entry in entries if not deleted and entry.snapshot_id == snapshot_id]
     kept = [entry.file.rows for entry in entries if not deleted and entry.snapshot_id != snapshot_id]
@@ -201,7 +201,7 @@ async def _written(schema: Any, records: Iterable[Any], described: Mapping[str, 
 
 
 def _packed(bounds: Mapping[int, int]) -> list[dict[str, Any]]:
-    """Partition numbers have 32 bits, offsets and times 64."""
+    """Encodes column bounds: 32 bits for partitions, and 64 bits for offsets and timestamps."""
     return [
         {"key": number, "value": struct.pack("<i" if number == PARTITION_ID else "<q", value)}
         for number, value in bounds.items()

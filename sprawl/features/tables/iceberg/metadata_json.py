@@ -10,7 +10,7 @@ from typing import Any, Final
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, cooperatively
 
 _SNAPSHOTS: Final = ', "snapshots": ['
-"""Begins the last part of the metadata. Text in other parts cannot look so, because its quotes have backslashes."""
+"""Starts the last part of the metadata. It cannot occur inside a string, where quotes are escaped."""
 
 
 def joined(others: Mapping[str, Any], snapshots: list[str]) -> str:

@@ -25,10 +25,11 @@ FITTED: Final = "sprawl.fitted"
 """Property with the sequence number of the last snapshot. Versions that renewed no columns did not set it: if it is too
 small, later files may have numbers in `rest`."""
 SWEEPS: Final = "sprawl.sweeps"
-"""Property that counts the deletions of young files. A writer commits no file that it stored before the last one."""
+"""Property that counts the sweeps, which also delete recent files. A writer commits no file that it stored before the
+last one."""
 _COUNTED_FIELDS: Final = 100
 SNAPSHOT_AGE: Final = "history.expire.max-snapshot-age-ms"
-"""Iceberg's property for the age at which snapshots leave."""
+"""Iceberg's property for the age at which snapshots expire."""
 SNAPSHOT_AGE_MS: Final = 432_000_000
 _FEWEST_SNAPSHOTS: Final = 100
 _MAX_SNAPSHOTS: Final = 3000
@@ -75,7 +76,7 @@ class TableSnapshot:
     kinds: str = ""
     """The stored `FieldKinds` of all rows; empty if they stay."""
     erases: bool = False
-    """All earlier snapshots leave."""
+    """All earlier snapshots expire."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +130,7 @@ class TableVersion:
 
     @property
     def snapshot(self) -> Mapping[str, Any] | None:
-        """Returns the present snapshot as Iceberg has it; None for a table without rows."""
+        """Returns the current snapshot in Iceberg's JSON form; None for a table without rows."""
         number = self.content["current-snapshot-id"]
         return next((each for each in self.content["snapshots"] if each["snapshot-id"] == number), None)
 
@@ -190,9 +191,9 @@ class TableVersion:
         return TableVersion(self.number, {**self.content, **more})
 
     def then(self, snapshot: TableSnapshot, now_ms: int, snapshot_age_ms: int = SNAPSHOT_AGE_MS) -> TableVersion:
-        """Returns the next version, with `snapshot` as the present one. Old snapshots leave.
+        """Returns the next version, with `snapshot` as the current one, and expires old snapshots.
 
-        Readers refuse times that go back. So snapshots of a clock that was ahead get the present time.
+        Readers reject timestamps that go backward, so snapshots from a clock that was ahead get the current time.
         """
         snapshots = [] if snapshot.erases else until(now_ms, self.content["snapshots"])
         added: dict[str, Any] = {

@@ -33,8 +33,11 @@ _LOCK_PAUSE: Final = 0.01
 
 
 async def open_table_store(url: str, runtime: Runtime, opened: OpenStore = open_store) -> TableStore:
-    """`opened` opens a bucket: `open_store_here` is for commands, whose event loop may block. Raises `BadUrl`,
-    `StoreError`: `Unsupported` if two writers could overwrite each other's versions of a table."""
+    """Opens the directory or bucket that stores the tables.
+
+    `opened` opens a bucket; commands pass `open_store_here`, because their event loop may block. Raises `BadUrl` and
+    `StoreError`, which is `Unsupported` if two writers could overwrite each other's table versions.
+    """
     place = parse_url(url)
     if isinstance(place, DirectoryAt):
         return TableDirectory(place.path, runtime)
@@ -52,9 +55,10 @@ def url_of_tables(config: BrokerConfig, runtime: Runtime) -> str:
 
 
 def location(url: str) -> str:
-    """Returns the place as Iceberg's readers know it. Some need a scheme also for files.
+    """Returns the store's URL for Iceberg readers, some of which need a scheme even for local files.
 
-    Raises `BadUrl`, `StoreError`."""
+    Raises `BadUrl`, `StoreError`.
+    """
     place = parse_url(url)
     if isinstance(place, DirectoryAt):
         return f"file://{place.path}"
@@ -76,7 +80,7 @@ async def reader_settings(store: TableStore) -> dict[str, str]:
 
 
 class TableDirectory:
-    """Conditional puts hold a lock, so that they exclude each other in all processes of a machine."""
+    """A table store of plain files. Conditional puts take a lock that all processes on the host share."""
 
     def __init__(self, root: str, runtime: Runtime) -> None:
         self._root = root
@@ -99,7 +103,7 @@ class TableDirectory:
             self._files.write_atomic(path, data)
             if if_absent or if_match is not None:
                 return self._info(key, data)
-            # The checksum of a large file would hold up the event loop, and nobody replaces it.
+            # The checksum of a large file would block the event loop, and nobody replaces it.
             return ObjectInfo(key, len(data), "", self._files.modified_ms(path))
 
         with translated(self.url, key):

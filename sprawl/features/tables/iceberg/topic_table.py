@@ -24,7 +24,7 @@ from sprawl.features.tables.table_columns import INVALID_RECORDS, NEW_TABLE, Tab
 TOPIC_ID: Final = "sprawl.topic.id"
 _ID_DIGITS: Final = 8
 _REMEMBERED: Final = 64
-"""Places whose manifests stay known, four for each topic. Each query opens its tables anew."""
+"""Number of table locations whose manifests are cached, four per topic. Each query reopens its tables."""
 
 
 class TopicTable:
@@ -32,10 +32,10 @@ class TopicTable:
         self.rows = rows
         self.invalid = invalid
         self._sweeps: int | None = None
-        """Number of sweeps before this writer stored any file, and its own. None before its first look."""
+        """Number of sweeps before this writer stored any file, plus its own. None until it first reads the table."""
 
     async def settled(self) -> TableVersion:
-        """Returns the newest version, after its invalid records have got to their table. Raises `StoreError`."""
+        """Returns the newest version, after its invalid records have been added to their table. Raises `StoreError`."""
         while True:
             newest = await self.rows.newest()
             assert newest is not None, "it was created when it was opened"
@@ -45,7 +45,7 @@ class TopicTable:
                 return newest
 
     async def newest_invalid(self) -> TableVersion:
-        """Returns the newest version of the table of invalid records. Queries find it also if there are none.
+        """Returns the newest version of the table of invalid records. It exists for queries even if it is empty.
 
         Raises `StoreError`.
         """
@@ -64,10 +64,10 @@ class TopicTable:
         return None
 
     async def sweep(self) -> bool:
-        """Deletes all data files that no snapshot names. Returns False if another writer was quicker.
+        """Deletes all data files that no snapshot references. Returns False if another writer committed first.
 
-        Another writer may be about to commit some of the files. So both tables get a version first that stops it.
-        Raises `StoreError`.
+        Another writer may be about to commit some of the files. Both tables therefore first get a new version that
+        fences it. Raises `StoreError`.
         """
         rows, invalid = await self.settled(), await self.newest_invalid()
         keys = await self.rows.unused_files(rows) + await self.invalid.unused_files(invalid)
@@ -80,7 +80,7 @@ class TopicTable:
         return True
 
     async def delete(self) -> None:
-        """Raises `StoreError`."""
+        """Deletes the table and its table of invalid records. Raises `StoreError`."""
         await self.invalid.delete()
         await self.rows.delete()
 
@@ -91,7 +91,10 @@ class TopicTable:
         }
 
     async def _add_invalid(self, version: TableVersion) -> bool:
-        """Returns False if there is a later version, whose writer has added them. They may be lost records by now."""
+        """Commits the invalid records, or returns False if a later version's writer has already done so.
+
+        By then, they may be records that the topic has lost.
+        """
         while _is_ahead(version.positions, (table := await self.newest_invalid()).positions):
             newest = await self.rows.newest()
             if newest is None or newest.number > version.number:
@@ -102,7 +105,7 @@ class TopicTable:
 
 
 class Lake:
-    """The place of all tables."""
+    """The store that holds all tables."""
 
     def __init__(
         self,
@@ -113,7 +116,7 @@ class Lake:
         confirm: ConfirmHistory,
         verify: VerifyStore | None = None,
     ) -> None:
-        """`location` is the store as readers of tables know it."""
+        """Wraps a table store. `location` is the store's URL for readers."""
         self.store = store
         self._confirm = confirm
         self._verify = verify
@@ -127,7 +130,7 @@ class Lake:
         Raises `StoreError`.
         """
         if (existing := await self.find(topic, topic_id)) is not None:
-            return existing  # a place before it may be free by now
+            return existing  # an earlier location may have become free
         known = str(topic_id or "")
         for table in self._places(topic, known):
             if _is_of(await _created(table.rows, NEW_TABLE, {TOPIC_ID: known}), known):
@@ -135,7 +138,7 @@ class Lake:
         return table
 
     async def find(self, topic: str, topic_id: UUID | None) -> TopicTable | None:
-        """Raises `StoreError`."""
+        """Returns a topic's table, or None. Raises `StoreError`."""
         known = str(topic_id or "")
         for table in self._places(topic, known):
             if _is_of(await table.rows.newest(), known):

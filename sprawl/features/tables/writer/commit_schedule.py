@@ -16,7 +16,7 @@ from sprawl_protocol.batches import headers
 
 Q = TypeVar("Q")
 Ends = Mapping[int, int]
-"""Offsets behind the last record that counts, by partition."""
+"""Exclusive end offsets, by partition."""
 
 _BETWEEN_QUERIES: Final = 5.0
 """Shortest time in seconds between two commits for queries."""
@@ -33,12 +33,12 @@ class UnwrittenBatch:
     """Time of its first record."""
     rows: int = 0
     is_full: bool = False
-    """The converter has no place for more records."""
+    """The converter has no room for more records."""
     gaps: list[Gap] = field(default_factory=list)
     taking: TakeRecords | None = None
-    """Records that the converter has not answered for yet."""
+    """Records that were sent to the converter, and have no response yet."""
     is_suspect: bool = False
-    """A record of this batch may end the converter. So the records before it are committed first."""
+    """A record of this batch may crash the converter. So the records before it are committed first."""
     start: Mapping[int, Position] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -46,7 +46,7 @@ class UnwrittenBatch:
 
     @property
     def has_news(self) -> bool:
-        """Returns True if a commit has something to say."""
+        """Returns True if there is anything to commit."""
         return bool(self.rows or self.gaps)
 
     def offsets(self) -> dict[int, range]:
@@ -73,7 +73,7 @@ class CommitSchedule(Generic[Q]):
         return bool(self._queries)
 
     def add_query(self, query: Q, ends: Ends) -> None:
-        """The query waits until the table has the records before `ends`."""
+        """Registers a query that waits until the table has the records before `ends`."""
         self._queries.append((ends, query))
 
     def is_due(self, batch: UnwrittenBatch, now: float) -> bool:

@@ -11,7 +11,7 @@ from sprawl.features.tables.writer.fatal_records import ConverterEndedError
 
 _FUNCTION: Final = "sprawl.features.tables.converter.converter:Converters"
 _BYTES: Final = 1024 * 1024 * 1024
-"""Limit of its memory. It needs a quarter for usual records."""
+"""Memory limit of the process. Typical records need a quarter of it."""
 
 
 class ConverterProcess:
@@ -22,9 +22,10 @@ class ConverterProcess:
         self._topics: set[str] = set()
 
     async def ask(self, topic: str, *message: Buffer) -> bytes:
-        """Raises `OSError` if the process ended, and `ConverterEndedError` if it worked on this message.
+        """Sends a message to the converter process, which it starts if necessary, and returns the response.
 
-        Then all topics must begin their tables again.
+        Raises `OSError` if the process has exited, and `ConverterEndedError` if it exited while handling this message.
+        All topics must then begin their tables again.
         """
         self._topics.add(topic)
         async with self._turn:

@@ -1,8 +1,8 @@
 """Removes the rows of keys with a tombstone from all files of a topic's table.
 
-`erase` writes files again without these rows, and commits a snapshot without any earlier ones. `sweep` later deletes
-the files that no snapshot names, so that running queries can end. The tombstones leave together with their rows.
-So the table itself shows the remaining work, and the next writer completes it after a crash.
+`erase` rewrites files without these rows, and commits a snapshot without any earlier ones. `sweep` later deletes the
+files that no snapshot references, so that running queries can finish. The tombstones are removed together with their
+rows. So the table itself shows the remaining work, and the next writer completes it after a crash.
 """
 
 from __future__ import annotations
@@ -36,8 +36,11 @@ _RUNS_PER_LAG: Final = 3
 
 
 class TableErasure:
-    """All methods raise `StoreError`, and `OSError` if the converter's process ended. They return None if another
-    writer was quicker."""
+    """Erases rows from one table.
+
+    All methods raise `StoreError`, and `OSError` if the converter's process ended. They return None if another writer
+    committed first.
+    """
 
     def __init__(self, ask: AskConverter, clock: Clock, lag_seconds: float) -> None:
         self._ask = ask
@@ -45,13 +48,16 @@ class TableErasure:
         self._clock = clock
         self._interval = lag_seconds / _RUNS_PER_LAG
         self._without_tombstones: set[str] = set()
-        """Paths of files that need no second look."""
+        """Paths of files that are known to have no tombstones."""
         self._needs_sweep = True
         """True at first, because the writer before may have died."""
         self.due_at = -math.inf
 
     async def run(self, topic: TopicTable, ends: Sequence[int], *, is_last: bool) -> TableVersion | None:
-        """Returns the newest version. The table has all records before `ends`. `is_last`: no later run will sweep."""
+        """Runs one erasure pass, and returns the latest version.
+
+        The table has all records before `ends`. `is_last`: no later run will sweep.
+        """
         began = self._clock.monotonic()
         if not await self._sweep(topic):
             return None
@@ -88,13 +94,13 @@ class TableErasure:
         return has_tombstones
 
     async def _erase(self, topic: TopicTable, base: TableVersion) -> bool:
-        """Begins with the invalid records, because the tombstones leave with the other rows."""
+        """Erases the marked rows, invalid records first, because the tombstones are removed with the other rows."""
         invalid = await topic.newest_invalid()
         suspects = await self._with_marked_keys(topic.rows, base)
         if invalid.snapshot is not None:
             suspects |= await self._with_marked_keys(topic.invalid, invalid)
             change = await self._without_erased(topic.invalid, invalid, suspects)
-            await topic.invalid.newest()  # a commit must follow a look within minutes
+            await topic.invalid.newest()  # a commit needs a version read within the last minutes
             if await topic.invalid.add(invalid, change) is None:
                 return False
         version = await topic.change(await self._without_erased(topic.rows, base, suspects))
@@ -103,7 +109,7 @@ class TableErasure:
         return version is not None
 
     async def _with_marked_keys(self, table: LakeTable, base: TableVersion) -> set[str]:
-        """Shows all files to the converter before it erases a row. Returns the paths of those with noted keys."""
+        """Shows all files to the converter before it erases a row. Returns the paths of those with marked keys."""
         return {
             entry.file.path
             for entry in await table.files(base)

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 _RANGES: Final = 100
-"""Parts into which a range is divided. Each death costs a start of the process."""
+"""Parts into which a range is divided. Each crash costs a restart of the process."""
 
 
 class ConverterEndedError(OSError):
@@ -21,12 +21,15 @@ class ConverterEndedError(OSError):
 class FatalRecords:
     def __init__(self) -> None:
         self._suspects: Mapping[int, range] = {}
-        """Offsets by partition. One of them has ended the process each time."""
+        """Offset ranges by partition, which contain the record that crashed the process each time."""
         self._deaths = 0
         self._found: dict[int, set[int]] = {}
 
     def record_death(self, uncommitted: Mapping[int, range]) -> None:
-        """`uncommitted` are the records that the process had, by partition; none if it was merging files."""
+        """Records a crash of the converter, and narrows down the record that caused it.
+
+        `uncommitted` has the offsets that the process held, by partition, and is empty if it was merging files.
+        """
         if not uncommitted:
             return
         common = {
@@ -52,7 +55,7 @@ class FatalRecords:
             self._suspects, self._deaths = {}, 0
 
     def end(self, partition: int, start: int) -> int | None:
-        """Returns the offset at which the next range ends that begins at `start`; None for any."""
+        """Returns the end of the next range from `start`, or None if there is no limit."""
         suspects = self._suspects.get(partition, range(0))
         if self._deaths < 2 or start >= suspects.stop:
             return None

@@ -24,7 +24,7 @@ class _Version(NamedTuple):
 
 
 class SchemaVersions:
-    """Knows the schemas that one converter has, and follows the newest version of each."""
+    """Tracks the schemas that one converter has, and follows the newest version of each."""
 
     def __init__(self, schemas: CompiledSchemas, topic: str, strategy: SubjectStrategy) -> None:
         self._schemas = schemas
@@ -37,8 +37,10 @@ class SchemaVersions:
         """Reason why the newest versions are not known; empty if they are."""
 
     async def news(self, names: Collection[str] = (), readers: Iterable[str] = ()) -> list[KnownSchema]:
-        """Returns the messages for the schemas of records, for those that have read them, and for all that have got a
-        newer version. Raises `RegistryError`."""
+        """Returns the messages for the records' writer schemas, their reader schemas, and schemas with a newer version.
+
+        Raises `RegistryError`.
+        """
         schemas = dict(self._sent)
         self._written.update(map(schema_id_of, names))
         for name in (*names, *readers):
@@ -58,7 +60,10 @@ class SchemaVersions:
         return await self.news([writer.partition("#")[0] for writer in readers], readers.values())
 
     async def _newest(self, names: Sequence[str]) -> dict[str, str]:
-        """Records stay readable by their own schemas while the registry does not tell the newest ones."""
+        """Looks up the latest versions.
+
+        While the registry does not report them, records are read with their own schemas.
+        """
         self.problem = ""
         if not names:
             return {}
@@ -93,7 +98,7 @@ class SchemaVersions:
         return {schema: last.get(types[schema], version) for schema, version in versions.items()}
 
     async def _record_names(self, schema: SchemaId) -> list[str]:
-        """Returns none for a schema that cannot be used. The converter reports it with each record."""
+        """Returns a schema's record names, or none if it is unusable, which the converter reports for each record."""
         try:
             return (await self._schemas.codec(schema, self._values)).record_names()
         except RegistryError:
@@ -103,16 +108,16 @@ class SchemaVersions:
 
 
 def _name_of(version: _Version, beside: SchemaId) -> str:
-    """Records with GUIDs do not show their context, in which alone the id of a version counts."""
+    """Returns a version's ID or GUID. An ID is valid only in its context, which records with GUIDs do not reveal."""
     return (
         version.guid if version.guid and isinstance(beside, UUID) and has_context(version.subject) else str(version.id)
     )
 
 
 async def known_schema(schemas: CompiledSchemas, name: str, subject: TopicPart) -> KnownSchema:
-    """`name` is one of `TakenRecords.missing`.
+    """Fetches a schema that is listed in `TakenRecords.missing`.
 
-    Raises `RegistryError` unless the registry says that it does not have the schema.
+    An unknown schema is reported in the result. Any other `RegistryError` is raised.
     """
     try:
         schema, references = await schemas.source(schema_id_of(name), subject)

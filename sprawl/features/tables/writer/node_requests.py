@@ -20,16 +20,16 @@ if TYPE_CHECKING:
     from sprawl.features.tables.writer.topic_reader import Fetched
 
 GROUP: Final = "sprawl-table-"
-"""Beginning of the names of the groups that show how far tables are."""
+"""Prefix of the groups that show the progress of tables."""
 _CHANNEL: Final = "tables"
 _SECONDS: Final = 30.0
-"""Until a request to another node fails."""
+"""Timeout of a request to another broker."""
 _BYTES_IN_FILE: Final = 32 * 1024 * 1024
-"""Takes two turns of the event loop, and half a second of the process that converts the records of all tables."""
+"""A read of this size takes two event loop iterations, and half a second of the shared converter process."""
 
 
 class NodeRequests(NodeChannel):
-    """The cluster as a table writer needs it, by the connections between nodes."""
+    """Implements the table writer's requests on inter-broker connections."""
 
     def __init__(
         self, dependencies: TopicDependencies, groups: CoordinatorTopic[Any], partitions: PartitionManager

@@ -39,7 +39,7 @@ M = TypeVar("M", bound=Message)
 
 FILES_AT_ONCE: Final = 16
 _MAX_BYTES: Final = 32 * 1024 * 1024
-"""Size of files that stay as they are. The process that merges has them in memory."""
+"""Files of this size are not merged further, because the merging process holds them in memory."""
 _NO_ENDS: Final[Mapping[int, int]] = {}
 
 
@@ -48,13 +48,16 @@ class AskConverter(Protocol):
 
 
 class TableFiles:
-    """All methods raise `StoreError`, and `OSError` if the converter's process ended."""
+    """Stores, merges and rewrites a table's files.
+
+    All methods raise `StoreError`, and `OSError` if the converter's process ended.
+    """
 
     def __init__(self, ask: AskConverter) -> None:
         self._ask = ask
 
     async def store(self, table: LakeTable, files: Sequence[DataFile], first: int = 0) -> list[DataFile]:
-        """Stores files of the converter's last answer, from the number `first` on."""
+        """Stores files of the converter's last response, from the number `first` on."""
 
         async def read(number: int, path: str) -> Buffer:
             return (await self._ask(ReadFile(number, path), FileContent)).content
@@ -62,7 +65,7 @@ class TableFiles:
         return [await table.store(file, partial(read, number)) for number, file in enumerate(files, first)]
 
     async def merge(self, topic: TopicTable, base: TableVersion, at_once: int) -> TableVersion | None:
-        """Returns a version with fewer files; None if there are few, or another writer was quicker."""
+        """Returns a version with fewer files; None if there are few, or another writer committed first."""
         if INVALID in base.summary:
             await self._merge_invalid(topic, at_once)
         files = files_to_merge(await topic.rows.files(base), at_once)
@@ -78,7 +81,7 @@ class TableFiles:
             await topic.invalid.add(base, _replacement(base, merged, files))
 
     async def renew(self, topic: TopicTable, base: TableVersion) -> TableVersion | None:
-        """Writes files again whose columns have got other types. Returns None if another writer was quicker."""
+        """Rewrites files whose column types have changed. Returns None if another writer committed first."""
         unfitted = await self._learn_rest(topic.rows, base)
         while True:
             columns = await self._ask(GetColumns(), TableColumns)
@@ -138,7 +141,7 @@ class TableFiles:
         return await topic.change(_replacement(base, [], old)) if old else None
 
     async def without_lost(self, table: LakeTable, base: TableVersion, positions: Positions) -> TableChange | None:
-        """Returns the change that takes a table back to earlier positions; None if it is not behind them."""
+        """Returns the change that rewinds a table to earlier positions, or None if it is not past them."""
         earlier = {at: entry for at, entry in positions.items() if at in base.positions and entry < base.positions[at]}
         if not earlier:
             return None
@@ -172,7 +175,7 @@ def _replacement(
 
 
 def files_to_merge(files: Sequence[ManifestEntry], at_once: int = FILES_AT_ONCE) -> Sequence[ManifestEntry]:
-    """Returns neighbours, or nothing. `files` come in the order of their rows."""
+    """Returns adjacent files to merge, or nothing. `files` come in the order of their rows."""
     largest = 1
     while largest < max((entry.file.rows for entry in files), default=0) * at_once:
         minimum, largest = largest, largest * at_once

@@ -53,7 +53,7 @@ M = TypeVar("M", bound=Message)
 
 _POLL_SECONDS: Final = 1.0
 _IDLE_POLL_SECONDS: Final = 5.0
-"""The longest time between two looks for records, if nobody waits for them."""
+"""Maximum interval between polls for records, if no query is waiting."""
 _REGISTRY_PAUSE: Final = 2.0
 _NO_COORDINATOR_YET: Final = frozenset(
     {ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.NOT_COORDINATOR}
@@ -61,16 +61,19 @@ _NO_COORDINATOR_YET: Final = frozenset(
 _COORDINATOR_PAUSES: Final = (0.1, 0.4, 1.6)
 """Seconds to wait for a coordinator. The first group of a cluster creates its topic."""
 _LONG_PAUSE: Final = 2.0
-"""Seconds between attempts after which errors are news. New partitions and moved leaders cause some for a moment."""
+"""Backoff from which errors are worth reporting. New partitions and leader changes cause brief errors."""
 _CLEAN_EVERY: Final = 3600.0
 _HOUR_MS: Final = 3_600_000
 _RECHECK_SECONDS: Final = 30.0
-"""Seconds between looks for new partitions."""
+"""Seconds between checks for new partitions."""
 
 
 class RecordConverter(Protocol):
     async def ask(self, topic: str, *message: Buffer) -> bytes:
-        """Raises `OSError` if the topic's records are lost and have to be read again."""
+        """Sends a message to the converter, and returns the response.
+
+        Raises `OSError` if the topic's records are lost and have to be read again.
+        """
         ...
 
     async def forget(self, topic: str) -> None:
@@ -82,7 +85,7 @@ class RecordConverter(Protocol):
 class WriterSettings:
     mode: TableMode = TableMode.AUTO
     lag_seconds: float = 60.0
-    """Time until a record is in the table."""
+    """Target time until a record is in the table."""
     group: str = ""
     """Consumer group that shows how far the table is; empty for none."""
     columns: str = ""
@@ -94,7 +97,7 @@ class WriterSettings:
     deletes_lost: bool = False
     """Deletes rows whose records an unclean election has removed. Otherwise the writer stops."""
     snapshot_age_ms: int = SNAPSHOT_AGE_MS
-    """Age at which snapshots leave."""
+    """Age at which snapshots expire."""
     merged_files: int = FILES_AT_ONCE
     """Number of small files that become one."""
     wait_ms: int = 500
@@ -128,8 +131,11 @@ class TableWriter:
         record_event: Callable[[str, str, str], None] = lambda kind, subject, reason: None,
         apart: RecordConverter | None = None,
     ) -> None:
-        """Without `schemas`, values name none. `apart` converts records that may end its process, so that other topics
-        can use `converter`."""
+        """Creates a writer.
+
+        Without `schemas`, values are treated as schemaless. `apart` converts records that may crash the process, so
+        that other topics can keep using `converter`.
+        """
         self._schemas = schemas
         self._versions: SchemaVersions | None = None
         self._record_event = record_event
@@ -154,9 +160,9 @@ class TableWriter:
         self._batch = UnwrittenBatch({}, 0.0)
         self._hurry = asyncio.Event()
         self._next_check = -math.inf
-        """Time of the next look for new partitions."""
+        """Time of the next check for new partitions."""
         self._registry_problem = ""
-        """The last one that was logged."""
+        """The last registry error that was logged."""
         self.progress = progress or WriterProgress()
         self.rest: Mapping[str, int] = {}
         """Number of values in the column `rest`, by field."""
@@ -256,13 +262,16 @@ class TableWriter:
             await self._read(batch)
 
     async def _begin(self, topic: TopicTable) -> TableVersion | None:
-        """Returns the version from which to go on; None if the tables have changed meanwhile. Raises `LostRecords`."""
+        """Returns the version from which to continue; None if the tables have changed meanwhile.
+
+        Raises `LostRecords`.
+        """
         topic.rows.snapshot_age_ms = topic.invalid.snapshot_age_ms = self._settings.snapshot_age_ms
         invalid = await topic.newest_invalid()  # before the rows: it can be ahead of them only after lost records
         base = await topic.settled()
         self._batch = UnwrittenBatch(await self._reader.starts(base.positions), self._clock.monotonic())
         if base.content["last-updated-ms"] // _HOUR_MS < self._clock.wall_ms() // _HOUR_MS:
-            self._clean_at = -math.inf  # commands may end within the hour, and clean if they are the first ones in it
+            self._clean_at = -math.inf  # a command may exit within the hour, so the first one in each hour cleans up
         self.rest = base.rest
         schema, types = base.table_schema, column_types(self._settings.columns)
         begin = BeginTable(
@@ -293,19 +302,19 @@ class TableWriter:
         return renewed
 
     async def _tell_schemas(self, schemas: Sequence[KnownSchema]) -> bool:
-        """Returns True if there were any."""
+        """Sends new schemas to the converter, and returns True if there were any."""
         for schema in schemas:
             await self._ask(schema, TakenRecords)
         return bool(schemas)
 
     def _answer(self, committed: Mapping[int, Position]) -> None:
-        """Lets queries go on whose records are in the table."""
+        """Releases the queries whose records are in the table."""
         for done in self._schedule.answered(committed):
             if not done.done():
                 done.set_result(None)
 
     async def _has_found_fatal(self) -> bool:
-        """Returns True once the table has all records that may have ended the converter."""
+        """Returns True once the table has all records that may have crashed the converter."""
         if self._fatal.is_searching:
             self._fatal.mark_committed({at: position.offset for at, position in self._batch.positions.items()})
             if not self._fatal.is_searching:
@@ -379,7 +388,7 @@ class TableWriter:
             self.waiting_since = self._clock.monotonic()
 
     async def _commit(self, topic: TopicTable, base: TableVersion, batch: UnwrittenBatch) -> TableVersion | None:
-        """Returns None if another writer has changed the table."""
+        """Commits the buffered records. Returns None if another writer has changed the table."""
         renewed = await self._files.renew(topic, base)
         if renewed is None:
             return None
@@ -419,7 +428,10 @@ class TableWriter:
         self.rest = rest
 
     async def _delete_lost(self, topic: TopicTable, base: TableVersion, lost: LostRecords) -> None:
-        """Raises `LostRecords` if the table has some of them, and has to keep them."""
+        """Deletes the rows of records that the topic has lost.
+
+        Raises `LostRecords` if such rows exist and the settings forbid deleting them.
+        """
         partition, epoch, end = lost.split
         position = base.common_position(partition, epoch, end)
         if partition not in base.positions or position == base.positions[partition]:

@@ -38,7 +38,7 @@ _PARTITIONS_AT_ONCE: Final = 4
 
 
 class GroupRequests(ClusterRequests, Protocol):
-    """The way to a cluster with consumer groups."""
+    """Sends requests to a cluster, including its group coordinators."""
 
     async def coordinator(self, group: str) -> int:
         """Returns the coordinator of a group. Raises `ClientError`, `ApiError`."""
@@ -54,13 +54,13 @@ class LostRecords(Exception):
 
 
 class LogSplit(NamedTuple):
-    """A place where the log of the present leader differs from the one that was read."""
+    """The point at which the current leader's log diverges from the one that was read."""
 
     partition: int
     epoch: int
     """The newest leader epoch that both may have."""
     end: int
-    """Offset behind its last record at the present leader."""
+    """That epoch's end offset at the current leader."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +88,10 @@ class TopicReader:
         partition_bytes: int = _PARTITION_BYTES,
         find_in_file: FindInFile | None = None,
     ) -> None:
-        """`partition_bytes` is the limit for each partition in a response, unless a single batch is larger."""
+        """Creates a reader for one topic.
+
+        `partition_bytes` is the limit for each partition in a response, unless a single batch is larger.
+        """
         self._cluster = cluster
         self._find_in_file = find_in_file
         self._damaged: set[int] = set()
@@ -111,7 +114,7 @@ class TopicReader:
         await self._client.find()
 
     async def refresh(self) -> None:
-        """Finds new partitions and leaders. Raises `ClientError`, and `ApiError` also for a later topic of the name."""
+        """Finds new partitions and leaders. Raises `ClientError`, and `ApiError` also if the topic was re-created."""
         await self._client.refresh()
 
     async def starts(self, known: Positions) -> dict[int, Position]:
@@ -121,15 +124,15 @@ class TopicReader:
         return {**known, **{each: Position(offset, -1) for each, offset in found.items()}}
 
     async def ends(self) -> dict[int, int]:
-        """Returns the offsets behind the last committed records."""
+        """Returns the last stable offsets."""
         return await self._offsets(LATEST)
 
     async def high_watermarks(self) -> dict[int, int]:
-        """Returns the offsets behind all records, also those behind the start of an open transaction."""
+        """Returns the high watermarks, which also cover open transactions."""
         return await self._client.offsets(LATEST)
 
     async def since(self, timestamp: int) -> dict[int, int]:
-        """Returns the offset of the first record that is as new as `timestamp`; -1 without one."""
+        """Returns the offset of the first record at or after `timestamp`; -1 without one."""
         return await self._offsets(timestamp)
 
     async def fetch(self, positions: Positions, wait_ms: int) -> list[Fetched]:
@@ -139,7 +142,7 @@ class TopicReader:
         """
         await self.check(positions)
         found, others = self._in_files(positions)
-        await sleep(0)  # lets requests of producers go before the work on these records
+        await sleep(0)  # lets produce requests run before these records are processed
         offsets = {(self.topic, partition): positions[partition].offset for partition in others}
         reads = await self._cursor.read(offsets, wait_ms=wait_ms, partition_bytes=self._partition_bytes)
         for (_, partition), (start, data) in reads.items():
@@ -148,7 +151,7 @@ class TopicReader:
                 raise LostRecords(
                     f"{self.topic}-{partition} ends at offset {end}, but the table writer had already read up to "
                     f"offset {start}",
-                    LogSplit(partition, -1, 0),  # the records before `end` may be others, too
+                    LogSplit(partition, -1, 0),  # the records before `end` may differ too
                 )
             check(data.error_code, f"{self.topic}-{partition} at offset {start}")
             if data.records or start > positions[partition].offset:
@@ -179,7 +182,7 @@ class TopicReader:
         self._damaged.add(partition)
 
     async def check(self, positions: Positions) -> None:
-        """Asks new leaders for the records up to the positions. Raises `LostRecords`, `ClientError`, `ApiError`."""
+        """Validates the positions with new leaders. Raises `LostRecords`, `ClientError`, `ApiError`."""
         by_leader: defaultdict[int, list[int]] = defaultdict(list)
         for partition in positions:
             by_leader[self._client.leader_of(partition).node].append(partition)
@@ -203,7 +206,7 @@ class TopicReader:
                         continue
                     check(one.error_code, f"{self.topic}-{one.partition}")
                     end = one.end_offset
-                    if end < 0:  # the leader knows no epoch so old: an empty log has none, wherever it begins
+                    if end < 0:  # the leader has no epoch that old; an empty log has none, wherever it starts
                         end = (await self._offsets(EARLIEST, [one.partition]))[one.partition]
                     if end < positions[one.partition].offset:
                         raise LostRecords(
@@ -215,7 +218,7 @@ class TopicReader:
             self._checked.update({each: epochs[each] for each in changed})
 
     async def commit(self, group: str, positions: Positions) -> None:
-        """Shows the positions as those of a consumer group. Raises `ClientError`, `ApiError`."""
+        """Commits the positions as the offsets of a consumer group. Raises `ClientError`, `ApiError`."""
         commits = [
             OffsetCommitRequestPartition(
                 partition_index=partition, committed_offset=each.offset, committed_leader_epoch=each.epoch
