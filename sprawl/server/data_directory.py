@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 _NODE_DIRECTORY: Final = r"node-([0-9]+)"
 MOVING: Final = ".moving"
-"""Ends the name of a node's directory while `first_member.py` fills it."""
+"""Suffix of a broker's directory while `first_member.py` fills it."""
 
 
 def prepare(
@@ -119,7 +119,7 @@ def has_single_node(config: BrokerConfig) -> bool:
 
 
 def must_move(config: BrokerConfig) -> bool:
-    """Returns True if the files of a single node are in the way of several nodes."""
+    """Returns True if a single broker's files must be moved to make room for several brokers."""
     runtime = RealRuntime()
     return has_state(runtime, config.data_dir) or moving_node(config.data_dir, runtime) is not None
 
@@ -130,7 +130,7 @@ def moving_node(parent: str, runtime: Runtime) -> int | None:
 
 
 def check_single(config: BrokerConfig) -> None:
-    """Keeps a single node out of the directory of several. Raises `ConfigError`, `OSError`."""
+    """Prevents a single broker from starting in a multi-broker directory. Raises `ConfigError`, `OSError`."""
     runtime, top = RealRuntime(), config.data_dir
     _check_not_moving(top, runtime)
     if not has_state(runtime, top) and (below := directories_below(top, runtime)):
@@ -182,7 +182,7 @@ def check_startable(config: BrokerConfig) -> None:
 
 
 def accept_losses(config: BrokerConfig, *, dry_run: bool) -> list[LogLoss]:
-    """Mends the damaged logs of a stopped node that have no other replica. Raises `ConfigError`, `OSError`."""
+    """Repairs the damaged logs of a stopped node that have no other replica. Raises `ConfigError`, `OSError`."""
     from sprawl.storage.salvage import salvage_logs
 
     runtime = RealRuntime()
@@ -232,7 +232,7 @@ def directories_below(parent: str, runtime: Runtime) -> list[str]:
 
 
 def _check_owner(directory: str) -> None:
-    """Goes by the node's own files, because a volume of Kubernetes belongs to root."""
+    """Checks the owner of the broker's own files, not of the directory, because a Kubernetes volume belongs to root."""
     state = next(file for name in (STATE_FILE, COPY_FILE) if (file := Path(directory, name)).exists())
     if (owner := state.stat().st_uid) != os.geteuid():
         reason = f"belongs to user {owner}. Run the command as this user, so that the broker can open the new files."

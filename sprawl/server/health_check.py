@@ -29,7 +29,7 @@ _MAX_BYTES: Final = 16_384
 _AGAIN_SECONDS: Final = 1.0
 _ANSWER_SECONDS: Final = 5.0
 _SILENT_SECONDS: Final = 15.0
-"""A node without an answer for so long hangs or has ended, so its stop does no further harm."""
+"""A broker that is unresponsive for this long has hung or exited, so stopping it does no further harm."""
 
 
 def status(address: str, timeout: float) -> int:
@@ -120,7 +120,7 @@ def _failed(message: str, code: int) -> int:
 
 
 def ask_ready(host: str, port: int, timeout: float, *, encrypted: bool = False) -> tuple[bool, str]:
-    """Returns the answer and its reason. Raises `OSError`."""
+    """Returns whether the broker is ready, and the reason. Raises `OSError`."""
     code, words = ask_page(host, port, "/readyz", timeout, encrypted=encrypted)
     return code == 200, words
 
@@ -139,7 +139,7 @@ def ask_page(host: str, port: int, path: str, timeout: float, *, encrypted: bool
 
 
 def _asked(host: str, port: int, path: str, timeout: float, *, encrypted: bool) -> bytes:
-    """Returns all that the node answers before it closes the connection. Raises `OSError`."""
+    """Returns everything that the broker sends before it closes the connection. Raises `OSError`."""
     with _connected(host, port, timeout, encrypted=encrypted) as connection:
         connection.sendall(f"GET {path} HTTP/1.0\r\nHost: {listeners.address(host, port)}\r\n\r\n".encode())
         answer = b""
@@ -149,7 +149,7 @@ def _asked(host: str, port: int, path: str, timeout: float, *, encrypted: bool) 
 
 
 def _connected(host: str, port: int, timeout: float, *, encrypted: bool) -> socket.socket:
-    """Raises `OSError`."""
+    """Opens a connection. With TLS, it does not verify the certificate. Raises `OSError`."""
     connection = socket.create_connection((host, port), timeout)
     if not encrypted:
         return connection

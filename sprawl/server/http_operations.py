@@ -76,7 +76,7 @@ ROUTES: Final[tuple[type[HttpRoutes], ...]] = (
 def all_operations(
     logins: HttpLogins, services: Services, routes: dict[ApiKey, Handler], listeners: Listeners, runtime: Runtime
 ) -> Iterator[HttpOperation]:
-    """Raises `ConfigError`."""
+    """Yields all HTTP operations, including the login routes. Raises `ConfigError`."""
     yield from LoginRoutes(logins, services.identity, _openid_login(logins, services)).operations()
     yield from operations_of(services, routes, listeners, runtime)
 

@@ -55,7 +55,7 @@ log = logging.getLogger("sprawl.server.http_server")
 
 _OPERATIONS_PER_ITERATION: Final = 8
 _CLIENT_SERIES: Final = 10
-"""Series of clients' metrics that a node shows, for each series that one metric may have."""
+"""The limit on client metric series, as a multiple of the limit for one metric."""
 
 
 class HttpServer:
@@ -67,7 +67,10 @@ class HttpServer:
         loop_use: Callable[[], LoopUse],
         environment: Mapping[str, str],
     ) -> None:
-        """`environment` holds OpenTelemetry's own variables, and those of the Helm chart."""
+        """Builds the broker's HTTP services.
+
+        `environment` holds OpenTelemetry's own variables, and those of the Helm chart.
+        """
         self._config = config
         self._runtime = runtime
         self._node = node
@@ -78,7 +81,7 @@ class HttpServer:
         self._started: Services | None = None
         """None until the node serves clients. Before that, its metadata may lack topics and ACLs."""
         self._logins: HttpLogins
-        """Exists with the services. No request gets that far before."""
+        """Created together with the services. No request reaches it earlier."""
         self._tls: ListenerTls | None = None
         self._watch = Watch(
             node.metrics,
@@ -163,7 +166,7 @@ class HttpServer:
         return self.front is not None and self.front.is_long(method, path)
 
     def read_certificate(self) -> ssl.SSLContext | None:
-        """Returns None if the server speaks plain text. Raises `ConfigError`."""
+        """Loads the listener's certificate, or returns None without TLS. Raises `ConfigError`."""
         if self._config.http is None or not self._config.http.encrypted:
             return None
         return self._certificate().context
@@ -280,7 +283,7 @@ class HttpServer:
 
 
 def _admission(config: BrokerConfig, services: Services) -> ConsoleAdmission | None:
-    """Returns None without an identity provider."""
+    """Returns the admission rules, or None without an identity provider."""
     rules = config.openid
     if rules is None:
         return None
@@ -293,7 +296,7 @@ def _admission(config: BrokerConfig, services: Services) -> ConsoleAdmission | N
 
 
 def _wants_otel(environment: Mapping[str, str]) -> bool:
-    """Imports the exporter only if OpenTelemetry has variables at all."""
+    """Returns True if OpenTelemetry is configured. The exporter is imported only if any of its variables is set."""
     if not any(name.startswith("OTEL_") for name in environment):
         return False
     from sprawl.node.collectors.otel import wanted

@@ -79,12 +79,15 @@ async def ask_seeds(config: BrokerConfig, runtime: Runtime, secrets: ClusterSecr
 
 
 def newcomer_connections(config: BrokerConfig, runtime: Runtime, secrets: ClusterSecrets) -> PeerConnections:
-    """Returns connections to nodes for a process that is no node itself. Raises `ConfigError`."""
+    """Returns connections to brokers for a process that is not a broker itself. Raises `ConfigError`."""
     return PeerConnections(runtime, STRANGER, secrets, lambda _: None, _encryption(config, runtime))
 
 
 async def _ask(config: BrokerConfig, peers: PeerConnections, seed: Seed, nodes: int) -> tuple[str, int]:
-    """Raises `ApiError`, `ClientError`."""
+    """Returns a seed's cluster ID and the first node ID, which it reserves unless one is configured.
+
+    Raises `ApiError`, `ClientError`.
+    """
     cluster_id = (await peers.identity_at(seed.host, seed.port)).cluster_id
     if config.id_given:
         return cluster_id, config.id
@@ -94,7 +97,7 @@ async def _ask(config: BrokerConfig, peers: PeerConnections, seed: Seed, nodes: 
 
 
 def _encryption(config: BrokerConfig, runtime: Runtime) -> NodeEncryption | None:
-    """Shows the certificate of the first listener, as the nodes will. Raises `ConfigError`."""
+    """Sets up TLS with the first listener's certificate, as the brokers will. Raises `ConfigError`."""
     if not runtime.network.encrypts:
         return None
     first = config.endpoints[0]

@@ -13,7 +13,8 @@ from typing import Final
 from sprawl.base.reporting.service_manager import Send
 
 GIVEN_UP_EXIT_CODE: Final = 78
-"""The cluster has given up the node, so a restart cannot succeed. The systemd units name this code, too."""
+"""The cluster has permanently excluded the broker, so a restart cannot succeed. The systemd units name this
+code, too."""
 _VARIABLE: Final = "NODE_STATUS_FD"
 _OF_SYSTEMD: Final = ("NOTIFY_SOCKET", "WATCHDOG_PID")
 """Without `WATCHDOG_PID`, the timeout in `WATCHDOG_USEC` applies to each node."""
@@ -23,7 +24,7 @@ class NodeStatusPipe:
     """The supervisor's side, for one run of a node. The node's first message says that it is ready."""
 
     def __init__(self, watchdog: float | None) -> None:
-        """`watchdog`: seconds for which a ready node may be silent; None: no limit."""
+        """Opens the status pipe. `watchdog` is how many seconds a ready broker may be silent, or None for no limit."""
         self._watchdog = watchdog
         self._own_end, self.node_end = os.pipe()
         os.set_blocking(self.node_end, False)

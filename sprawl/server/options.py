@@ -27,7 +27,7 @@ HTTP_ADDRESS: Final = "127.0.0.1:9644"
 _HTTP_ABOVE: Final = 9644 - 9092
 """Distance of the usual HTTP port from the usual port of clients."""
 STATUS_TIMEOUT: Final = 3.0
-"""Seconds that `sprawl status` waits for an answer."""
+"""Seconds that `sprawl status` waits for a response."""
 
 OTHER_PORTS: Final = (
     "Stop the process that uses the port, or choose other ports: --listeners and --http (LISTENERS= and HTTP= with "

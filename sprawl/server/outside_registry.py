@@ -38,8 +38,8 @@ _RULES: Final = tuple(
         ("GET /schemas/guids/[0-9a-f-]+()", Operation.DESCRIBE),
     )
 )
-"""Requests with the needed operation on the subject in the path; without a subject, on the cluster. None: callers see
-their part of the list. Each path is whole, because the other registry may act on any path that begins like one."""
+"""Request patterns with the operation that they require on the path's subject, or else on the cluster. None means that
+the listing is filtered. Patterns match whole paths, because the external registry may act on any longer path."""
 _LISTS: Final = ("/subjects", "/schemas")
 _BY_ID: Final = re.compile("/schemas/ids/[0-9]+")
 _ASSOCIATIONS: Final = re.compile(r"/associations/resources/-/(?!\.+$)([\w.-]+)")
@@ -83,7 +83,7 @@ class OutsideRegistry:
         return answer
 
     async def _subjects_of(self, path: str, query: str) -> list[str]:
-        """An id counts in the context of the subject that the query may name. Raises `RegistryRefusal`."""
+        """Returns a schema ID's subjects, in the context of the query's subject, if any. Raises `RegistryRefusal`."""
         status, versions = await self._ask("GET", f"{path}/versions?{query}" if query else f"{path}/versions")
         if status == 404:
             raise no_schema(path.rpartition("/")[2])
@@ -93,7 +93,7 @@ class OutsideRegistry:
             raise RegistryRefusal(50003, f"HTTP status {status}: {problem}") from None
 
     async def _associations(self, target: str) -> str:
-        """A registry that does not tell associations has none. Raises `RegistryRefusal`."""
+        """Returns the associations, or none if the registry does not report any. Raises `RegistryRefusal`."""
         try:
             answer = await first_answer(self._addresses, lambda address: address.get(target))
         except RegistryError as problem:
@@ -125,7 +125,7 @@ def _require(access: SubjectAccess, method: str, path: str) -> None:
 
 
 def _sets_alias(body: str) -> bool:
-    with suppress(ValueError, RecursionError):  # the registry refuses it
+    with suppress(ValueError, RecursionError):  # the registry rejects it
         return "alias" in json.loads(body)
     return False
 

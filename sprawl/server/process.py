@@ -59,7 +59,7 @@ _STOP_GRACE: Final = 19.0
 
 
 _SWITCH_INTERVAL: Final = 0.0005
-"""Seconds for which a busy thread keeps the interpreter while the event loop waits for it. Python's default is 5 ms."""
+"""Seconds for which a busy thread holds the GIL while the event loop waits for it. Python's default is 5 ms."""
 _LONG_START: Final = 10.0
 _ROOM_PAUSE: Final = 1.0
 _NO_LIMIT: Final = 1024 * 1024
@@ -107,11 +107,11 @@ def run(loaded: Loaded, lifeline: int | None = None) -> int:
 
 
 class _DefaultHttpRefused(Exception):
-    """The node cannot listen on an HTTP address that no setting names. It has opened nothing else yet."""
+    """The broker cannot listen on the default HTTP address. It has opened nothing else yet."""
 
 
 def leave_files_for_segments(config: BrokerConfig, open_files: int) -> BrokerConfig:
-    """Lets connections take half of the open files. A node that cannot open segments cannot store records."""
+    """Limits connections to half of the file descriptors, because the broker needs the rest for segments."""
     maximum = open_files // 2
     if config.max_connections <= maximum:
         return config
@@ -120,17 +120,17 @@ def leave_files_for_segments(config: BrokerConfig, open_files: int) -> BrokerCon
 
 
 def allow_open_files() -> int:
-    """Raises the limit of open files to what the system allows, and returns it."""
+    """Increases the open file limit as far as the system allows, and returns it."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY:
         return _NO_LIMIT
     wanted = _NO_LIMIT if hard == resource.RLIM_INFINITY else hard
     while soft < wanted:
-        for maximum in (hard, wanted):  # some systems name no hard limit, and refuse to set none
+        for maximum in (hard, wanted):  # some systems report no hard limit, but reject setting it
             with suppress(OSError, ValueError):
                 resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, maximum))
                 return wanted
-        wanted //= 2  # macOS names no hard limit, and refuses more than kern.maxfilesperproc
+        wanted //= 2  # macOS reports no hard limit, but rejects more than kern.maxfilesperproc
     return soft
 
 
@@ -182,7 +182,7 @@ class _NodeProcess:
         self._telling = asyncio.create_task(tell_long_start(self._step, runtime.clock))
 
     async def start(self) -> bool:
-        """Returns False after a request to stop. Raises `ApiError`, `ConfigError`, `OSError`."""
+        """Starts the broker. Returns False if a stop was requested. Raises `ApiError`, `ConfigError`, `OSError`."""
         self._pages = await self._serve_pages(self._http_server)
         self._http_server.watch_start(self._step)
         self._process_metrics.start()
@@ -200,7 +200,7 @@ class _NodeProcess:
         return True
 
     async def run(self) -> int | None:
-        """Returns as `_serve`, after a request to stop or a failure of the node."""
+        """Waits for a stop request or a broker failure. Returns the same as `_serve`."""
         if not await unless_stopped(self._node.failed(), self._stop):
             log.info("stopping: finishing requests in progress, accepting no new ones")
             self._stopping = True
@@ -236,11 +236,11 @@ class _NodeProcess:
             await self._pages.stop()
 
     async def explain(self, problem: Exception) -> int | None:
-        """Logs why the node cannot start, and waits if that may pass. Returns as `_serve`."""
+        """Logs why the node cannot start, and waits if the cause may be transient. Returns as `_serve`."""
         taken = isinstance(problem, OSError) and problem.errno == errno.EADDRINUSE
         log.error("cannot start: %s%s", problem, f". {OTHER_PORTS}" if taken else "")
         if self._node.successor or self._node.may_start_again:
-            self._started = True  # so that its status pages tell the reason, and no service manager starts it again
+            self._started = True  # so that its status pages show the reason, and no service manager starts it again
             self._telling.cancel()
             return await self._replaced()
         if self._node.is_given_up:
@@ -315,7 +315,7 @@ class _NodeProcess:
 
 
 async def tell_long_start(step: Callable[[], str], clock: Clock) -> None:
-    """Logs what a start waits for, because it may wait for other nodes without end."""
+    """Logs what startup is waiting for, because it may wait for other brokers indefinitely."""
     began, told = clock.monotonic(), ""
     while True:
         await sleep(_LONG_START)

@@ -42,7 +42,10 @@ def recover_quorum(
     accept_loss: bool,
     force: bool,
 ) -> None:
-    """Raises `RecoveryRefusedError`, `ConfigError`, `OSError`, `ApiError`."""
+    """Runs a quorum recovery on this host's data directories.
+
+    Raises `RecoveryRefusedError`, `ConfigError`, `OSError`, `ApiError`.
+    """
     directories = directories_of_machine(config)
     with private_files(), closing(RealRuntime()) as runtime:
         run(
@@ -72,7 +75,7 @@ async def recover_nodes(
     accept_loss: bool,
     force: bool = False,
 ) -> RecoveryPlan | None:
-    """Raises as `recover_quorum`."""
+    """Plans and prints the recovery, and applies it if `execute` is set. Raises the errors of `recover_quorum`."""
     async with stopped_nodes(runtime, directories) as nodes, AsyncExitStack() as opened:
         url = config.sprawl_tier_url or next((node.tier_url for node in nodes if node.tier_url), "")
 
@@ -184,7 +187,10 @@ def _losses(partitions: Sequence[SurvivingPartition]) -> Iterator[str]:
 
 
 async def _check_lost(config: BrokerConfig, runtime: Runtime, plan: RecoveryPlan, say: Callable[[str], None]) -> None:
-    """Raises `RecoveryRefusedError` if a node that would be given up answers from its last address."""
+    """Checks that no broker that would be abandoned still responds at its last address.
+
+    Raises `RecoveryRefusedError`.
+    """
     paths = (config.secret_file, f"{plan.source.directory}/{SECRET_FILE}")
     path = next((path for path in paths if runtime.files.exists(path)), None)
     if path is None:

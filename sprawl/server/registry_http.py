@@ -39,8 +39,11 @@ class RegistryHttp:
         alone: bool = False,
         prefix: str = "",
     ) -> None:
-        """`registry` returns None while the node starts. `identify` raises `Problem`. `alone`: the port has nothing
-        else. `prefix` stands before all paths."""
+        """Creates the registry's HTTP service, with all paths below `prefix`.
+
+        `registry` returns None while the broker starts. `identify` raises `Problem`. `alone` means that the port serves
+        nothing else.
+        """
         self._registry = registry
         self._identify = identify
         self._alone = alone

@@ -14,7 +14,10 @@ from sprawl.node.listeners import WILDCARDS
 
 
 def targets_page(image: MetadataImage | None, machine: str) -> HttpPage:
-    """`machine` is that of this node. After an error, Prometheus keeps the targets that it has."""
+    """Returns the scrape targets for Prometheus, which keeps its previous targets after an error.
+
+    `machine` is this broker's host.
+    """
     if image is None or not image.brokers:
         return HttpPage(503, "text/plain; charset=utf-8", b"this node does not know the cluster yet\n")
     groups = [{"targets": [target], "labels": {"__scheme__": scheme}} for scheme, target in _targets(image, machine)]
@@ -22,7 +25,7 @@ def targets_page(image: MetadataImage | None, machine: str) -> HttpPage:
 
 
 def _targets(image: MetadataImage, machine: str) -> Iterator[tuple[str, str]]:
-    """Replaces the loopback address of another machine, because it would lead to a node of this machine again."""
+    """Yields the targets. Another host's loopback address is replaced, because it would point back to this host."""
     for _, broker in sorted(image.brokers.items()):
         url, peer = urlsplit(http_url(broker)), peer_address(broker)
         if url.port and peer is not None:

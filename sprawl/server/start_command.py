@@ -21,7 +21,7 @@ from sprawl.base.reporting.logs import redacted
 
 _SETTING: Final = "sprawl.start.command"
 _LONGEST: Final = 16 * 1024
-"""The registration of a broker has no room for longer ones, such as those with certificates."""
+"""A broker's registration has no room for longer commands, such as those with certificates."""
 _NAMED: Final = re.compile(r"(?P<head>(?:--set=)?(?P<name>[\w.-]+)=)(?P<value>.*)", re.DOTALL)
 
 
@@ -40,7 +40,10 @@ def with_start_command(config: BrokerConfig) -> BrokerConfig:
 
 
 def start_command(config: BrokerConfig, line: Sequence[str], environment: Mapping[str, str], place: str) -> str:
-    """`line`: program and arguments of this process. `place`: its directory."""
+    """Returns a shell command that starts this broker, or an empty string if it is too long.
+
+    `line` is this process's command line, and `place` its working directory.
+    """
     variables = {source: key for key, source in config.sources.items() if source in environment}
     own = [
         f"--set={key}={value}"

@@ -51,7 +51,7 @@ _STOP_GRACE: Final = 25.0
 """Seconds beyond the drain before a stopping node is killed."""
 _LONGEST_LINE: Final = 65_536
 _LOUD: Final = {"unlimited": True}
-"""Exempts log records from the rate limit, because every end of a node must be logged."""
+"""Exempts log records from the rate limit, because every broker exit must be logged."""
 
 
 def run(loaded: Loaded, nodes: int | Literal["auto"], *, restart: bool = False) -> int:
@@ -274,7 +274,7 @@ def _in_child(prepare: Callable[[], bool]) -> bool:
 
 
 def _move(config: BrokerConfig, nodes: int | Literal["auto"]) -> bool:
-    """Checks the ports first, because the move is not undone."""
+    """Moves a single broker's files. It checks the ports first, because the move cannot be undone."""
     from sprawl.server.first_member import become_first_member  # only one start needs it
 
     count = cores() if nodes == "auto" else nodes

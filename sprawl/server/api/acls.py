@@ -74,7 +74,7 @@ def _acl(entry: AclEntry) -> Acl:
 
 
 def _rule(acl: Acl) -> Rule:
-    """Returns the rule that only this entry fits."""
+    """Returns a filter that matches exactly this ACL."""
     what = What(_TYPES[acl.resource_type], acl.resource, _PATTERNS[acl.pattern])
     return Rule(what, acl.principal, _OPERATIONS[acl.operation], _PERMISSIONS[acl.permission], host=acl.host)
 
@@ -112,7 +112,8 @@ class QuotaRoutes(HttpRoutes):
     async def set_password(self, call: ApiCall, body: PasswordChange) -> None:
         """Create a user, or change a password. With `grant`, the user may also read and write topics."""
         cluster = self._cluster.of(call.caller)
-        rules = [] if body.grant is UNSET else _grant(body.grant).rules(f"User:{body.name}")  # refuses before a change
+        # Validates before any change.
+        rules = [] if body.grant is UNSET else _grant(body.grant).rules(f"User:{body.name}")
         mechanism = None if body.mechanism is UNSET else body.mechanism
         await set_password(
             cluster, body.name, body.password, mechanism, MIN_ITERATIONS, new=body.new, end_sessions=body.end_sessions

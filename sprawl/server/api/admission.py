@@ -16,20 +16,26 @@ class ConsoleAdmission:
     def __init__(
         self, allowed: frozenset[str], super_users: frozenset[str], acls: Callable[[], Mapping[UUID, AclEntry]]
     ) -> None:
-        """`allowed` is `sprawl.openid.allowed`. `acls` returns another object whenever entries have changed. A cluster
-        without an authorizer has neither super users nor entries."""
+        """Creates the admission rules.
+
+        `allowed` is `sprawl.openid.allowed`. `acls` returns a new object after each change. A cluster without an
+        authorizer has neither super users nor ACLs.
+        """
         self._allowed = allowed
         self._domains = tuple(rule.removeprefix("User:*").lower() for rule in allowed if rule.startswith("User:*@"))
         self._super_users = super_users
         self._acls = acls
         self._indexed: Mapping[UUID, AclEntry] | None = None
         self._granted: frozenset[str] = frozenset()
-        """Principals that have any right."""
+        """Principals that have any permission."""
         self._denied: frozenset[str] = frozenset()
 
     def admits(self, person: Principal, *, has_password: bool) -> bool:
-        """`has_password`: a Kafka user has the same name. The person would get the rights of that user, and people
-        can choose names such as `admin` at some providers. So only a rule with this very name lets the person in."""
+        """Returns True if a user of the identity provider may log in.
+
+        `has_password` means that a Kafka user has the same name. The person would get that user's permissions, and some
+        providers let people choose names such as `admin`, so only a rule with the exact name admits them.
+        """
         if person == ANONYMOUS:
             return False
         if has_password:

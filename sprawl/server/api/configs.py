@@ -58,5 +58,5 @@ class ConfigRoutes(HttpRoutes):
         ]
 
     async def _alter(self, call: ApiCall, kind: str, name: str, changes: Changes) -> None:
-        # Also those of a stopped broker, which take effect with its next start.
+        # This also works for a stopped broker, whose settings take effect at its next start.
         await alter_settings(self._cluster.of(call.caller), kind, name, changes, only_check=False, anywhere=True)

@@ -33,7 +33,7 @@ _WITH_PASSWORD: Final = re.compile(
 """Values such as `mongodb://ann:secret@db` and `jdbc:postgresql://db/shop?password=secret`."""
 _HIDDEN: Final = "(hidden)"
 _TURN: Final = 10
-"""Connectors whose settings are looked through at once."""
+"""Connectors whose settings are scanned before yielding to the event loop."""
 
 
 class ConnectorRoutes(HttpRoutes):
@@ -108,7 +108,7 @@ class ConnectorRoutes(HttpRoutes):
 
 
 def _is_secret(name: str, value: str) -> bool:
-    """A reference such as `${file:/run/secrets:password}` is none."""
+    """Returns True if a setting looks like a secret. A reference such as `${file:/run/secrets:password}` is not one."""
     return _WITH_PASSWORD.search(value) is not None or (_SECRET.search(name) is not None and not value.startswith("${"))
 
 

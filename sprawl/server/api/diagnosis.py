@@ -72,7 +72,7 @@ class DiagnosisRoutes(HttpRoutes):
         return await self._cluster.budget.in_thread(caller, judge)
 
     async def _placed(self, caller: Caller) -> list[Placed]:
-        """Returns what `layout` would ask for. The image has it already."""
+        """Returns the same as `layout`, but reads it from the metadata image."""
         topics = (health.topic for health in await self._cluster.visible.all(caller))
         return [
             Placed(
@@ -89,7 +89,7 @@ class DiagnosisRoutes(HttpRoutes):
         ]
 
     async def _settings(self, caller: Caller) -> dict[str, dict[str, str]]:
-        """Returns what `topic_settings` would ask for, without a question about each topic."""
+        """Returns the same as `topic_settings`, but without a request for each topic."""
         services, settings = self._cluster.services, {}
         image, may = services.image(), services.metadata.authorizer.authorize
         async for health in cooperatively(await self._cluster.visible.all(caller)):
@@ -110,7 +110,7 @@ class DiagnosisRoutes(HttpRoutes):
         try:
             records = await self._events(call.caller, _EVENTS)
         except ClusterRefusedError:
-            records = []  # only the time is missing: the caller may not read events, or their leader is away
+            records = []  # only the time is missing: the caller may not read events, or their leader is offline
         return incidents_of(findings, (record.event for record in records))
 
     @route("GET", "/v1/traffic-drops")

@@ -25,12 +25,12 @@ _QUOTED_CHARACTERS: Final = 100
 
 class HttpService(Protocol):
     changes: str
-    """Names the things that its requests change, for the refusal of cross-site requests; empty if none."""
+    """What the service's requests change, for the error on cross-site requests; empty if it is read-only."""
 
     def serves(self, path: str) -> bool: ...
 
     async def respond(self, request: HttpRequest) -> HttpPage:
-        """Raises `Problem`."""
+        """Handles a request. Raises `Problem`."""
         ...
 
     def refusal(self, problem: Problem, path: str) -> HttpPage:
@@ -47,8 +47,10 @@ class HttpFront:
     def __init__(
         self, *services: HttpService, local: bool, names: Collection[str] = (), proxies: Proxies | None = None
     ) -> None:
-        """The first service that has a path answers its requests. `local`: only this machine reaches the address.
-        `names` are those of a proxy."""
+        """Combines services; the first one that has a path handles its requests.
+
+        `local` means that only this host can reach the address. `names` are the host names of a proxy.
+        """
         self._services = services
         self._local = local
         self._names = names
@@ -83,7 +85,10 @@ class HttpFront:
 
 
 def _check_url(request: HttpRequest) -> None:
-    """Raises a `Problem` that names the path segment or the query parameter that is not UTF-8."""
+    """Checks the URL's encoding.
+
+    Raises a `Problem` that names the path segment or the query parameter that is not UTF-8.
+    """
     if _is_utf8(f"{request.path}?{request.query}"):
         return
     fields = [(f"the path segment {segment[:_QUOTED_CHARACTERS]!r}", segment) for segment in request.path.split("/")]
@@ -114,13 +119,12 @@ def foreign_site(headers: Mapping[str, str], names: Collection[str] = ()) -> str
 
 
 def misdirected_host(headers: Mapping[str, str], names: Collection[str] = ()) -> str:
-    """Returns the name by which a browser found this machine, if it is neither the machine's own nor one of `names`;
-    otherwise empty.
+    """Detects DNS rebinding. Returns a browser's host name if it is neither local nor in `names`, and otherwise "".
 
-    A site may let its name point to 127.0.0.1, to read what this machine serves only to itself. Its page then sends
-    requests with that name, over a connection that the browser keeps alive. A proxy, such as nginx, may pass on a name
-    as well. It shows by what no page can send: `Via`, the `Sec-Fetch-Site` of clients that speak HTTPS with it, or
-    another spelling than the browsers' `Connection: keep-alive`. Pages can send `X-Forwarded-For`.
+    A site can point its name at 127.0.0.1 to read what this host serves only locally. Its page then sends requests with
+    that name, over a connection that the browser keeps alive. A proxy such as nginx may also forward a foreign name,
+    but is recognized by what no page can send: `Via`, the `Sec-Fetch-Site` of its HTTPS clients, or anything other than
+    the browsers' exact `Connection: keep-alive`. Pages can send `X-Forwarded-For`.
     """
     name = _name_in(headers.get("host", "localhost"))  # health checkers that speak HTTP/1.0 may leave it out
     direct = "keep-alive" in headers.get("connection", "") and not headers.keys() & {"sec-fetch-site", "via"}

@@ -43,7 +43,7 @@ class PauseRoutes(HttpRoutes):
 
     @route("POST", "/v1/groups/{group}/pause/offsets", problems=(404, 409))
     async def move_paused_group(self, call: ApiCall, group: str, body: MovedOffsets) -> PauseStatus:
-        """Set the offsets of a paused group that stands still."""
+        """Set the offsets of a paused group that has stopped consuming."""
         return await NodePauseOrders(self._cluster, call.caller, group).move(body)
 
 
@@ -59,7 +59,8 @@ class NodePauseOrders:
         return await self._ask(PAUSE_STATUS, OneGroup(self._group))
 
     async def pause(self, options: PauseOptions) -> PauseStatus:
-        require(self._cluster.services.image(), Capability.GROUP_PAUSES)  # an older coordinator cannot tell the reason
+        # An older coordinator cannot report the reason.
+        require(self._cluster.services.image(), Capability.GROUP_PAUSES)
         if brokers_without(self._cluster.services.image(), Capability.START_OFFSETS):
             status = await self.status()
             if status.pause is None and status.uncommitted:  # a coordinator of 0.6.0 would accept the pause
@@ -73,7 +74,7 @@ class NodePauseOrders:
         return await self._ask(MOVE_PAUSED, PausedMoveQuery(self._group, offsets.offsets))
 
     async def _ask(self, call: NodeCall[G, PauseStatus], query: G) -> PauseStatus:
-        await self._cluster.of(self._caller).coordinator(self._group)  # refuses before the first group
+        await self._cluster.of(self._caller).coordinator(self._group)  # fails if the cluster has no groups yet
         try:
             return await self._cluster.ask_coordinator(call, query, self._caller)
         except ApiError as refusal:

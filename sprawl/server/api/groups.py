@@ -67,7 +67,7 @@ class GroupRoutes(HttpRoutes):
     async def list_verdicts(
         self, call: ApiCall, group: Annotated[str, "Return only the diagnoses of this group. Default: all groups."] = ""
     ) -> list[Verdict]:
-        """Health of each group in each of its topics: well, or the cause and the next step."""
+        """Health of each group in each of its topics, with the cause and a fix for any problem."""
         cluster = self._cluster.of(call.caller)
         verdicts = await cluster.verdicts(group or None)
         call.silent.update(cluster.missed)
@@ -104,7 +104,10 @@ class GroupRoutes(HttpRoutes):
         ]
 
     async def _if_told(self, question: NodeCall[OneGroup, list[Row]], call: ApiCall, group: str) -> list[Row]:
-        """Returns no rows from an older node or a new coordinator, because the lag in records is known all the same."""
+        """Returns optional rows, or none from an older broker or a new coordinator.
+
+        The lag in records is known anyway.
+        """
         try:
             return await self._cluster.ask_coordinator(question, OneGroup(group), call.caller)
         except (ApiError, ClientError):
@@ -113,12 +116,12 @@ class GroupRoutes(HttpRoutes):
     @route("GET", "/v1/groups/{group}/member-changes", problems=(404,))
     async def list_member_changes(self, call: ApiCall, group: str) -> list[GroupMemberChange]:
         """The latest joins, departures and crashes of members, since the coordinator took over."""
-        await self._cluster.of(call.caller).coordinator(group)  # refuses before the first group
+        await self._cluster.of(call.caller).coordinator(group)  # fails if the cluster has no groups yet
         return await self._cluster.ask_coordinator(MEMBER_CHANGES, OneGroup(group), call.caller)
 
     @route("GET", "/v1/groups/{group}/deliveries", problems=(404,))
     async def describe_deliveries(self, call: ApiCall, group: str) -> list[PartitionDeliveries]:
-        """Records that members of a share group have, by partition. Other groups have none."""
+        """Records that the members of a share group have acquired, by partition. Other groups have none."""
         if (await self._members(call, group)).type != SHARE:
             return []
         answers = await self._cluster.calls.ask(DELIVERIES, OneGroup(group), call.caller)
@@ -132,7 +135,7 @@ class GroupRoutes(HttpRoutes):
         group: str,
         limit: Annotated[int, "Number of records to list per partition, oldest first.", Spec(1, 1000)] = 100,
     ) -> list[WaitingRecord]:
-        """Records of a share group that wait for an earlier one of their key, or pause after a delivery that failed."""
+        """Records of a share group that wait for an earlier one with their key, or back off after a failed delivery."""
         if (await self._members(call, group)).type != SHARE:
             return []
         answers = await self._cluster.calls.ask(WAITING, WaitingQuery(group, limit), call.caller)
@@ -148,12 +151,12 @@ class GroupRoutes(HttpRoutes):
     @route("GET", "/v1/groups/{group}/rebalances", problems=(404,))
     async def list_rebalances(self, call: ApiCall, group: str) -> list[Rebalance]:
         """The last rebalances of a group, newest last."""
-        await self._cluster.of(call.caller).coordinator(group)  # refuses before the first group
+        await self._cluster.of(call.caller).coordinator(group)  # fails if the cluster has no groups yet
         return await self._cluster.ask_coordinator(REBALANCES, OneGroup(group), call.caller)
 
     @route("POST", "/v1/groups/{group}/rebalances", problems=(404, 409))
     async def rebalance_group(self, call: ApiCall, group: str, body: RebalanceOptions) -> list[RebalanceMember]:
-        """Let the members of a group get their partitions anew. Returns the members that are concerned."""
+        """Trigger a rebalance of a group. Returns the affected members."""
         member_id = None if body.member is UNSET else body.member
         members = (await self._members(call, group)).members
         if not members:
@@ -182,7 +185,7 @@ class GroupRoutes(HttpRoutes):
     async def describe_last_seek(self, call: ApiCall, group: str) -> list[OffsetBeforeSeek]:
         """The offsets that a group had before a tool last set them. Setting them again undoes that."""
         cluster = self._cluster
-        await cluster.of(call.caller).coordinator(group)  # refuses before the first group
+        await cluster.of(call.caller).coordinator(group)  # fails if the cluster has no groups yet
         saved = await cluster.ask_coordinator(BEFORE_SEEK, OneGroup(group), call.caller)
         rows = []
         async for topic_id, partition, offset in cooperatively(saved):
@@ -221,7 +224,7 @@ class GroupRoutes(HttpRoutes):
 
 
 def _aim_of(body: SeekOptions) -> Aim:
-    """Raises `Problem`."""
+    """Returns the target of an offset reset. Raises `Problem`."""
     for name, value in (("time", body.time), ("offset", body.offset)):
         if (body.to == name) is (value is UNSET):
             raise Problem(

@@ -41,9 +41,9 @@ _ID_BYTES: Final = 16
 _RENEWED_AFTER_MS: Final = 300_000
 _CHALLENGE: Final = 'Basic realm="sprawl", charset="UTF-8"'
 _CHALLENGE_TO_SCRIPTS: Final = 'Session realm="sprawl"'
-"""Browsers answer the usual challenge with a dialog of their own."""
+"""A custom scheme, because browsers respond to the Basic challenge with their own login dialog."""
 _GROUP_BYTES: Final = 2000
-"""Room for groups in a cookie. Browsers drop cookies above 4 KiB, and nginx refuses answers with more headers."""
+"""Room for groups in a cookie. Browsers drop cookies above 4 KiB, and nginx rejects responses with larger headers."""
 _NEEDS_TLS: Final = (
     "password authentication from another host requires TLS: start the broker with --http https://HOST:PORT, or add "
     "the proxy that terminates TLS to sprawl.http.trusted.proxies"
@@ -51,7 +51,7 @@ _NEEDS_TLS: Final = (
 
 
 class NotAdmitted(Exception):
-    """A person has proved a name to the identity provider, but gets no session."""
+    """A user has authenticated with the identity provider, but is not allowed a session."""
 
 
 class HttpLogins:
@@ -69,10 +69,12 @@ class HttpLogins:
         admission: ConsoleAdmission | None = None,
         insecure: bool = False,
     ) -> None:
-        """`security` returns the present SCRAM credentials. `principal_of` is None if the server speaks plain text.
-        `cookie` is the name of the session cookie. Clusters on one host need different
-        names. `admission` is None without an identity provider. `insecure` lets programs on other machines send
-        passwords as clear text."""
+        """Sets up HTTP authentication.
+
+        `security` returns the current SCRAM credentials. `principal_of` is None without TLS. `cookie` is the name of
+        the session cookie, which must differ between clusters on one host. `admission` is None without an identity
+        provider. `insecure` lets remote clients send passwords in clear text.
+        """
         self._sessions = HttpSessions(secrets, self._credentials_of)
         self._cookie = cookie
         self._admission = admission
@@ -85,10 +87,13 @@ class HttpLogins:
         self._required = required
         self._key = runtime.token_bytes(_KEY_BYTES)
         self._verified: OrderedDict[tuple[str, ScramMechanism], tuple[ScramCredential, bytes]] = OrderedDict()
-        """Passwords that were right, as hashes under a key of this run, with the credentials that they fitted."""
+        """Verified passwords, hashed with a per-process key, each with the credential that it matched."""
 
     async def identify(self, request: HttpRequest, *, required: bool | None = None) -> Principal:
-        """`required` replaces the constructor's value for another address. Raises `Problem`."""
+        """Authenticates a request by its Authorization header, session cookie or client certificate.
+
+        `required` overrides the constructor's value for another listener. Raises `Problem`.
+        """
         header = request.headers.get("authorization", "")
         if header:
             if not self._insecure and not self.may_open(request.headers, request.client_host):
@@ -129,7 +134,10 @@ class HttpLogins:
         return not self._mechanisms().isdisjoint((PLAIN, *SCRAM))
 
     def _mechanisms(self) -> set[str]:
-        """With an identity provider, SCRAM users can log in whatever the listeners take: programs need a way in."""
+        """Returns the accepted mechanisms.
+
+        With an identity provider, SCRAM is accepted regardless of the listeners, because programs need a way to log in.
+        """
         enabled = {name for listener in self._listeners.values() for name in listener.mechanisms}
         return enabled.union(SCRAM) if self._admission is not None and self._security().scram else enabled
 
@@ -172,8 +180,10 @@ class HttpLogins:
         return _cookie_in(headers, f"{self._cookie_name(headers)}-login")
 
     def login_cookie(self, headers: Mapping[str, str], state: str, seconds: int) -> str:
-        """Returns the value of `Set-Cookie` for that state. The cookie also comes with links from other sites. 0
-        seconds remove it."""
+        """Returns the value of `Set-Cookie` for that state.
+
+        The cookie is also sent on cross-site navigation. A lifetime of 0 removes it.
+        """
         secure = "; Secure" if self.is_encrypted(headers) else ""
         return f"{self._cookie_name(headers)}-login={state}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}"
 
@@ -198,7 +208,10 @@ class HttpLogins:
         return self._session(headers) is not None
 
     def _session(self, headers: Mapping[str, str]) -> HttpSession | None:
-        """The session of a person ends as soon as the person would no longer be admitted."""
+        """Returns the request's session.
+
+        An identity provider's user loses it as soon as they are no longer admitted.
+        """
         token = _cookie_in(headers, self._cookie_name(headers))
         session = self._sessions.find(token, self._runtime.clock.wall_ms()) if token else None
         if session is None:
@@ -235,7 +248,7 @@ class HttpLogins:
         return hashlib.sha256(b"".join(hashlib.sha256(part).digest() for part in parts)).digest()
 
     async def _check(self, user: str, password: str, client_host: str, challenge: str = _CHALLENGE) -> None:
-        """Raises `Problem` with status 401, after a delay."""
+        """Verifies a password. Raises `Problem` with status 401, after a delay."""
         if not await self._is_right(user, password):
             await sleep(self._delays.after_failure(client_host, self._runtime.clock.monotonic()))
             raise _refusal("wrong user name or password", challenge)
@@ -266,7 +279,7 @@ class HttpLogins:
         return True
 
     async def _fits(self, mechanism: ScramMechanism, user: str, password: str) -> bool:
-        """Computes the keys of a password in a thread, and once only. An unknown user takes the same time."""
+        """Verifies a password in a thread, and caches a match. An unknown user takes the same time."""
         known = self._security().scram.get((user, mechanism))
         digest = hmac.digest(self._key, password.encode(), "sha256")
         before = self._verified.get((user, mechanism))
@@ -340,13 +353,13 @@ class HttpSessions:
         """Sessions that were closed on this node. Browsers forget them; other nodes accept them until they are idle."""
 
     def token(self, session: HttpSession) -> str:
-        """Leaves out an empty list of groups, so that nodes of version 0.1 accept the token."""
+        """Encodes a session. It omits an empty list of groups, so that nodes of version 0.1 accept the token."""
         fields = [session.id, session.user, session.began_ms, session.used_ms]
         content = json.dumps([*fields, session.groups] if session.groups else fields, ensure_ascii=False).encode()
         return f"{url_text(content)}.{url_text(self._signature(self._secrets.signing, session.user, content))}"
 
     def find(self, token: str, now_ms: int) -> HttpSession | None:
-        """Returns None if the token is not valid, or not any more."""
+        """Returns a token's session, or None if the token is invalid or has expired."""
         signed, _, signature = token.partition(".")
         try:
             content, signature_bytes = _bytes(signed), _bytes(signature)
@@ -366,7 +379,7 @@ class HttpSessions:
         return f"{url_text(name)}.{url_text(self._signature(self._secrets.signing, user, _BEARER + name))}"
 
     def user_of(self, token: str) -> str | None:
-        """Returns None if the token is not valid, or not any more."""
+        """Returns a bearer token's user, or None if the token is invalid or has been revoked."""
         encoded, _, signature = token.partition(".")
         try:
             name, signature_bytes = _bytes(encoded), _bytes(signature)
@@ -395,5 +408,5 @@ def url_text(data: bytes) -> str:
 
 
 def _bytes(text: str) -> bytes:
-    """Raises `ValueError`."""
+    """Decodes unpadded base64url. Raises `ValueError`."""
     return base64.urlsafe_b64decode(text.encode("ascii") + b"=" * (-len(text) % 4))

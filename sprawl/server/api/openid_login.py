@@ -35,7 +35,7 @@ class OpenIdLogin:
     def __init__(
         self, provider: OpenIdProvider, logins: HttpLogins, runtime: Runtime, secrets: ClusterSecrets, prefix: str = ""
     ) -> None:
-        """`prefix` is the path under which browsers see this node."""
+        """Sets up the login flow. `prefix` is the path under which browsers reach this broker."""
         self._prefix = prefix
         self._provider = provider
         self._logins = logins
@@ -44,7 +44,7 @@ class OpenIdLogin:
 
     @property
     def provider(self) -> str:
-        """Returns the host of the provider, for people."""
+        """Returns the provider's host name, for display."""
         return urlsplit(self._provider.rules.issuer).hostname or ""
 
     async def begin(self, headers: Mapping[str, str], client_host: str) -> Headers:
@@ -64,7 +64,7 @@ class OpenIdLogin:
         return ("Location", url), ("Set-Cookie", cookie), *_PRIVATE
 
     async def end(self, headers: Mapping[str, str], answer: ProviderAnswer, client_host: str) -> Headers:
-        """Takes the provider's answer. Returns the headers that lead to the console, with a session or a reason."""
+        """Handles the provider's callback. Returns a redirect to the console, with a session or a failure reason."""
         state = self._logins.login_state(headers)
         if not state or not hmac.compare_digest(state.encode(), answer.state.encode()) or self._is_old(state):
             return self._back(headers, "expired")
@@ -95,7 +95,7 @@ class OpenIdLogin:
         return ("Set-Cookie", session), *self._back(headers)
 
     def _back(self, headers: Mapping[str, str], refusal: str = "") -> Headers:
-        """Ends the login, and leads to the console, which has a text for each refusal."""
+        """Ends the login, and redirects to the console, which has a message for each failure reason."""
         location = f"{self._prefix}{_CONSOLE}#/login/{refusal}" if refusal else f"{self._prefix}{_CONSOLE}"
         return ("Location", location), ("Set-Cookie", self._logins.login_cookie(headers, "", 0)), *_PRIVATE
 

@@ -24,9 +24,9 @@ class Proxies:
     trusted: tuple[str, ...] = ()
     """Addresses and ranges."""
     prefix: str = ""
-    """The path under which browsers see this node. Some proxies remove it, others pass it on."""
+    """The path under which browsers reach this broker. Some proxies strip it, and others forward it."""
     public_url: str = ""
-    """A URL by which browsers reach this node. Its scheme counts if a proxy names none."""
+    """A URL at which browsers reach this broker. Its scheme applies if a proxy reports none."""
 
     def own_path(self, path: str) -> str:
         return path.removeprefix(self.prefix) if path.startswith(f"{self.prefix}/") else path
@@ -53,7 +53,7 @@ class Proxies:
         return url.scheme if url.netloc.lower() == headers.get("host", "").lower() else ""
 
     def _client(self, peer: str, hops: str) -> str:
-        """Returns the last address that is no trusted proxy. The client may have invented those before it."""
+        """Returns the last address that is not a trusted proxy. The client may have forged those before it."""
         client = peer
         for hop in reversed(hops.split(",")):
             address = _address_in(hop.strip())
@@ -64,7 +64,7 @@ class Proxies:
 
 
 def proxy_ends_tls(headers: Mapping[str, str]) -> bool:
-    """`headers` are those of a request that `Proxies.as_sent` has returned."""
+    """Returns True if a proxy terminated TLS. The headers must have passed through `Proxies.as_sent`."""
     return headers.get(_PROTO) == "https"
 
 
@@ -74,7 +74,7 @@ def _first(values: str) -> str:
 
 
 def _address_in(hop: str) -> str | None:
-    """Returns None for text such as `unknown`. Some proxies add the client's port."""
+    """Parses an address, to which some proxies add the port. Returns None for text such as `unknown`."""
     has_port = hop.count(":") == 1 or "]:" in hop
     try:
         return str(ipaddress.ip_address((hop.rpartition(":")[0] if has_port else hop).strip("[]")))

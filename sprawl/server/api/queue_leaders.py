@@ -41,9 +41,9 @@ from sprawl_protocol.messages.share_groups import (
 from sprawl_protocol.records import Record
 
 _FETCH_SECONDS: Final = 3.0
-"""Time for a leader's answer. It does not wait for records, but for up to a second for a state that it loads."""
+"""Timeout of a ShareFetch. The leader does not wait for records, but may wait a second for state to load."""
 _SILENT_SECONDS: Final = 3.0
-"""Time for which a leader that did not answer is left out, so that it holds up no records of the others."""
+"""Time for which an unresponsive leader is skipped, so that it does not delay the other leaders' records."""
 _MAX_BYTES: Final = 2 * LARGEST_RECORD
 """Leaders lock about as many decompressed bytes as were asked for. Those of earlier versions count stored bytes."""
 _CHANNELS: Final = range(-116, -100)
@@ -83,12 +83,15 @@ class QueueLeaders:
         self._channels = itertools.cycle(_CHANNELS)
         self._silent_until: dict[int, float] = {}
         self._checked_epochs: dict[int, int] = {}
-        """Registration of each broker whose version is known to take receipts."""
+        """The epoch of each broker that is known to support receipts."""
 
     async def take(
         self, caller: Caller, group_id: str, topics: Sequence[TopicImage], maximum: int, max_bytes: int
     ) -> LockedRecords:
-        """Locks the records that may go now. Asks one leader after another, and begins with another one each time."""
+        """Acquires the available records.
+
+        It queries the leaders in sequence, starting with a different one each time.
+        """
         locked = LockedRecords()
         names = {topic.id: topic.name for topic in topics}
         member = self._runtime.token_bytes(MEMBER_BYTES)
@@ -129,7 +132,7 @@ class QueueLeaders:
         return list(leaders.items())
 
     async def _fetch(self, caller: Caller, node: int, request: ShareFetchRequest) -> ShareFetchResponse:
-        """Raises `ApiError`, `ClientError`."""
+        """Sends a ShareFetch request to a leader on the caller's behalf. Raises `ApiError`, `ClientError`."""
         clock = self._runtime.clock
         broker = self._services.image().brokers.get(node)
         if broker is None:
@@ -146,7 +149,8 @@ class QueueLeaders:
             passed_on=True,
         )
         try:
-            if self._checked_epochs.get(node) != broker.epoch:  # an older version would lock records for no receipt
+            # An older version would lock records without supporting receipts.
+            if self._checked_epochs.get(node) != broker.epoch:
                 probe = ReceiptsCall(ACKNOWLEDGE_RECEIPTS.name, seconds=_FETCH_SECONDS)
                 await self._send(caller, node, probe, ReceiptsQuery(request.group_id or "", []))
                 self._checked_epochs[node] = broker.epoch
@@ -167,7 +171,7 @@ class QueueLeaders:
         partition: Receipt,
         data: ShareFetchResponsePartitionData,
     ) -> None:
-        """Adds a leader's answer for one partition. `partition`: a receipt for any offset in it."""
+        """Adds a leader's response for one partition. `partition`: a receipt for any offset in it."""
         if data.error_code:
             locked.unavailable[topic, data.partition_index] = data.error_message or ErrorCode(data.error_code).name
         if not data.acquired_records:
@@ -195,7 +199,7 @@ class QueueLeaders:
     async def acknowledge(
         self, caller: Caller, group_id: str, types: Mapping[Receipt, AcknowledgeType]
     ) -> dict[Receipt, ApiError]:
-        """Returns the refused receipts, once all other acknowledgements are stored."""
+        """Acknowledges receipts, and returns the rejected ones once all others are stored."""
         by_leader: defaultdict[int, defaultdict[Receipt, list[Receipt]]] = defaultdict(lambda: defaultdict(list))
         for receipt in sorted(types, key=lambda receipt: receipt.offset):
             leader = self._forwarder.leader_of("", receipt.topic_id, receipt.partition)
@@ -214,7 +218,10 @@ class QueueLeaders:
         deliveries: Sequence[Sequence[Receipt]],
         types: Mapping[Receipt, AcknowledgeType],
     ) -> dict[Receipt, ApiError]:
-        """`deliveries`: receipts with the same partition and member, in the order of their offsets."""
+        """Acknowledges receipts at one leader, and returns the errors.
+
+        Each of `deliveries` has the receipts of one partition and member, in offset order.
+        """
         parts = [
             ReceivedRecords(
                 receipts[0].topic_id,
@@ -242,7 +249,7 @@ class QueueLeaders:
     async def _send(
         self, caller: Caller, node: int, call: ReceiptsCall, query: ReceiptsQuery
     ) -> list[list[RecordRefusal]]:
-        """Raises `ApiError`, `ClientError`."""
+        """Sends receipts to a leader, and returns its rejections. Raises `ApiError`, `ClientError`."""
         if node < 0:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "the partition has no leader")
         channel = f"receipts{next(self._channels)}"

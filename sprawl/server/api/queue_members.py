@@ -40,7 +40,7 @@ _RETRY_SECONDS: Final = 1.0
 class QueueMember:
     def __init__(self, cluster: ClusterClient, caller: Caller, group_id: str, topics: frozenset[str]) -> None:
         self.caller = caller
-        """The latest one, whose rights the heartbeats use."""
+        """The latest caller, whose permissions the heartbeats use."""
         self.polling: Final = asyncio.Lock()
         """Held by the one waiting request that asks the leaders for records."""
         self.requests = 0
@@ -56,7 +56,7 @@ class QueueMember:
         self._has_joined = False
 
     async def join(self) -> None:
-        """Returns at once if the member has joined before. Raises `ClusterRefusedError`."""
+        """Joins the group, unless the member has already joined. Raises `ClusterRefusedError`."""
         if not self._has_joined:
             await self._cluster.of(self.caller).with_retries(self._join, only_reads=True)
 
@@ -65,7 +65,8 @@ class QueueMember:
             if not self._has_joined:
                 request = FindCoordinatorRequest(key_type=0, coordinator_keys=[self._group_id])
                 answer = await self._cluster.of(self.caller).ask(request, FindCoordinatorResponse)
-                must_succeed(f"group {self._group_id}", answer.coordinators[0])  # the first group creates their topic
+                # The first group creates the offsets topic.
+                must_succeed(f"group {self._group_id}", answer.coordinators[0])
                 await self._beat()
                 self._has_joined = True
 
@@ -83,7 +84,7 @@ class QueueMember:
             await self._try_to_beat()
 
     async def _try_to_beat(self) -> None:
-        """Joins anew after an error. Workers go on meanwhile, because leaders do not ask for a membership."""
+        """Sends a heartbeat, and rejoins after an error. Workers continue, because leaders do not check membership."""
         try:
             await self._beat()
         except ClusterRefusedError as problem:
@@ -92,7 +93,7 @@ class QueueMember:
             self._interval = _RETRY_SECONDS
 
     async def _beat(self) -> None:
-        """Raises `ClusterRefusedError`."""
+        """Sends one share group heartbeat. Raises `ClusterRefusedError`."""
         request = ShareGroupHeartbeatRequest(
             group_id=self._group_id, member_id=self._id, member_epoch=self._epoch, subscribed_topic_names=self._topics
         )
@@ -120,7 +121,7 @@ class QueueMembers:
 
     @asynccontextmanager
     async def member(self, caller: Caller, group_id: str, topics: frozenset[str]) -> AsyncIterator[QueueMember]:
-        """Has a member in the group for the time of a request. Raises `ClusterRefusedError`."""
+        """Keeps a member in the group for the duration of a request. Raises `ClusterRefusedError`."""
         subscription = caller.principal, group_id, topics
         member = self._members.get(subscription)
         if member is None:

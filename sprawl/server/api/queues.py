@@ -53,11 +53,12 @@ T = TypeVar("T")
 
 _FIRST_PAUSE: Final = 0.005
 _LONGEST_PAUSE: Final = 0.1
-"""Seconds between two questions to the leaders while workers wait. Only one of a member's requests asks."""
+"""Maximum interval between polls of the leaders while workers wait. Only one of a member's requests polls."""
 _STARTING_SECONDS: Final = 10.0
 """Time for which the first requests wait for partitions whose states are being created."""
 _MASKED_BYTES: Final = 2 * LARGEST_RECORD
-"""Records of an answer. A mask turns Avro and Protobuf into JSON, which may be much larger than the leaders know."""
+"""Size limit for a response's records. A mask turns Avro and Protobuf into JSON, which may be much larger than what the
+leaders counted."""
 _LATE: Final = (
     "A receipt becomes invalid when its lock expires, its record is acknowledged, or the partition's leader changes"
 )
@@ -113,7 +114,7 @@ class QueueRoutes(HttpRoutes):
         return await self._answer(caller, receiver.quota, receiver.group, locked)
 
     def _readable_topics(self, receiver: _Receiver) -> list[TopicImage]:
-        """Raises `Problem`, `ApiError`."""
+        """Checks READ permission on the group and its topics, and returns the topics. Raises `Problem`, `ApiError`."""
         check_access(self._cluster.authorizer, receiver.call.caller, Operation.READ, group(receiver.group))
         names = dict.fromkeys(receiver.request.topics)
         for name in names:
@@ -138,7 +139,7 @@ class QueueRoutes(HttpRoutes):
     async def _wait(
         self, receiver: _Receiver, member: QueueMember, deadline: float, locked: LockedRecords
     ) -> LockedRecords:
-        """Asks the leaders again until they have records. `locked`: their last answer. Raises `Problem`, `ApiError`."""
+        """Polls the leaders until they have records. `locked`: their last response. Raises `Problem`, `ApiError`."""
         clock = self._cluster.runtime.clock
 
         def seconds_left() -> float:
@@ -188,7 +189,7 @@ class QueueRoutes(HttpRoutes):
         quota = self._cluster.readers.quota(call.caller, 0)
         try:
             return await self._charged(quota, self._acknowledge(call, group, body))
-        finally:  # a quota delays only the answer, because locks would expire
+        finally:  # a quota delays only the response, because locks would expire
             if seconds := min(quota.wait(QuotaKey.REQUEST_TIME), MAX_REQUEST_TIME):
                 await sleep(seconds)
 
@@ -214,7 +215,7 @@ def _encoded(
     shown: Sequence[tuple[LockedRecord, Record | LeftOut, Omittable[DecodedParts]]],
     signer: ReceiptSigner,
 ) -> EncodedAnswer[QueueRecords]:
-    """Adds deliveries to the answer, each with its record as the caller may see it, and its decoded parts."""
+    """Adds deliveries to the response, each with its record as the caller may see it, and its decoded parts."""
     for delivery, record, decoded in shown:
         partition, name, count = delivery.receipt.partition, delivery.topic, delivery.deliveries
         receipt = signer.sign(delivery.receipt)
@@ -246,7 +247,7 @@ def _types_of(lists: ReceiptLists) -> dict[str, AcknowledgeType]:
 
 
 def _problem_with(group_id: str, refusal: ApiError | None) -> Problem:
-    """`refusal`: that of the leader, or None for a text that is no receipt."""
+    """Converts a leader's rejection of a receipt to an HTTP problem. None stands for an invalid receipt."""
     if refusal is None:
         return Problem(
             400, f"the receipt was not issued by this cluster for group {group_id}", ErrorCode.INVALID_REQUEST.name
@@ -259,7 +260,7 @@ def _problem_with(group_id: str, refusal: ApiError | None) -> Problem:
 
 
 def _refusal(problems: Mapping[str, Problem], total: int) -> Problem:
-    """Returns the answer for refused receipts. Its status tells whether some may succeed if they are sent again."""
+    """Returns the error for rejected receipts. Its status shows whether a retry may succeed for some of them."""
     worst = max(problems.values(), key=lambda problem: problem.status)
     others = "" if len(problems) == total else ", but the others were applied"
     refusal = Problem(

@@ -42,13 +42,13 @@ F = TypeVar("F", bound=FoundRecords)
 _SECONDS: Final = 0.12
 """No round begins after this time. Callers see the progress, and can continue."""
 _TO_END: Final = 2**53 - 1
-"""Offset that stands for the end of a partition. Programs in JavaScript know no larger whole number."""
+"""Offset that stands for the end of a partition. It is JavaScript's largest safe integer."""
 
 
 async def answer_with(
     reader: RecordReader, matches: Sequence[tuple[int, Record | LeftOut]], answer: F
 ) -> EncodedAnswer[F]:
-    """Adds the `matches`, which come with their partitions, to an answer, and encodes it."""
+    """Adds the `matches`, which come with their partitions, to a response, and encodes it."""
     records = [(partition, record) for partition, record in matches if isinstance(record, Record)]
     answer.left_out = [
         left_out_record(partition, record) for partition, record in matches if isinstance(record, LeftOut)
@@ -120,7 +120,7 @@ class SearchRoutes(HttpRoutes):
     async def _begin(
         self, call: ApiCall, wanted: dict[Partition, int], request: SearchRequest, positions: dict[int, SearchPosition]
     ) -> list[SearchedPartition]:
-        """Returns the partitions whose leaders answer."""
+        """Returns the partitions whose leaders respond."""
         silent = await self._cluster.silent()
         wanted = {part: leader for part, leader in wanted.items() if leader not in silent}
         partitions = await searchable_partitions(self._cluster.of(call.caller), wanted, or_none(request.since))

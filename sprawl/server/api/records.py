@@ -104,7 +104,7 @@ class RecordRoutes(HttpRoutes):
             raise Problem(422, f"{position}: {problem}") from None
 
     async def _check_schemas(self, call: ApiCall, topic: str, records: Sequence[PostedRecord]) -> None:
-        """Raises `Problem` if the caller may not see a schema that a record names."""
+        """Checks that the caller may see every schema that the records refer to. Raises `Problem`."""
         parts = (part for record in records for part in _parts(record).items())
         named = ((part, content.schema) for part, content in parts if isinstance(content, JsonBySchema))
         for part, schema in dict.fromkeys(named):

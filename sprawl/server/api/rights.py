@@ -42,7 +42,10 @@ class RightsRoutes(HttpRoutes):
         ]
 
     def _sees_all(self, call: ApiCall, kind: ResourceType) -> bool:
-        """Unknown counts as no: then a rule for any name may hide it."""
+        """Returns True only if the caller is known to see everything.
+
+        If unknown, a rule for any name may hide something.
+        """
         scope = self._cluster.authorizer.scope(call.caller, Operation.DESCRIBE, kind)
         return (
             scope is not None

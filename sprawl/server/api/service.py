@@ -33,11 +33,11 @@ DOCUMENT: Final = "/v1/openapi.json"
 _JSON: Final = "application/json"
 _PLAIN: Final = "identity"
 _DOTS: Final = {"%2E": ".", "%2E%2E": ".."}
-"""Names that clients encode twice, because browsers take them for steps in the path."""
+"""Names that clients encode twice, because browsers treat them as relative path segments."""
 _LOGIN_SECONDS: Final = 2.0
-"""A later answer, as of a long poll, checks the login again, because the user may have been deleted."""
+"""A slower request, such as a long poll, is authenticated again, because the user may have been deleted."""
 _WAIT_LIMIT_SECONDS: Final = 5.0
-"""Seconds for which a read is repeated while it fails for a reason that passes by itself."""
+"""Seconds for which a read is retried after transient errors."""
 _AT_ONCE_BYTES: Final = 16 * 1024
 """A thread reads larger bodies: 2 MiB take 0.2 s."""
 Identify = Callable[[HttpRequest], Awaitable[Principal]]
@@ -63,7 +63,7 @@ class ApiService:
         renewal: Renewal = lambda _: "",
         in_thread: InThread = without_thread,
     ) -> None:
-        """`renewal` returns a new cookie for the headers of a request, or an empty text."""
+        """Creates the service. `renewal` returns a renewed cookie for a request's headers, or an empty string."""
         self._renewal = renewal
         self._in_thread = in_thread
         self._version = version
@@ -74,10 +74,10 @@ class ApiService:
         self._document: EncodedAnswer[object] | None = None
         self._open: frozenset[tuple[str, str]] = frozenset()
         self._paths: list[tuple[list[str], dict[str, HttpOperation]]] = []
-        """The steps of each path, and its operations by method."""
+        """The segments of each path, and its operations by method."""
 
     def set_operations(self, operations: Iterable[HttpOperation]) -> None:
-        """Sets the operations. Before this call or the next one, every request gets status 503."""
+        """Sets the operations. Until this or `make_operations_when_asked` is called, every request gets status 503."""
         declared = tuple(operations)
         self._open = frozenset((route.method, route.path) for route in declared if not route.needs_login)
         by_path: dict[str, dict[str, HttpOperation]] = {}
@@ -90,7 +90,8 @@ class ApiService:
         self._operations = declared
 
     def make_operations_when_asked(self, make: MakeOperations) -> None:
-        """Makes the operations for the first request. Most nodes never get one, and save the memory."""
+        """Builds the operations lazily on the first request, which saves memory on the many brokers that
+        never get one."""
         self._make_operations = make
 
     async def _known_operations(self) -> tuple[HttpOperation, ...]:
@@ -145,7 +146,7 @@ class ApiService:
             body = read() if len(request.body) <= _AT_ONCE_BYTES else await in_thread(read)
             if operation.types.body is not None:
                 arguments["body"] = body
-            if request.method in SAFE:  # a coordinator or leader may be about to answer
+            if request.method in SAFE:  # a coordinator or leader may be about to become available
                 answer = await with_retries(
                     lambda: operation.do(call, **arguments), _WAIT_LIMIT_SECONDS, only_reads=True
                 )
@@ -197,7 +198,7 @@ class ApiService:
 
 
 def _names_in(steps: list[str], declared: list[str]) -> dict[str, str] | None:
-    """Returns the steps that stand for parameters such as `{topic}`; None if they are of another path."""
+    """Returns the segments for parameters such as `{topic}`, or None if the path does not match."""
     if len(steps) != len(declared):
         return None
     names = {}
@@ -248,12 +249,15 @@ def _body(operation: HttpOperation, request: HttpRequest) -> Any:
 
 
 def _whole_number(digits: str) -> int:
-    """Other threads may run at each call of a Python function, but not while `json` reads numbers by itself."""
+    """Parses an integer in Python, which lets other threads run. The built-in parser of `json` would hold the GIL."""
     return int(digits)
 
 
 async def _page(status: int, answer: Any, headers: tuple[tuple[str, str], ...] = ()) -> HttpPage:
-    """Encodes a long list in turns: all of 10,000 topics at once would delay every client."""
+    """Encodes a response.
+
+    A long list is encoded in chunks, because 10,000 topics in one go would delay every client.
+    """
     if isinstance(answer, EncodedAnswer):
         return HttpPage(status, _JSON, answer.json, headers)
     if isinstance(answer, list):

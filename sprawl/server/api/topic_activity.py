@@ -35,10 +35,10 @@ class TopicActivity:
     sums: Mapping[str, TopicSums]
     groups: Mapping[str, Sequence[str]]
     silent: frozenset[int] = frozenset()
-    """Nodes that did not answer."""
+    """Brokers that did not respond."""
     tiers: Mapping[str, TierSums] = field(default_factory=dict)
     without_tiers: frozenset[int] = frozenset()
-    """Nodes that did not answer, or are too old to tell their tiers."""
+    """Brokers that did not respond, or are too old to report their tiers."""
     partitions: Mapping[str, int | None] = field(default_factory=dict)
     """The number of partitions in each sum. None if a leader is too old to report it."""
     unknown_rates: frozenset[str] = frozenset()
@@ -67,7 +67,7 @@ def _is_told(health: TopicHealth, silent: frozenset[int]) -> bool:
 _NOTHING: Final = TopicSums("")
 _UNKNOWN: Final = TopicActivity({}, {})
 _IN_IMAGE: Final = ("name", "health", "partitions")
-"""Orders that this node knows without others. So it asks them only about the shown topics."""
+"""Sort orders that need only the metadata image, so other brokers are queried only for the topics shown."""
 _SORTS: Final[Mapping[str, Callable[[TopicHealth, TopicActivity], Any]]] = {
     "name": lambda health, _: health.topic.name,
     "health": lambda health, _: (health.leaderless, health.under_replicated),
@@ -147,7 +147,7 @@ class TopicActivityRoutes(HttpRoutes):
         return TopicClients(list(known.groups.get(topic, ())), list(latest.values()))
 
     async def _collect(self, caller: Caller, names: list[str] | None = None) -> TopicActivity:
-        """Adds up the answers of all nodes about the named topics, or about all."""
+        """Adds up the responses of all brokers about the named topics, or about all."""
         answers = await self._cluster.calls.ask(TOPIC_ACTIVITY, ActivityQuery(names), caller)
         sums: dict[str, TopicSums] = {}
         partitions: dict[str, int | None] = {}

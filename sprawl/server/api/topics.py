@@ -161,7 +161,7 @@ class TopicRoutes(HttpRoutes):
 
     @route("POST", "/v1/topics/{topic}/replicas", problems=(404, 409))
     async def set_replicas(self, call: ApiCall, topic: str, body: ReplicaCount) -> list[ReplicaPlan]:
-        """Change the number of replicas of each partition. Returns the partitions that get others."""
+        """Change the replication factor. Returns the partitions that are reassigned."""
         return await set_replicas(self._cluster.of(call.caller), topic, body.count, execute=not body.plan)
 
 
@@ -181,7 +181,7 @@ def summary_of(health: TopicHealth) -> TopicSummary:
 
 
 def add_traits(cluster: ClusterClient, caller: Caller, topic: TopicDetails | ActiveTopic) -> None:
-    """Sets marks and retention from the settings that the topic obeys, if the caller may see the settings."""
+    """Sets marks and retention from the topic's effective settings, if the caller may see the settings."""
     if cluster.visible.may_see_settings(caller, topic.name):
         config = cluster.services.settings.log_config(cluster.services.image(), topic.name)
         topic.marks = [mark for mark, applies in _MARKS.items() if applies(config)]

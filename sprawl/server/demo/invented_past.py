@@ -65,7 +65,7 @@ def reports_of(
 
 
 def give(data_dir: Path, reports: bytes, now: int) -> None:
-    """Stores the reports at once, because the node runs. Raises `OSError`."""
+    """Stores the reports atomically, because the broker is running. Raises `OSError`."""
     path = data_dir / file_name((now - DAYS * _DAY) * MINUTE_MS)
     path.parent.mkdir(exist_ok=True)
     draft = path.with_suffix(".draft")

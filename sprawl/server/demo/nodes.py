@@ -31,7 +31,7 @@ def admin_program() -> str:
 
 class DemoNodes:
     def __init__(self, directory: Path, port: int, settings: Mapping[str, str]) -> None:
-        """Raises `ConfigError`."""
+        """Builds the configurations of the demo's brokers. Raises `ConfigError`."""
         self._directory = directory
         self.bootstrap = tuple(f"{HOST}:{port + number}" for number in range(FIRST_NODES))
         self.http = f"{HOST}:{port + HTTP_ABOVE}"
@@ -51,14 +51,14 @@ class DemoNodes:
         return Path(self._configs[node].data_dir)
 
     async def start_first(self) -> None:
-        """Raises `ConfigError`, `OSError`."""
+        """Prepares and starts the initial brokers. Raises `ConfigError`, `OSError`."""
         first = [config for node, config in self._configs.items() if node != NEWCOMER]
         self._cluster_id = prepare_all(self._base, first)[0].cluster_id
         for config in first:
             await self._start(config)
 
     async def start_newcomer(self) -> None:
-        """Raises `ConfigError`, `OSError`."""
+        """Prepares and starts the broker that joins later. Raises `ConfigError`, `OSError`."""
         prepare(self._configs[NEWCOMER], self._cluster_id, read_secret(self._configs[1].secret_file))
         await self._start(self._configs[NEWCOMER])
 
@@ -72,7 +72,7 @@ class DemoNodes:
         await asyncio.gather(*(self.kill(node) for node in list(self._processes)))
 
     def failure(self) -> str:
-        """Returns the end of the log of a node that has ended by itself; empty if all run."""
+        """Returns the log tail of a broker that exited unexpectedly, or an empty string if all are running."""
         for node, process in self._processes.items():
             if process.returncode is not None:
                 lines = self._log(node).read_text(errors="replace").splitlines()[-_LOG_LINES:]

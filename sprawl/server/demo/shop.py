@@ -34,7 +34,7 @@ _ARTICLES: Final = ("tea", "coffee", "cocoa", "honey", "bread", "olives", "chees
 
 
 def big_customer_records(minutes: float) -> float:
-    """Returns the big customer's records in a batch, so many minutes after the demo's start."""
+    """Returns the big customer's records in a batch, the given number of minutes after the demo's start."""
     return 3 * USUAL_RECORDS * min(max(1 + minutes / _GROWTH_MINUTES, 0), 2)
 
 
@@ -84,7 +84,7 @@ class Shop:
         return RecordCount(self._acknowledged, intact, records - intact)
 
     async def _write(self, partition: Partition) -> None:
-        """Goes on after a refusal, as a shop must. A new writer finds the leader again."""
+        """Writes records, and continues after an error with a new writer, which looks up the leader again."""
         clock = asyncio.get_running_loop()
         writer, due = Writer(self._cluster, partition[0], Codec.NONE), clock.time()
         while True:

@@ -122,7 +122,7 @@ class DemoStory:
         self._until = narrator.until
 
     async def tell(self) -> None:
-        """Raises `DemoError`, `ClusterRefusedError`, `ConfigError`, `OSError`."""
+        """Runs all steps of the demo. Raises `DemoError`, `ClusterRefusedError`, `ConfigError`, `OSError`."""
         await self.form()
         on_sale, sale_ms = await self._invent_past(await self.create_topics())
         selling = asyncio.create_task(self._shop.run())
@@ -181,7 +181,7 @@ class DemoStory:
         sale = -(-(now + _LEAD_MINUTES) // _STEP_MINUTES) * _STEP_MINUTES
         others = (partition for partition in placed if partition.topic == "orders" and partition.leader != leader)
         growing = self._shop.growing = "orders", next((partition.partition for partition in others), 0)
-        # The present minute is invented too, because the shop misses its start, and that would look like a fall.
+        # The current minute is generated too, because the shop misses its start, and that would look like a drop.
         reports = [
             invented_past.reports_of(node, placed, on_sale, now + 1, sale, growing) for node in range(1, NEWCOMER)
         ]
@@ -307,7 +307,7 @@ class DemoStory:
         self._say(f"The DHT assigns it replicas in steps. In sync so far: {names}.")
 
     async def kill(self) -> None:
-        """Spares broker 1, which serves the console."""
+        """Kills a broker other than broker 1, which serves the console."""
         self._narrator.chapter("A broker is killed")
         led = Counter(partition.leader for partition in await self._until("complete replicas", self._settled))
         victim = max(range(2, NEWCOMER), key=led.__getitem__)

@@ -67,11 +67,11 @@ class SurvivingBucket:
     marker: Marker
     contents: Restorable
     keys: set[str]
-    """The listed objects of segments, and sound pages."""
+    """The listed objects of segments, and intact pages."""
 
     @classmethod
     async def read(cls, store: ObjectStore, image: MetadataImage) -> SurvivingBucket:
-        """Raises `StoreError`, `BadBackup`."""
+        """Verifies the bucket's identity, and reads its backup. Raises `StoreError`, `BadBackup`."""
         cluster_id, binding = image.cluster_id, bucket_binding(image, Region.FIRST)
         await reject_other_cluster(store, cluster_id)
         marker = await read_marker(store) or Marker(cluster_id, 0)
@@ -175,7 +175,7 @@ class SurvivingBucket:
         return 0 if extent is None else extent.start
 
     async def _compared(self, key: TopicIdPartition, chain: list[BackedSegment]) -> list[BackedSegment]:
-        """Opens the survivor's pages that lack a segment by now."""
+        """Expands the survivor's catalog pages from which a segment is now missing."""
         compared: list[BackedSegment] = []
         for backed in chain:
             if backed.segment.paged and page_name(*key, backed.segment) not in self.keys:
@@ -187,7 +187,7 @@ class SurvivingBucket:
         return compared
 
     async def _has(self, key: TopicIdPartition, backed: BackedSegment) -> bool:
-        """Looks up what the list lacks, because a list may be outdated."""
+        """Checks that objects exist. Unlisted ones are looked up, because a listing may be stale."""
         if backed.segment.paged:
             return page_name(*key, backed.segment) in self.keys
         name = object_name(*key, backed.segment)
@@ -218,7 +218,8 @@ class SurvivingBucket:
         await self._keep_backup(recovery_id)
 
     def _changed_topics(self, image: MetadataImage) -> set[UUID]:
-        """Their objects must outlast the survivors' older retention, or a deletion that was undone since."""
+        """Returns the changed topics, whose objects must survive an outdated retention, or a deletion that
+        was undone."""
         own = {topic.id: dict(topic.configs) for topic in cluster_body(image).topics}
         return {topic.id for topic in self.backup.cluster.topics if own.get(topic.id) != dict(topic.configs)}
 
@@ -245,7 +246,8 @@ def _applied(catalog: Catalog, records: list[TierRecord]) -> list[TierRecord]:
 
 
 def _differences(newer: ClusterBody, own: ClusterBody) -> Iterator[str]:
-    """An older retention would delete records, and an older ACL admit a user."""
+    """Lists metadata differences, because an outdated retention would delete records, and an outdated ACL
+    admit a user."""
 
     def topics(cluster: ClusterBody) -> dict[str, object]:
         return {topic.name: (topic.id, len(topic.leader_epochs), dict(topic.configs)) for topic in cluster.topics}

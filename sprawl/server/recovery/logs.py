@@ -62,7 +62,7 @@ class LogAmendment:
 
 class RecoveredLogs:
     def __init__(self, runtime: Runtime, image: MetadataImage, home: int, bucket: SurvivingBucket | None) -> None:
-        """`home`: the node that gets partitions of which this machine has no replica."""
+        """Creates an empty plan. `home` is the broker that gets the partitions without a replica on this host."""
         self._runtime = runtime
         self._image = image
         self._home = home
@@ -75,10 +75,13 @@ class RecoveredLogs:
         self.unchecked: list[str] = []
         """Tiered partitions whose first leader is on another machine, and may be behind the bucket."""
         self.moved_offsets: dict[tuple[str, str, int], int] = {}
-        """Offsets that go back from the backup's last commit, by group, topic and partition."""
+        """Offsets that are rewound from the backup's last commit, by group, topic and partition."""
 
     async def plan(self, nodes: Mapping[int, StoppedNode], survivors: Survivors) -> None:
-        """Raises `OSError`, `ApiError`, `StoreError`, `BadSegment`."""
+        """Reads the surviving logs, and plans how to reconcile them with the bucket.
+
+        Raises `OSError`, `ApiError`, `StoreError`, `BadSegment`.
+        """
         await self._read_logs(nodes, survivors)
         ends = {key: {node: log.position for node, log in logs.items()} for key, logs in self._logs.items()}
         epochs = {} if self._bucket is None else self._bucket.leader_epochs(self._image)
@@ -137,7 +140,7 @@ class RecoveredLogs:
         self.amendments[part.key] = LogAmendment(node_id, write, sets_aside or not self._logs[part.key])
 
     def _append(self, part: SurvivingPartition, records: Sequence[tuple[bytes, bytes]]) -> None:
-        """The records get an epoch that no leader had, so that other replicas notice the difference."""
+        """Appends records with an epoch that no leader had, so that other replicas detect the divergence."""
         now_ms = self._runtime.clock.wall_ms()
         self._amend(part, partial(append_records, records=records, epoch=part.leader_epoch - 1, now_ms=now_ms))
 
@@ -196,7 +199,7 @@ class RecoveredLogs:
             self._amend(longer, partial(fill_with_batches, batches=batches), sets_aside=True)
 
     def _name_shorter_logs(self, bucket: SurvivingBucket) -> None:
-        """The backup has the committed end of each log, also of topics without a tier."""
+        """Marks logs that are shorter than in the backup, which has the committed end even of untiered topics."""
         for key, extent in bucket.backup.extents.items():
             part = self.partitions.get(key)
             if part is not None and part.fate is PartitionFate.COMPLETE and self._logs[key]:
@@ -205,7 +208,7 @@ class RecoveredLogs:
                     self.partitions[key] = replace(part.ending_at(log.end), eligible=(node_id,))
 
     def _take_log_starts(self, bucket: SurvivingBucket) -> None:
-        """Keeps trimmed records from returning."""
+        """Applies the backup's log start offsets, so that deleted records do not reappear."""
         for key, part in list(self.partitions.items()):
             if part.topic.name in STATE_TOPICS or key in self.amendments or not self._logs[key]:
                 continue
@@ -263,7 +266,7 @@ async def _batches_in(log: Log) -> AsyncIterator[bytes]:
 
 
 async def _live_keys(log: Log) -> frozenset[bytes]:
-    """Leaves out the records of aborted and open transactions."""
+    """Returns the keys that have a value, ignoring aborted and open transactions."""
     has_value: dict[bytes, bool] = {}
     pending = defaultdict[int, dict[bytes, bool]](dict)
     async for batches in _batches_in(log):

@@ -71,7 +71,7 @@ class RecoveryPlan:
     bucket: SurvivingBucket | None
     """None without a tier, or if it cannot be read."""
     obstacles: Sequence[str]
-    """Reasons for a refusal, unless the operator accepts the loss."""
+    """Reasons to reject the recovery, unless the operator accepts the loss."""
 
     @property
     def partitions(self) -> list[SurvivingPartition]:

@@ -37,7 +37,7 @@ from sprawl.storage.manager import LogManager, logs_to_restore
 from sprawl_protocol.identifiers import uuid_of
 
 _OPEN_AT_ONCE: Final = 200
-"""Number of logs, because each needs some open files."""
+"""Maximum number of logs that are open concurrently, because each needs several file descriptors."""
 
 
 class RecoveryRefusedError(Exception):
@@ -46,7 +46,7 @@ class RecoveryRefusedError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class _OwnMetadata:
-    """The whole metadata log of a node. Its last records may not be committed, but may as well be."""
+    """The whole metadata log of a node. Its last records may or may not be committed."""
 
     image: MetadataImage
     voters: Voters
@@ -73,7 +73,10 @@ class StoppedNode:
         return self.metadata is not None and not state_in(self._state).log_lost and GIVEN_UP_KEY not in self._state
 
     async def read_metadata(self) -> None:
-        """Raises `OSError`, `ApiError`."""
+        """Loads the broker's metadata log into `metadata`, unless it is damaged or has no brokers.
+
+        Raises `OSError`, `ApiError`.
+        """
         async with self._metadata_log() as metadata_log:
             try:
                 loaded = await metadata_log.load()
@@ -96,7 +99,7 @@ class StoppedNode:
 
     @property
     def tier_url(self) -> str:
-        """As of the last start. Versions up to 0.4.0 did not store it."""
+        """The tier's URL at the last start. Versions up to 0.4.0 did not store it."""
         return str(self._state.get(SETTINGS_KEY, {}).get("sprawl.tier.url", ""))
 
     def unsynced_topics(self, image: MetadataImage) -> set[UUID]:
@@ -123,7 +126,7 @@ class StoppedNode:
             del self._state[RECOVERING_KEY]
 
     async def install(self, snapshot: Snapshot, *, is_voter: bool) -> None:
-        """Raises `OSError`, `ApiError`."""
+        """Installs the recovered metadata snapshot, and resets the quorum state. Raises `OSError`, `ApiError`."""
         image = snapshot.image
         data = write_snapshot(snapshot, self._runtime.clock.wall_ms())
         async with self._metadata_log() as metadata_log:
