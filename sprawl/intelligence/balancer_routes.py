@@ -75,7 +75,7 @@ class BalancerRoutes(HttpRoutes):
     async def plan_order(
         self, call: ApiCall, order: Annotated[Literal["pause", "resume", "approve", "undo"], "The order."] = "pause"
     ) -> ActionPlan:
-        """What an order to the balancer would do."""
+        """What an action of the balancer would do."""
         if order == "undo":
             return undo_plan(await self.list_moves(call, UNDO_HISTORY))
 

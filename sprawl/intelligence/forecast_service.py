@@ -43,7 +43,7 @@ _BASE_BYTES: Final = 400_000_000
 """Memory of the forecaster itself while it learns."""
 _REQUEST_TIMEOUT: Final = 5.0
 _HUNG: Final = 3600.0
-"""Timeout of an answer. Processing a week of thousands of partitions takes minutes, and longer on a busy machine."""
+"""Response timeout. Processing a week of thousands of partitions takes minutes, and longer on a busy machine."""
 _PAUSE: Final = 1.0
 _HAND_OVER_MS: Final = 5000
 """Time without further old reports after which their hand-over counts as complete."""
@@ -65,7 +65,7 @@ class Forecasting:
         self._problem = ""
         """The last logged reason why there are no trees."""
         self._failure = ""
-        """Reason why the process has ended, until the next one answers."""
+        """Reason why the process has ended, until the next one responds."""
         self._followed = ""
         self._offset: int | None = None
         self._predict_at = self._learn_at = 0
@@ -95,7 +95,7 @@ class Forecasting:
                 await sleep(pause)
 
     async def _keep(self, wanted: Callable[[], bool]) -> None:
-        """Raises `OSError`, `TimeoutError`."""
+        """Runs and feeds the forecaster process while `wanted` returns True. Raises `OSError`, `TimeoutError`."""
         worker = await self._runtime.start_worker(FUNCTION, self._memory_bytes)
         self.starts += 1
         try:

@@ -91,7 +91,10 @@ class HotspotRoutes(HttpRoutes):
         return [HotKey(await self._visible(call, hotspot.topic, key), round(share(key), 2)) for key in frequent]
 
     async def _visible(self, call: ApiCall, name: str, key: SampledKey) -> str | None:
-        """Returns None unless the caller may see the whole key. Raises `ApiError` if the ACLs may be outdated."""
+        """Returns the key, or None unless the caller may see all of it.
+
+        Raises `ApiError` if the ACLs may be outdated.
+        """
         readers, caller = self._cluster.readers, call.caller
         if not self._cluster.authorizer.authorize(caller, Operation.READ, topic(name), quiet=True):
             return None

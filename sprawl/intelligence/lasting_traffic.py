@@ -15,7 +15,7 @@ _DAY_MINUTES: Final = 1440
 
 
 class LastingTraffic:
-    """Traffic lasts once clients have used their topics in `BUSY_MINUTES` minutes of one day."""
+    """Detects sustained traffic: clients have used their topics in `BUSY_MINUTES` minutes of one day."""
 
     def __init__(self) -> None:
         self._minutes: set[int] = set()
@@ -29,7 +29,7 @@ class LastingTraffic:
         return self.busy_minutes >= BUSY_MINUTES
 
     def take(self, batches: bytes | bytearray, now_ms: int, image: MetadataImage) -> None:
-        """Takes record batches of load reports. Reads none once traffic lasts."""
+        """Consumes record batches of load reports, until the traffic counts as sustained."""
         oldest = now_ms // MINUTE_MS - _DAY_MINUTES
         for position, header in headers(batches):
             if self.lasts:

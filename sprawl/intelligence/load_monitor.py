@@ -66,7 +66,7 @@ class LoadMonitor:
         cpu_seconds: Callable[[], float | None],
         lags: Callable[[], Awaitable[Lags]],
     ) -> None:
-        """`directory` stores the trees of the forecaster, and `memory_bytes` limits its memory.
+        """Creates the monitor. `directory` stores the forecaster's model, and `memory_bytes` limits its memory.
 
         `cpu_seconds` is `UsedCapacity.seconds`. `lags` returns the lags of the groups that this node coordinates.
         """
@@ -163,7 +163,7 @@ class LoadMonitor:
     # -- every node -----------------------------------------------------------------------------------------
 
     async def _report_load(self) -> None:
-        """Measures at full ten seconds, so that minutes are the same on all nodes."""
+        """Measures at multiples of ten seconds, so that minutes are the same on all nodes."""
         await sleep(max(0.0, self._until_poll() - _LAGS_SECONDS))
         lags = await self._lags()
         await sleep(self._until_poll())
@@ -190,7 +190,7 @@ class LoadMonitor:
             self._waiting.popleft()
 
     async def _lags(self) -> Lags:
-        """Returns no lags if they do not arrive in time, so that traffic is still reported."""
+        """Returns the groups' lags, or none if they do not arrive in time, so that traffic is still reported."""
         try:
             async with asyncio.timeout(_LAGS_SECONDS):
                 return await self._group_lags()

@@ -80,7 +80,10 @@ def measure_hottest(registry: Registry, core_shares: Callable[[], Mapping[tuple[
 
 
 def expected_core_shares(outlook: Outlook, image: MetadataImage) -> dict[tuple[str, int], float]:
-    """Uses the median forecast, because the upper bound extrapolates far beyond the traffic that was observed."""
+    """Returns the partitions' predicted CPU shares.
+
+    Uses the median forecast, because the upper bound extrapolates far beyond the traffic that was observed.
+    """
     import numpy as np  # 16 MB, which a broker without forecasts does not need
 
     from sprawl.intelligence.balancer.moves import Goal

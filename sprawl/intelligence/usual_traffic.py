@@ -23,16 +23,16 @@ _WINDOW_SLOTS: Final = 2
 _WINDOW_MINUTES: Final = _WINDOW_SLOTS * _SLOT_MINUTES
 _KEPT_SLOTS: Final = _DAYS * _DAY_SLOTS + _WINDOW_SLOTS
 _MIN_DAYS: Final = 2
-"""Days that the median needs, and further days that the limit needs."""
+"""Days of history that the median needs. The threshold needs as many further days."""
 _MIN_RECORDS: Final = 50
 """Expected records below which their absence may be chance."""
 _MARGIN: Final = 0.75
-"""Part of a usual day's lowest ratio that is the limit."""
+"""The threshold, as a fraction of a typical day's lowest ratio."""
 _RECOVERY: Final = 1.2
-"""Times the limit at which a drop ends."""
+"""Multiple of the threshold at which a drop ends."""
 _STOP_MINUTES: Final = 3
 _STOP_RUNS: Final = 10
-"""A stop is reported for so many times as long as the traffic had lasted, because an import ends, too."""
+"""A stop is reported for this multiple of the traffic's duration, because a one-time import also stops."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ class TrafficShortfall:
     usual: float
     """Records that were expected in these minutes."""
     limit: float | None
-    """Least part of the usual records; None for a full stop of a topic without a limit."""
+    """The threshold as a fraction of the usual records; None for a complete stop of a topic without a threshold."""
 
 
 class TrafficPast(Struct):
@@ -59,7 +59,7 @@ class TrafficPast(Struct):
 
 class UsualTraffic:
     def __init__(self, past: TrafficPast) -> None:
-        """Raises `ValueError` for damaged counts."""
+        """Restores the stored traffic history. Raises `ValueError` for damaged counts."""
         self._slot = past.slot
         self._counts = array("f", past.counts)
         self._lowest_ratios = past.lowest_ratios

@@ -54,7 +54,7 @@ class Proposal:
 
 class Balancer:
     def __init__(self, step_seconds: float, move_history: MoveHistory, settings: PolicySettings | None = None) -> None:
-        """`step_seconds` is the time between two regular evaluations."""
+        """Creates the balancing policy. `step_seconds` is the time between two regular evaluations."""
         self.move_history = move_history
         self._settings = settings or PolicySettings()
         self._balancer = BalancingPolicy(HORIZON_MINUTES, max(1, round(step_seconds)), self._settings)
@@ -155,7 +155,10 @@ class Balancer:
                 yield each.time_ms / 1000, PlannedMove(each.what, at, nodes[each.source], nodes[each.target], each.goal)
 
     def _barred(self, now_ms: int, survey: ClusterSurvey) -> Mask:
-        """Bars all partitions of the topic on that broker, because their moves would do the same harm."""
+        """Returns the partitions whose leaders must not move.
+
+        A harmful move bars all partitions of its topic on that broker, because they would do the same harm.
+        """
         barred = {
             (move.topic, move.source)
             for move in self.move_history

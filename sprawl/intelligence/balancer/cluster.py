@@ -19,10 +19,10 @@ from sprawl.intelligence.balancer.moves import Goal, MoveKind, PlannedMove
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 
 FOLLOWER: Final = 0.25
-"""A follower's part where none is measured: a leader takes a byte, and sends it to two followers and a consumer."""
+"""A follower's default load, relative to a leader that receives a byte and sends it to two followers and a consumer."""
 NOBODY: Final = -1
 _UNEVEN = 1.2
-"""A broker may have this multiple of the average, plus two, before numbers alone cause a move."""
+"""A broker may have this multiple of the average, plus two, before counts alone cause a move."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +38,7 @@ class ClusterArrays:
     alive: Mask
     """[node]"""
     capacity: Array
-    """[node]: the load that a broker can carry."""
+    """[node]: the load that a broker can sustain."""
     disk: Array
     """[partition]: bytes of one replica."""
     disk_capacity: Array

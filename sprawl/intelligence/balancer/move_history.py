@@ -131,7 +131,7 @@ def outcome_in_words(made: BalancerMove, used: tuple[float, float]) -> str:
 
 class MoveHistory:
     def __init__(self, events: Iterable[Mapping[str, Any]] = ()) -> None:
-        """`events` are the balancer's events, in the order of the log."""
+        """Rebuilds the history from the balancer's events, which must be in log order."""
         self._made: dict[str, BalancerMove] = {}
         self.harmful: set[str] = set()
         """Ids of the plans that have harmed clients."""

@@ -17,7 +17,7 @@ from sprawl.base.reporting.fullness import record_latency
 from sprawl.base.reporting.node_load import is_disk_bound
 
 SAMPLE_SECONDS: Final = 10.0
-"""Brokers measure their figures so often."""
+"""The interval at which brokers measure their load."""
 _OVERLOADED: Final = 0.95
 _MIN_LOAD_GAP: Final = 0.1
 """A plan must shift five points of load, so it needs a target that is at least ten points below its source."""
@@ -37,7 +37,7 @@ _TOLERANCE: Final = 1.1
 _SEVERE: Final = 2.0
 """Growth of latency from which one round is enough, if a broker is also overloaded."""
 _PRESSED: Final = 0.7
-"""While all brokers are emptier, a change of the latency is small, and has other causes than their load."""
+"""While all brokers are below this load, latency changes are small, and have other causes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,15 +173,15 @@ class NodeWatch:
         self._relievable = 0
 
     def observe_nodes(self, active: Set[int]) -> None:
-        """Abandons the check of a plan if a broker has gone, because the latency then says nothing about the plan."""
+        """Abandons the check of a plan if a broker has failed, because the latency then says nothing about the plan."""
         if self._active - active:
             self._check = None
         self._active = active
 
     def sample(self, loads: Collection[NodeLoad], *, is_settled: bool = True) -> PlanVerdict | None:
-        """Takes the figures of the brokers, and returns a result when one is due.
+        """Records the brokers' measurements, and returns a result when one is due.
 
-        `is_settled` is False while replicas are copied or out of sync, or a broker has not answered.
+        `is_settled` is False while replicas are copied or out of sync, or a broker has not responded.
         """
         self._overloaded = self._overloaded + 1 if _fullest(loads) >= _OVERLOADED else 0
         self._relievable = self._relievable + 1 if _is_relievable(loads) else 0

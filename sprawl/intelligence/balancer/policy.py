@@ -67,14 +67,14 @@ class PolicySettings:
     leader_moves: int = 8
     """Limit of leader moves per plan. One plan must be able to end an overload, because the next is a minute away."""
     replica_moves: int = 1
-    """Limit of replica copies under way."""
+    """Maximum number of concurrent replica copies."""
     even: bool = True
     """True to even out the numbers of leaders and replicas while no broker is under pressure."""
 
 
 class BalancingPolicy:
     def __init__(self, minutes: Sequence[int], step_seconds: int, settings: PolicySettings) -> None:
-        """`minutes` are the horizons of the forecasts that `plan` gets."""
+        """Creates the policy. `minutes` are the horizons of the forecasts that `plan` gets."""
         assert len(minutes) == len(settings.weights), "each horizon needs a weight"
         self._minutes = (0, *minutes)
         self._steps = tuple(max(1, round(minute * 60 / step_seconds)) for minute in minutes)
@@ -90,7 +90,7 @@ class BalancingPolicy:
             self._recent_moves.write(at, move)
 
     def renumber(self, before: Integers) -> None:
-        """`before` holds the previous number of each partition; -1 for a new one."""
+        """Reindexes the partitions. `before` has each partition's previous index, or -1 for a new one."""
         for margin in self._margins.values():
             margin.renumber(before)
 
@@ -261,7 +261,7 @@ class BalancingPolicy:
         return gains
 
     def _even_out(self, draft: _PlanDraft, copies: int) -> None:
-        """Makes one move towards even numbers, if no broker is under pressure before or after it."""
+        """Makes one move towards even counts, if no broker is under pressure before or after it."""
         uneven = [(Goal.LEADERS, leader_count_candidates(draft.cluster))]
         if copies > 0:
             uneven.append((Goal.REPLICAS, replica_count_candidates(draft.cluster, self._settings.disk_limit)))
@@ -317,8 +317,10 @@ class _PlanDraft:
 
     @property
     def pressed(self) -> bool:
-        """True if a broker is under so much pressure that a move could relieve it. A doubtful forecast always leaves a
-        little."""
+        """True if a broker is under so much pressure that a move could relieve it.
+
+        An uncertain forecast always leaves a little.
+        """
         return any((projection.pressure() > _LEADER_GAIN).any() for projection in self.projections.values())
 
     @property

@@ -125,12 +125,15 @@ class Sums:
 
 
 class Projection:
-    """Its first horizon is the present, so that no forecast hides an overload."""
+    """The projected load of all brokers. The first horizon is the present, so that no forecast can hide an overload."""
 
     def __init__(
         self, cluster: ClusterArrays, resource: NodeResource, margin: Array, weights: Array, limit: float
     ) -> None:
-        """`margin` has the horizons of the forecast. `weights` begin with that of the present."""
+        """Projects one resource's load on each broker.
+
+        `margin` has one value per forecast horizon. `weights` has an additional first value for the current load.
+        """
         load, ahead = resource.load, resource.expected
         self._capacity = np.where(cluster.alive, resource.capacity, np.inf)
         self._fixed = np.where(cluster.alive, resource.fixed, 0.0)
@@ -146,8 +149,7 @@ class Projection:
         self._leader_limits = np.where(likely.max(axis=1, keepdims=True) > _OVERLOADED, min(limit, _RELIEVED), limit)
 
     def fullness(self) -> Array:
-        """Returns `[horizon, node]`: the load that is exceeded one time in ten, as a fraction of the broker's
-        capacity."""
+        """Returns `[horizon, node]`: the p90 load, as a fraction of the broker's capacity."""
         return self._shown(self.used())
 
     def median_fullness(self) -> Array:
@@ -224,18 +226,21 @@ class Margin:
     """Calibrates the margin that is added to load forecasts of brokers, so that the load exceeds them one time in ten.
 
     Forecasts of partitions are calibrated one by one (`forecast.conformal`), but their sums are not. Neither is the
-    current load where it replaces a forecast. Forecasts of brokers are therefore judged as brokers, using the busier
-    half of them, with one number per horizon. The margin is the number of spreads to add to a broker's median.
+    current load where it replaces a forecast. Forecasts are therefore scored per broker, using the busier half of the
+    brokers, with one number per horizon. The margin is the number of spreads to add to a broker's median.
     """
 
     def __init__(self, horizons: Sequence[int]) -> None:
-        """`horizons` are in steps: the time after which a forecast can be judged."""
+        """Takes the forecast horizons in steps, after which each forecast can be scored."""
         self._horizons = tuple(horizons)
         self._past: deque[Expected] = deque(maxlen=max(horizons) + 1)
         self.doubts = np.ones(len(self._horizons))
 
     def renumber(self, before: Integers) -> None:
-        """`before` holds the previous number of each partition; -1 for a new one, of which no load was expected."""
+        """Reindexes the partitions.
+
+        `before` has each partition's previous index, or -1 for a new one, whose predicted load was zero.
+        """
         if (before < 0).all():
             self._past.clear()
         for each in range(len(self._past)):
@@ -273,7 +278,7 @@ class Outlook:
     at_ms: int
     """Wall-clock time of the outlook."""
     partitions: tuple[TopicIdPartition, ...]
-    """The partitions behind the indices of the arrays."""
+    """The partition for each array index."""
     load: Mapping[Goal, Array]
     """`[partition]`: current usage by its leader. `NETWORK`: bytes per second, in and out; `CPU`: part of the
     broker."""

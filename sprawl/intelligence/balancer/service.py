@@ -95,7 +95,9 @@ class BalancerService:
         forecast: Callable[[], Expectation | None],
         refresh_outlook: Callable[[], Awaitable[None]],
     ) -> None:
-        """`outlook` returns the present and predicted load of the partitions. `recent_outlook` does so with the load of
+        """Creates the service.
+
+        `outlook` returns the current and predicted load of the partitions. `recent_outlook` does so with the load of
         the last seconds. `evaluated` is called after each of the balancer's own evaluations, with True for a regular
         one. `forecast` returns the same object until there is a new forecast. `refresh_outlook` brings the result of
         `outlook` up to date.

@@ -43,7 +43,7 @@ class NodeFacts:
     """The rack, or else the host: replicas of a partition should have different labels."""
     weight: float
     network: float
-    """Bytes per second that the broker can carry; 0: unknown."""
+    """Bytes per second that the broker can sustain; 0: unknown."""
     machine: str = ""
     load: NodeLoad | None = None
     """The broker's latest measurement; None if it was not polled or did not respond."""

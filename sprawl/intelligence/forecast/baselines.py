@@ -143,7 +143,10 @@ class Tuning:
 
 
 def tune(losses: Array) -> Tuning:
-    """`losses` are mean absolute errors over the past, `[candidate, horizon, series]`; NaN where there are none."""
+    """Selects the best baselines for each horizon and series.
+
+    `losses` are mean absolute errors over the past, `[candidate, horizon, series]`; NaN where there are none.
+    """
     losses = np.where(np.isnan(losses), np.inf, losses)
     _, horizons, series = losses.shape
     chosen = np.zeros((horizons, len(BaselineKind), series), dtype=np.int64)

@@ -26,7 +26,7 @@ from sprawl.intelligence.forecast.messages import Expectation, TrackedPartition
 
 SHOWN_STEPS: Final = 36
 _MAXIMUM: Final = 30
-"""Limit of each kind of noted partition. The node chooses among them, because it knows topics and leaders."""
+"""Limit for each kind of tracked partition. The broker selects among them, because it has the topics and leaders."""
 _SAID: Final = HORIZON_MINUTES.index(15)
 """The main horizon whose earlier forecasts are shown."""
 _ENDED_MS: Final = 30 * 60_000
@@ -94,7 +94,7 @@ class PartitionCourses:
             yield row, rise
 
     def _course(self, expected: Expectation, forecast: LoadForecast, row: int, actual: Array) -> LoadCourse:
-        """The forecast's lines begin at the last actual value, so that a chart joins them."""
+        """Builds a partition's chart. The forecast lines start at the last actual value, so that they connect to it."""
         ahead = [
             ForecastStep(
                 at=expected.at_ms + (horizon - 1) * self._step_ms,
@@ -125,7 +125,10 @@ class PartitionCourses:
 
 
 def one_rise_each(recorded: Sequence[TrackedPartition]) -> list[TrackedPartition]:
-    """Returns the partitions with a rise. A present rise goes before an expected one, and else the first counts."""
+    """Returns the partitions with a rise.
+
+    A current rise takes precedence over a predicted one; otherwise the first wins.
+    """
     rises = [(partition.rise.chance is not None, partition) for partition in recorded if partition.rise is not None]
     by_key: dict[TopicIdPartition, TrackedPartition] = {}
     for _, partition in sorted(rises, key=lambda pair: pair[0]):

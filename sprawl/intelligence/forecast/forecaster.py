@@ -46,8 +46,8 @@ _NOBODY: Final = -1
 _AHEAD: Final = 2
 """Minutes that a node's clock may be ahead."""
 _LATE_REPORTS: Final = 10
-"""Most reports for processed steps that a delay or a wrong clock makes one node send between two forecasts. More are
-history that a formerly single node hands over."""
+"""Maximum number of late reports that a delay or clock skew can cause for one broker between two forecasts. Any more
+are history that a formerly single broker is handing over."""
 _BYTES: Final = LoadMeasure.BYTES
 _BATCHES: Final = LoadMeasure.BATCHES
 _LOAD_ROWS: Final = {_BYTES: slice(0, 2), _BATCHES: slice(2, 4)}
@@ -174,7 +174,10 @@ class MeasureForecaster:
         return any(reports > _LATE_REPORTS for reports in self.history.late_reports.values())
 
     def predict(self, last: int, trees: Trees | None) -> Expectation | None:
-        """Returns None while too little is known. Begins anew if the history has changed, or the clock went back."""
+        """Returns a forecast, or None without enough history.
+
+        Restarts if the history has changed, or the clock went back.
+        """
         history = self.history
         if self.online is None or self._generation != history.generation or self.outdated or last < self.looked_at:
             self.online = Online(history.room, self._grid, self.shipped)
@@ -233,7 +236,7 @@ class History:
     """
 
     def __init__(self, grid: Grid, maximum: int, measure: LoadMeasure = _BYTES) -> None:
-        """`maximum` is the limit of rows."""
+        """Creates an empty history with at most `maximum` rows."""
         self._measure = _LOAD_ROWS[measure]
         self._grid = grid
         self._maximum = maximum

@@ -17,9 +17,9 @@ from sprawl.intelligence.forecast.grid import Array, Grid, Mask
 
 RISE: Final = 1.25
 WARNING_CHANCE: Final = 0.45
-"""Chance from which a partition gets a warning. On real traces, more than half of these warnings come true."""
+"""Probability from which a partition gets a warning. On real traces, more than half of these warnings come true."""
 _SUREST: Final = 0.9
-"""Limit of a chance. On real traces, even the clearest warnings fail at least one time in ten."""
+"""Cap on the probability. On real traces, even the clearest warnings fail at least one time in ten."""
 _TAIL: Final = float(np.log(5))
 """Distance between the median and the .9 quantile of Laplace's distribution, in mean deviations."""
 _RISING: Final = 1.05
@@ -63,7 +63,7 @@ def chances(past: Array, median: Array, upper: Array, grid: Grid, minimum: float
 def chance_soon(by_horizon: Array) -> Array:
     """Returns `[row]`: the probability of a hotspot within half an hour.
 
-    Two steps count as one trial, because the forecasts of neighbouring steps err together.
+    Two steps count as one trial, because the forecasts of adjacent steps have correlated errors.
     """
     return np.asarray(np.minimum(1 - np.sqrt((1 - by_horizon).prod(axis=0)), _SUREST))
 
@@ -92,7 +92,8 @@ def steady_growth(past: Array, median: Array) -> Array:
     changes = np.diff(past[:, -4:], axis=1)
     expected = (median[-1] - past[:, -1]) / len(median)
     is_steady = (changes > 0).all(axis=1) & (median[-1] >= _EXPECTED_RISE * past[:, -1])
-    is_steady &= (np.diff(median, axis=0).max(axis=0) < 3 * expected) & (expected < 10 * changes[:, -1])  # no job
+    # Excludes periodic jobs.
+    is_steady &= (np.diff(median, axis=0).max(axis=0) < 3 * expected) & (expected < 10 * changes[:, -1])
     return np.where(is_steady, np.maximum(changes.mean(axis=1), expected), 0.0)
 
 
@@ -103,14 +104,14 @@ def _had_risen(week: Array, lag: int, step: int, grid: Grid) -> bool:
 
 
 def _edge(loads: Array) -> Array:
-    """Returns the load that each row needs to be among the busiest: that of the last of them without this row."""
+    """Returns the load that each row needs to rank among the busiest: the cutoff among all other rows."""
     top = busiest(len(loads))
     ranked = np.sort(np.append(loads, 0.0))
     return np.asarray(np.where(loads >= ranked[-top], ranked[-top - 1], ranked[-top]))
 
 
 class WarningLedger:
-    """Counts each hotspot as foreseen or missed, and each warning that no hotspot follows as false."""
+    """Counts each hotspot as predicted or missed, and each warning that no hotspot follows as false."""
 
     def __init__(self, now_ms: int) -> None:
         self.record = HotspotRecord(now_ms)

@@ -37,7 +37,7 @@ _WIDENING_ERROR: Final = 0.05
 _WIDENING_KEPT: Final = 0.6
 _TAKEOVER_STEPS: Final = 4
 _TAKEOVER_ERROR: Final = 0.7
-"""Most recent error of a source that takes over, as a part of the followed source's."""
+"""Maximum recent error of a source that takes over, relative to that of the current source."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +102,7 @@ class Judge:
         return forecast
 
     def revise(self, answers: Answers) -> LoadForecast:
-        """Replaces the answers of the last step."""
+        """Replaces the forecasts of the last step."""
         forecast = self._forecast(answers)
         self._past[-1] = answers, forecast
         return forecast
@@ -140,7 +140,10 @@ class Surprises:
         self._errors = np.zeros((len(ForecastSource), series))
 
     def learn(self, came: Array, offers: Array, proven: Integers, promised: LoadForecast, usual_error: Array) -> None:
-        """`offers` is `[source, series]`, and `proven` the choice of `Selection`."""
+        """Updates the recent errors and consecutive misses with the actual values (`came`).
+
+        `offers` is `[source, series]`, and `proven` the choice of `Selection`.
+        """
         error = came - np.take_along_axis(offers, proven[None], axis=0)[0]
         bound = np.minimum(promised.upper[0] - promised.median[0], _USUAL_ERRORS * usual_error)
         direction = np.where(np.abs(error) > np.maximum(bound, _MIN_MISS * came), np.sign(error), 0.0)
@@ -221,7 +224,7 @@ class Selection:
         """Errors of the baseline on the steps that each source has forecast."""
         self._steps = np.zeros(self._sources.shape)
         self._usual = np.zeros((horizons, series))
-        """Roots of the sources' mean errors. In roots, a burst hardly differs from other steps."""
+        """Square roots of the sources' mean errors, which dampen the effect of a burst."""
         self._whole = np.ones(series, dtype=np.bool_)
 
     def learn(

@@ -51,7 +51,10 @@ class Past:
     """The features, baseline forecasts and actual values of a trace at any step."""
 
     def __init__(self, trace: TrainingTrace, context: Array | None = None) -> None:
-        """`context` is the result of `topics_past` for a larger set of series that includes these."""
+        """Replays a trace through the baselines.
+
+        `context` is the result of `topics_past` for a larger set of series that includes these.
+        """
         self.trace = trace
         self.actual = _came(trace)
         """[horizon, series, step]: the value one horizon later; NaN if unknown."""
@@ -175,7 +178,7 @@ class TrainingRun:
     """
 
     def __init__(self, grid: Grid, start: int, values: Array, tuning: Tuning, topics: Integers) -> None:
-        """`start` is the first step in UTC seconds, `values` is `[series, step]`."""
+        """Prepares a training run. `start` is the first step in UTC seconds, `values` is `[series, step]`."""
         self._parts = self._learn(grid, start, values, tuning, topics)
         self.learnt: trees.Trees | None = None
 

@@ -41,7 +41,7 @@ class Predict:
 
 @dataclass(frozen=True, slots=True)
 class Learn:
-    """Starts to learn, or continues."""
+    """Starts or continues training."""
 
 
 Question = Begin | Take | Predict | Learn
@@ -103,14 +103,14 @@ class Expectation:
 
 
 def pack(message: Question | Lesson) -> bytes:
-    """Trees and batches follow the JSON line as bytes."""
+    """Encodes a message. Trees and batches follow the JSON line as bytes."""
     fields = asdict(message)
     body: bytes = fields.pop("batches", b"") or fields.pop("trees", "").encode()
     return _line({"kind": type(message).__name__, **fields}) + body
 
 
 def question(data: bytes) -> Question:
-    """Raises `ValueError`."""
+    """Parses a request to the forecaster. Raises `ValueError`."""
     fields, body = _split(data)
     match fields["kind"]:
         case "Begin":
@@ -130,7 +130,7 @@ def lesson(data: bytes) -> Lesson:
 
 
 def pack_expectation(fields: Expectation) -> bytes:
-    """The message about batches follows that about bytes."""
+    """Encodes a forecast: first the message for bytes, then the one for batches."""
     arrays = io.BytesIO()
     np.savez(
         arrays,
@@ -147,7 +147,7 @@ def pack_expectation(fields: Expectation) -> bytes:
 
 
 def expectation(data: bytes) -> Expectation | None:
-    """Returns None if too little is known for a forecast."""
+    """Decodes a forecast, or returns None if there was too little history for one."""
     fields, body = _split(data)
     if not body:
         return None
@@ -174,7 +174,7 @@ def expectation(data: bytes) -> Expectation | None:
 
 NOTHING: Final = b"{}\n"
 OUTDATED: Final = b'{"outdated": true}\n'
-"""The answer to `Take` if older history has arrived, so that the node should ask for a forecast and a lesson again."""
+"""The response to `Take` if older history has arrived, so the broker should request a new forecast and training run."""
 
 
 def _line(fields: dict[str, Any]) -> bytes:

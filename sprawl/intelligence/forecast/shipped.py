@@ -27,7 +27,7 @@ WINDOW: Final = 2 * (GRID.day + GRID.hour)
 MIN_STEPS: Final = 2
 _AHEAD: Final = np.array(GRID.horizons)[:, None]
 _FLOOR: Final = 0.05
-"""Added before taking logarithms, as a part of the mean traffic, so that 0 has one."""
+"""Fraction of the mean traffic that is added before taking logarithms, so that 0 has a logarithm."""
 _MIN_UNIT: Final = 0.003
 _FARTHEST: Final = 10.0
 """Limit of a forecast's distance from the present, as an exponent of e."""
@@ -48,7 +48,10 @@ class ShapeFeatures:
 
     @classmethod
     def of(cls, window: Array) -> ShapeFeatures:
-        """`window` is `[row, WINDOW]`, with gaps filled, and at least `MIN_STEPS` known steps at its end."""
+        """Computes the model's features.
+
+        `window` is `[row, WINDOW]`, with gaps filled, and at least `MIN_STEPS` known steps at its end.
+        """
         now, floor = window[:, -1], _FLOOR * np.nanmean(window, axis=1) + 1e-9
         logs = np.log((window + floor[:, None]) / (now + floor)[:, None], dtype=np.float32)
         changes = np.diff(logs[:, -37:], axis=1)
@@ -85,7 +88,7 @@ class ShapeFeatures:
 def _periods(logs: Array) -> tuple[Integers, Array, Array]:
     """Returns each row's best period of half an hour to a day, its autocorrelation, and that of a day.
 
-    The rows lose their slow changes first. A shorter period is found as one of its multiples.
+    The rows are detrended first. A shorter period is found as one of its multiples.
     """
     jumps = np.nan_to_num(logs[:, 3:] - (logs[:, 1:-2] + logs[:, :-3]) / 2)
     spectrum = np.fft.rfft(jumps, _SPECTRUM)
@@ -142,10 +145,10 @@ def _slope(points: Array) -> Array:
 
 
 def _continued_rise(window: Array) -> Array:
-    """Returns `[horizon, row]`: a bound for rows that are above all ten minutes of their past; else 0.
+    """Returns `[horizon, row]`: a bound for rows that exceed every earlier ten-minute period; else 0.
 
     The trees' quantile is too low at the start of growth, because most such rises are noise. So the bound leaves room
-    for the rise of the last quarter of an hour to go on twice as fast, and to speed up as it has.
+    for the rise of the last quarter of an hour to continue twice as fast, and to speed up as it has.
     """
     quarter = GRID.hour // 4
     now, before, first = (window[:, -1 - quarters * quarter] for quarters in range(3))
@@ -173,5 +176,5 @@ def forecast(trees: Trees, window: Array) -> tuple[Array, Array]:
 
 @cache
 def load() -> Trees:
-    """Raises `TreesUnavailableError`."""
+    """Loads the pretrained model. Raises `TreesUnavailableError`."""
     return Trees.from_text(gzip.decompress(files(__package__).joinpath(FILE).read_bytes()).decode())

@@ -32,7 +32,7 @@ _MAX_UNITS: Final = 200.0
 _FARTHEST: Final = 5.0
 """Limit of the distance between forecast and level, as an exponent of e."""
 _HELD_BACK: Final = 100.0
-"""Strength of the regularization, in rows. With less, three days of one series are learned by heart. With more, daily
+"""Strength of the regularization, in rows. With less, the model overfits three days of one series. With more, daily
 patterns are lost."""
 _TURNS: Final = 3
 _NEAR: Final = 1.5
@@ -100,7 +100,7 @@ def ahead(logs: Logs, times: Array, horizon: int, grid: Grid) -> Array:
 
 
 def joined(parts: Sequence[SumRows]) -> SumRows | None:
-    """Returns None if there are no parts."""
+    """Concatenates training rows, or returns None if there are none."""
     if not parts:
         return None
     features = np.vstack([part.features for part in parts]).astype(np.float64)

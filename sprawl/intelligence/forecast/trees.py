@@ -124,7 +124,7 @@ def learnt_by_horizon(horizons: Sequence[TreeRows], rounds: int, leaves: int = _
 
 
 def load_library() -> Any:
-    """Raises `TreesUnavailableError`."""
+    """Imports LightGBM. Raises `TreesUnavailableError`."""
     try:
         import lightgbm
     except (ImportError, OSError) as error:

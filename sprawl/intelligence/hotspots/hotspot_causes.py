@@ -24,7 +24,10 @@ _OF_PRODUCERS: Final = frozenset({LoadCauseKind.HEAVY_PRODUCER, LoadCauseKind.SM
 def explain(
     hotspot: Hotspot, sample: PartitionSample, keys: list[HotKey], of_leader: Sequence[LoadCause], partitions: int
 ) -> HotspotCause:
-    """`keys` are the sample's top keys as the caller may see them, and `partitions` is the size of the topic."""
+    """Derives a hotspot's causes and fixes from a traffic sample.
+
+    `keys` are the sample's top keys as the caller may see them, and `partitions` is the size of the topic.
+    """
     writers = {client.client_id for client in sample.clients if client.writes}
     backlogs: Counter[str] = Counter()
     for reader in (client for client in sample.clients if not client.writes):

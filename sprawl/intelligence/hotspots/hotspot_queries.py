@@ -63,7 +63,7 @@ class HotspotQueries:
         """The last result of `ranked`, with its arguments."""
 
     async def hotspots(self, requester: Requester, _: NoQuery) -> ClusterHotspots:
-        """Raises `ApiError`, `ClientError`."""
+        """Returns the cluster's ranked hotspots and busy brokers. Raises `ApiError`, `ClientError`."""
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
         monitor, loads = self._monitor, await self._calls.ask(LOAD, NoQuery())
         outlook, expected = (None, None) if monitor is None else (monitor.outlook(), monitor.latest())
@@ -138,7 +138,7 @@ def _summary(answer: ClusterHotspots, *, is_measured: bool) -> str:
 
 
 def _add_findings(answer: ClusterHotspots, findings: HotspotFindings, image: MetadataImage) -> None:
-    """Leaves out deleted and internal topics."""
+    """Adds the forecaster's findings, except for deleted and internal topics."""
     topics = image.topics_by_id
     courses = [
         CourseOfPartition(topic.name, recorded.key[1], recorded.course)

@@ -35,7 +35,10 @@ class HotspotSampler:
         self._kept: dict[Partition, PartitionSample] = {}
 
     async def samples(self, requester: Requester, query: SamplesQuery) -> list[PartitionSample | None]:
-        """Returns None for a partition that this broker does not lead, or cannot read. Raises `ApiError`."""
+        """Samples each partition.
+
+        Returns None for one that this broker does not lead, or cannot read. Raises `ApiError`.
+        """
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         async with self._sampling:
             return await asyncio.gather(*(self._sample(self._find(*name)) for name in query.partitions[:MAX_HOTSPOTS]))

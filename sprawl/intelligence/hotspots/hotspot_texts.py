@@ -22,7 +22,7 @@ _RECENT_MS: Final = 30 * 60_000
 
 
 def no_forecast(busy_minutes: int, problem: str) -> str:
-    """`problem` is the forecaster's, or empty."""
+    """Explains why there is no forecast. `problem` is the forecaster's error, if any."""
     if problem:
         return f"no forecast: {problem}"
     if not busy_minutes:
@@ -63,7 +63,7 @@ def hotspot_line(hotspot: Hotspot, now_ms: int) -> str:
 
 
 def diagnosis_of(hotspot: Hotspot, now_ms: int) -> Diagnosis:
-    """Omits keys, which are user data. A harmless hotspot has no fix."""
+    """Returns a hotspot's diagnosis, without keys, which are user data. A harmless hotspot has no fix."""
     level, causes = harm(hotspot), [] if hotspot.cause is None else hotspot.cause.causes
     advice = None if hotspot.cause is None else hotspot.cause.advice
     state = "is hot" if is_hot_now(hotspot) else f"is predicted to be hot at {clock_text(hotspot.rise.at)}"

@@ -52,22 +52,22 @@ _NOISE: Final = 0.03
 """Error of one report."""
 _RECENT_REPORTS: Final = 8
 _SURPRISE: Final = 0.12
-"""Deviation of a report from the recent ones of its broker from which it counts whole."""
+"""Deviation from a broker's recent reports at which a report is no longer smoothed."""
 _MIN_PART: Final = 0.05
 """No fitted value falls below this part of its usual one."""
 _FADING: Final = 0.5 ** (1 / 1440)
 """Weight that history keeps with each further report of its broker: half after a day."""
 _MAX_REPORTS: Final = 60.0
-"""Weight of a broker's whole history. Its minutes repeat each other's errors, so more of them prove no more."""
+"""Maximum weight of a broker's history. Its reports have correlated errors, so more of them add no evidence."""
 _TELLING_WORK: Final = 0.4
-"""Below this work, a broker's deviation from the model counts rather as fixed than as the price of its traffic."""
+"""Below this work, a broker's deviation from the model is attributed more to fixed cost than to traffic."""
 _REACH: Final = 4.0
-"""Multiple of the most traffic so far up to which the prices are trusted."""
+"""Multiple of the peak traffic so far up to which the prices are trusted."""
 _QUEUE_GROWTH: Final = 5.0
 _MAX_FULL: Final = 2.0
 _BEHIND_WORK: Final = 1.15
 _BEHIND_WEIGHT: Final = 1e-4
-"""Weight of a past report from `_BEHIND_WORK` on. A broker that falls behind cannot tell how much work it has."""
+"""Weight of a past report from `_BEHIND_WORK` on. An overloaded broker cannot measure its demand."""
 _MAX_BATCH_GROWTH: Final = 1.8
 """Limit of the factor by which producers send more batches to a faster leader, because `linger.ms` also fills them."""
 _MAX_ROUND_GROWTH: Final = 2.0
@@ -103,7 +103,7 @@ class LoadCosts:
     """
 
     nodes: Mapping[int, NodeCost]
-    """Brokers that have never reported how full they are have no entry."""
+    """Brokers that have never reported their load have no entry."""
     prices: Array
     """[kind]"""
     mix: Array
@@ -111,11 +111,14 @@ class LoadCosts:
     factor: Array
     """`NodeCost.factor` of each partition's leader; NaN if unknown."""
     reach: float
-    """Work up to which the prices are trusted, because a broker has carried a good part of that."""
+    """Work up to which the prices are trusted, because a broker has sustained a good fraction of that."""
 
     @classmethod
     def of(cls, fit: CostFit, traffic: Array, leaders: list[int]) -> LoadCosts:
-        """`traffic` is `[bytes in, bytes out, batches, reads; partition]`."""
+        """Builds the partitions' costs from the fitted model.
+
+        `traffic` is `[bytes in, bytes out, batches, reads; partition]`.
+        """
         totals = np.repeat(traffic[::2] + traffic[1::2], 2, axis=0)
         mix = np.where(totals > 0, traffic / np.maximum(totals, 1e-12), _USUAL_MIX[:, None])
         factors = {node: cost.factor for node, cost in fit.nodes.items()}
@@ -220,7 +223,7 @@ class _Moments:
 
     sums: Array
     maximum: float
-    """Most traffic in a minute, at its usual prices."""
+    """Peak traffic in a minute, at its usual prices."""
 
     def plus(self, minute: NodeMinute, weight: float = 1.0) -> _Moments:
         usual = minute.traffic * _USUAL_PRICES
@@ -251,9 +254,10 @@ class CostModel:
         self._recent.pop(node, None)
 
     def without_noise(self, fit: CostFit, latest: Mapping[int, NodeMinute]) -> dict[int, NodeMinute]:
-        """Takes out small deviations from each broker's recent reports, as far as its traffic does not explain them.
+        """Smooths small deviations from each broker's recent reports, as far as its traffic does not explain them.
 
-        A balancer that believes each report moves four times as many leaders. An overload always counts whole."""
+        Without smoothing, the balancer moves four times as many leaders. An overload is never smoothed.
+        """
         steady: dict[int, NodeMinute] = {}
         for node, minute in latest.items():
             errors = [fit.error(node, report) for report in (*self._recent.get(node, ()), minute)]

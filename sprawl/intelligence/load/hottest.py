@@ -78,7 +78,7 @@ class ForecastQueries:
         self._authorizer = authorizer
 
     async def forecast(self, requester: Requester, query: RowLimit) -> ClusterForecast:
-        """Raises `ApiError`."""
+        """Returns the forecast for the busiest partitions. Raises `ApiError`."""
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
         outlook = None if self._load_monitor is None else self._load_monitor.outlook()
         if self._load_monitor is None or outlook is None:

@@ -20,7 +20,7 @@ from sprawl.intelligence.load.report import LoadReport
 _OPEN_MINUTES: Final = 2
 """Minutes for which further reports may still arrive."""
 _MAX_MINUTES: Final = 250
-"""Limit of the minutes that wait. A new controller reads about so many of the last day."""
+"""Maximum number of buffered minutes. A new controller reads about this many from the last day."""
 _REPORTS_AT_ONCE: Final = 100
 """Limit of the reports that one call learns from, so that it takes only milliseconds."""
 
@@ -76,7 +76,7 @@ class _ReplicaTable:
         self._holds[rows, columns] = 1.0
 
     def joined(self, reports: Mapping[int, LoadReport]) -> dict[int, NodeMinute]:
-        """Leaves out brokers that do not know how full they were."""
+        """Combines the reports into each broker's traffic and work, omitting brokers whose load was unknown."""
         followed = np.zeros((2, len(self._columns)))
         for node, report in reports.items():
             if len(report.partition):

@@ -50,7 +50,10 @@ class ClusterUsage:
         """Bytes per second and part of a core, by step and node."""
 
     def take(self, report: LoadReport) -> None:
-        """May run in a thread during `past`, because it replaces the dictionaries instead of changing them."""
+        """Adds a report.
+
+        It may run in a thread during `past`, because it replaces the dictionaries instead of changing them.
+        """
         step = report.minute // STEP_MINUTES
         steps = self._steps if step in self._steps else self._kept(report.minute)
         usage = float(report.load[:2].sum()), report.cpu
@@ -99,7 +102,7 @@ class ClusterLoad:
         return end
 
     def outlook(self, now_ms: int, image: MetadataImage, recent: Sequence[LoadReport] = ()) -> Outlook | None:
-        """Returns None while nothing is known. `recent` are reports of the last seconds."""
+        """Returns the outlook, or None while nothing is known. `recent` are reports of the last seconds."""
         if self._present is None:
             return None
         return (self._present.with_recent(recent, now_ms) if recent else self._present).outlook(now_ms, image)

@@ -30,7 +30,7 @@ from sprawl.intelligence.load.report import MINUTE_MS, LoadReport
 LATE_MINUTES: Final = 3
 """Time without reports after which the load of a busy node is unknown."""
 _BATCH: Final = BATCH_BYTES + REQUEST_BYTES
-"""A partition does not know whether its batches shared their requests with others."""
+"""The cost of a batch in its own request, because a partition's counters do not show whether requests were shared."""
 _NOTHING: Final = np.zeros(4)
 _FRESH_MINUTES: Final = 65
 """An hour, plus the possible delay of reports."""
@@ -63,7 +63,7 @@ class Present:
         self._observe(report)
 
     def take_past(self, report: LoadReport) -> None:
-        """Takes a report that is too old for the present load, but tells what traffic costs."""
+        """Adds a report that is too old for the current load, but still trains the cost model."""
         self._minutes.take(report)
 
     def with_recent(self, reports: Iterable[LoadReport], now_ms: int) -> Present:
@@ -92,7 +92,7 @@ class Present:
             self._latest[node] = _LatestReport(minute, report, loads, not report.load.any())
 
     def outlook(self, now_ms: int, image: MetadataImage) -> Outlook | None:
-        """Returns None while nothing is known."""
+        """Returns the outlook, or None while nothing is known."""
         self._forget(image)
         latest = now_ms // MINUTE_MS - 1 - LATE_MINUTES
         known: list[tuple[TopicIdPartition, int, Array]] = []
@@ -188,8 +188,8 @@ def with_forecast(now: Outlook, expected: Expectation) -> Outlook:
     """Adds the forecast to the outlook.
 
     Partitions without a forecast keep their present load. The CPU follows from bytes and batches by the measured costs.
-    Far beyond the traffic that any node has carried, it is a range: the median stays at the reach of the costs, and
-    only the upper value grows on.
+    Far beyond the traffic that any broker has sustained, it is a range: the median stays at the reach of the costs, and
+    only the upper value keeps growing.
     """
     assert now.traffic is not None, "the outlook comes from reports"
     assert now.costs is not None, "the outlook comes from reports"
@@ -207,7 +207,7 @@ def with_forecast(now: Outlook, expected: Expectation) -> Outlook:
 
 
 def work_of(size: Array, batches: Array) -> Array:
-    """Returns the bytes that would cost a node as much in large batches."""
+    """Returns the CPU cost, expressed in equivalent bytes of large batches."""
     return size + _BATCH * batches
 
 
@@ -218,7 +218,7 @@ def _ahead(now: Outlook, present: Array, expected: Expectation | None) -> Expect
     columns = np.array([by_partition.get(key, -1) for key in now.partitions])
     median = np.where(columns >= 0, expected.median[:, columns], present)
     upper = np.where(columns >= 0, expected.upper[:, columns], present)
-    # A forecast is up to five minutes old. Load above its nearest range has come since, and may well stay.
+    # A forecast is up to five minutes old. Load above its first upper bound is newer than that, and may persist.
     is_overtaken = present > upper[0]
     median[0] = np.where(is_overtaken, present, median[0])
     upper[0] = np.maximum(upper[0], present)

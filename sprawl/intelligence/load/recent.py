@@ -30,12 +30,15 @@ class RecentLoad:
         self._authorizer = authorizer
 
     async def report(self, requester: Requester, _: NoQuery) -> bytes | None:
-        """Raises `ApiError`."""
+        """Returns this broker's recent load report. Raises `ApiError`."""
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         return None if self._load_monitor is None else await self._load_monitor.recent_report()
 
     async def outlook(self) -> Outlook | None:
-        """Uses the last minute for brokers that do not respond, such as older ones. Raises `ApiError`."""
+        """Returns an outlook of the last few seconds.
+
+        It uses the last minute for brokers that do not respond, such as older ones. Raises `ApiError`.
+        """
         if self._load_monitor is None:
             return None
         answers = await self._calls.ask(RECENT_LOAD, NoQuery())

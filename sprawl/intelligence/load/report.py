@@ -45,7 +45,7 @@ HOUR: Final = 60
 
 
 def pack(node: int, minute: int, span: Span) -> bytes:
-    """`minute` is counted from 1970."""
+    """Encodes a load report. `minute` counts from the Unix epoch."""
     chosen, lags = span.partitions, span.lags
     if len(chosen) > MAX_ENTRIES:
         chosen = dict(nlargest(MAX_ENTRIES, chosen.items(), key=lambda item: item[1].bytes_in + item[1].bytes_out))
@@ -100,7 +100,7 @@ class LoadReport:
 
 
 def parse(data: bytes) -> LoadReport:
-    """Raises `ValueError`."""
+    """Decodes and validates a load report. Raises `ValueError`."""
     import numpy as np
 
     if not data or data[0] != VERSION:

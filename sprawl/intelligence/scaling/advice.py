@@ -34,7 +34,7 @@ HOURS: Final = (1, 2, 3, 4, 5, 6)
 
 @dataclass(frozen=True, slots=True)
 class Use:
-    """Usage of one resource by the whole cluster, in capacities of a broker."""
+    """Usage of one resource by the whole cluster, in units of one broker's capacity."""
 
     now: float
     soon: float
@@ -45,10 +45,10 @@ class Use:
     """Fraction of the usage that stays with a replica. The other brokers do not take it over from a broker that is
     down."""
     guess: float | None = None
-    """`soon` if costs grew on in proportion, for traffic far beyond any that brokers have carried; otherwise None."""
+    """`soon` with linearly extrapolated costs, if traffic far exceeds any measured so far; otherwise None."""
 
     def nodes_for(self, use: float, full: float, away: int) -> int:
-        """Returns the fewest brokers that carry `use` below `full`, while `away` of them are down."""
+        """Returns the fewest brokers that sustain `use` below `full`, while `away` of them are down."""
         room = full - min(self.fixed, full / 2)
         nodes = max(1 + away, math.floor(use / room))
         while use * ((1 - self.by_replicas) / (nodes - away) + self.by_replicas / nodes) > room + 1e-9:
@@ -114,7 +114,7 @@ class Sizing:
         *,
         is_regular: bool = True,
     ) -> Advice | None:
-        """Returns None while nothing is known. Only regular evaluations count towards more brokers."""
+        """Returns the advice, or None while nothing is known. Only regular evaluations count towards more brokers."""
         if not demand.uses:
             return None
 
@@ -150,9 +150,9 @@ class Sizing:
 
 
 def _in_hours(hours: int, demand: Demand, past: Past) -> list[float]:
-    """Returns the predicted usage of each resource in `hours` hours, by its course since this time yesterday.
+    """Returns the predicted usage of each resource in `hours` hours, by its trend since this time yesterday.
 
-    Returns nothing if yesterday is unknown. A resource without a known course, such as disks, which fill slowly, keeps
+    Returns nothing if yesterday is unknown. A resource without a known trend, such as disks, which fill slowly, keeps
     its current usage.
     """
     found: list[float] = []
@@ -174,7 +174,10 @@ def _counted(nodes: int) -> str:
 
 
 def _why(demand: Demand, rules: ScalingRules, current: int, wanted: int, which: str) -> str:
-    """`wanted` is the number of brokers for the resource `which`, whatever the rules allow."""
+    """Returns the reason for the advice.
+
+    `wanted` is the number of brokers that the resource `which` needs, regardless of the configured limits.
+    """
     use = demand.uses[which]
     if wanted >= current and wanted > demand.nodes and wanted > demand.replicas:
         spare = ", plus one spare" if demand.replicas > 1 else ""
@@ -206,7 +209,7 @@ def _why(demand: Demand, rules: ScalingRules, current: int, wanted: int, which: 
 
 
 def demand_of(survey: ClusterSurvey) -> Demand:
-    """Converts the balancer's survey to the usage of the whole cluster, in capacities of a broker."""
+    """Converts the balancer's survey to the usage of the whole cluster, in units of one broker's capacity."""
     cluster = survey.cluster
     alive = cluster.alive
     uses: dict[str, Use] = {}

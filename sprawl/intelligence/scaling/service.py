@@ -51,7 +51,7 @@ class ScalingService:
         runtime: Runtime,
         past: Callable[[], Past],
     ) -> None:
-        """`past` returns the cluster's usage since yesterday."""
+        """Creates the service. `past` returns the cluster's usage since yesterday."""
         self._quorum = quorum
         self._controller = controller
         self._events = events
@@ -152,7 +152,7 @@ class ScalingService:
         )
 
     async def _weigh(self, node: int, weight: str | None) -> None:
-        """Raises `ApiError`."""
+        """Sets a broker's weight. Raises `ApiError`."""
         await self._controller.set_config(ConfigKind.BROKER, str(node), WEIGHT, weight)
 
     def _nodes(self) -> Nodes:
