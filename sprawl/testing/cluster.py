@@ -114,7 +114,7 @@ class Cluster:
 
     def _end_with_process(self) -> None:
         if os.getpid() == self._process:
-            self._stop(kill=True)  # a clean stop needs new threads, which an ending interpreter refuses
+            self._stop(kill=True)  # a clean stop needs new threads, which cannot start during interpreter shutdown
 
     def _stop(self, *, kill: bool) -> None:
         atexit.unregister(self._end_with_process)
@@ -160,7 +160,7 @@ class Cluster:
 
     @property
     def bootstrap_servers(self) -> str:
-        """`host:port` of every node, separated by commas, whether it runs or not."""
+        """The comma-separated `host:port` of all brokers, including stopped ones."""
         return ",".join(node.address for node in self._nodes.values())
 
     @property
@@ -388,7 +388,7 @@ class Cluster:
         return next((view for view in self.groups() if view.name == name), None)
 
     def begin_test(self) -> None:
-        """Notes the groups of earlier tests, so that `wait_until_read` waits until they are used again."""
+        """Records the groups of earlier tests, so that `wait_until_read` waits until they are used again."""
         self._earlier_groups = {view.name: view for view in self.groups()}
 
     def wait_until_read(self, group: str, timeout: float = 30.0, *, topic: str | None = None) -> None:
@@ -476,7 +476,10 @@ def _wait(lacking: Callable[[], str], what: str, deadline: float) -> None:
 
 
 def _identity(configs: Sequence[BrokerConfig]) -> tuple[str, bytes]:
-    """Returns the id and the secret of the cluster whose data are there, or new ones. Raises `ConfigError`."""
+    """Returns the id and the secret of the cluster whose data is in the directory, or new ones.
+
+    Raises `ConfigError`.
+    """
     for config in configs:
         if Path(config.secret_file).exists():
             return prepare(config).cluster_id, read_secret(config.secret_file)

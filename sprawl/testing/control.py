@@ -175,7 +175,7 @@ class Control:
 
 
 def _check(*parts: Any) -> None:
-    """Raises the first error in these parts of an answer."""
+    """Checks the parts of a response, and raises `RefusedError` for the first error."""
     for part in parts:
         if part.error_code:
             raise RefusedError(ErrorCode(part.error_code).name, getattr(part, "error_message", None) or "")
@@ -194,7 +194,7 @@ class NodeFailedError(ClusterError):
 
 
 class RefusedError(ClusterError):
-    """The cluster answered with an error; `code` is Kafka's name of the error."""
+    """The cluster responded with an error; `code` is Kafka's name of the error."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(f"{code}: {message}" if message else code)

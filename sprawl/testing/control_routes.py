@@ -88,7 +88,7 @@ def described(cluster: Cluster) -> dict[str, object]:
 
 
 class ControlRoutes:
-    """Carries out one request at a time, and answers when the action is complete."""
+    """Executes one request at a time, and responds when the action is complete."""
 
     changes = "a test cluster"
 
@@ -115,7 +115,7 @@ class ControlRoutes:
             raise Problem(400, "these routes take no query: send the arguments as a JSON body")
         route = [request.method, *map(unquote, path.split("/"))]
         async with self._turn:
-            # The server cancels a request whose client has gone. Its thread goes on, and must keep the turn.
+            # The server cancels a request whose client has disconnected. Its thread continues, and must keep the lock.
             action = asyncio.ensure_future(asyncio.to_thread(self._page, route, request.body, request.path))
             try:
                 return await asyncio.shield(action)
@@ -169,7 +169,7 @@ class ControlRoutes:
 
     def _inject(self, kind: str, inject: Callable[..., Fault], body: _FaultFilters) -> object:
         if body.node is not None:
-            self._cluster.node(body.node)  # refuses a node that does not exist
+            self._cluster.node(body.node)  # rejects a node that does not exist
         arguments = msgspec.structs.asdict(body)
         description = {"kind": kind, **arguments}
         self._faults.append((description, inject(**arguments)))

@@ -103,7 +103,7 @@ class Faults:
         node: int | None = None,
         client_id: str | None = None,
     ) -> Fault:
-        """Answers with an error code instead of carrying out the request. `times` None: until removed.
+        """Responds with an error code instead of executing the request. `times` None: until removed.
 
         `api` is the name in Kafka's documentation ("Produce"), `code` the name of the error ("NOT_LEADER_OR_FOLLOWER").
         """
@@ -123,7 +123,7 @@ class Faults:
         node: int | None = None,
         client_id: str | None = None,
     ) -> Fault:
-        """Carries out requests immediately but delays the answers. `api` None: all APIs."""
+        """Executes requests immediately but delays the responses. `api` None: all APIs."""
         if seconds < 0:
             raise ValueError(f"{seconds} s is not a valid delay")
         return self._order(Fault(_api(api), topic, node, client_id, times, _FaultKind.DELAY, self, seconds=seconds))
@@ -138,7 +138,7 @@ class Faults:
         node: int | None = None,
         client_id: str | None = None,
     ) -> Fault:
-        """Closes the connection instead of answering. With `answer_only`, the request is carried out first."""
+        """Closes the connection instead of responding. With `answer_only`, the request is executed first."""
         what = _FaultKind.DROP_AFTER if answer_only else _FaultKind.DROP
         return self._order(Fault(_api(api), topic, node, client_id, times, what, self))
 
@@ -263,7 +263,7 @@ def _apply(fault: Fault, context: RequestContext, request: Any, proceed: Proceed
     if request.API_KEY == ApiKey.METADATA:
         return _with_topic_errors(int(fault.code), proceed(context, request))
     if _needs_whole_fetch(request):
-        again: Any = type(request).RESPONSE()  # makes the client send a full Fetch, which is then refused
+        again: Any = type(request).RESPONSE()  # makes the client send a full Fetch, which is then rejected
         again.error_code = int(ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
         assert isinstance(again, Response)
         return again

@@ -67,7 +67,10 @@ def _is_not_killed(_: logging.LogRecord) -> bool:
 
 class KillableRuntime(RealRuntime):
     def __init__(self, is_behind_cut: Callable[[int], bool] = lambda port: False) -> None:
-        """`is_behind_cut` returns True for the port of a node that this node must not reach at present."""
+        """Wraps the network and the file system.
+
+        `is_behind_cut` returns True for the port of a broker that is currently partitioned from this one.
+        """
         super().__init__()
         self.clock = SystemClock()
         self.life = Life()
@@ -153,7 +156,7 @@ class KillableNetwork(RealNetwork):
         transport, protocol = await super().connect(factory, host, port, tls=tls)
         self._outgoing = {other: peer for other, peer in self._outgoing.items() if not other.is_closing()}
         self._outgoing[transport] = port
-        self.close_across_cuts()  # a cut may have begun meanwhile
+        self.close_across_cuts()  # a network partition may have begun meanwhile
         return transport, protocol
 
     async def datagram(self, host: str, port: int) -> Datagram:
@@ -183,7 +186,7 @@ class KillableNetwork(RealNetwork):
 
 
 class CuttableDatagram:
-    """Loses the datagrams for nodes behind a cut."""
+    """Drops datagrams for brokers on the other side of a network partition."""
 
     def __init__(self, datagram: Datagram, is_behind_cut: Callable[[int], bool]) -> None:
         self._datagram = datagram
@@ -294,7 +297,7 @@ class SystemClock(RealClock):
     """The machine's clocks, read directly from the system.
 
     Test suites replace Python's clocks with freezegun or time-machine. Nodes must not notice that: a client in another
-    language has the real time, and a node whose clock stands still refuses its records.
+    language has the real time, and a node whose clock is frozen rejects its records.
     """
 
     __slots__ = ("_ahead", "_due")

@@ -47,7 +47,7 @@ log = logging.getLogger("sprawl.testing.member")
 R = TypeVar("R")
 
 _STOP_GRACE: Final = 20.0
-"""Seconds beyond the drain before waiting for a thread ends."""
+"""Seconds to wait for a broker's thread, in addition to the drain time."""
 
 
 class ClusterNode:
@@ -63,7 +63,7 @@ class ClusterNode:
         *,
         console: bool = False,
     ) -> None:
-        """`nodes` has all nodes of the cluster, before the first one starts."""
+        """Prepares the broker's data directory. `nodes` must contain all brokers before the first one starts."""
         self.id = config.node_id
         self.host, self.port = config.endpoints[0].host, config.endpoints[0].port
         self._config = config
@@ -131,7 +131,7 @@ class ClusterNode:
             self.wait_until_started(timeout)
 
     def wait_until_started(self, timeout: float = 30.0) -> None:
-        """Raises `NodeFailedError`, `NotReadyError`."""
+        """Blocks until the broker is ready. Raises `NodeFailedError`, `NotReadyError`."""
         self._started_run().wait_until_ready(timeout)
 
     def stop(self) -> None:
@@ -221,7 +221,7 @@ class ClusterNode:
 
     @property
     def schema_registry_url(self) -> str:
-        """Address of the schema registry on this node, which it serves from the first question on.
+        """Address of the schema registry on this node, which it serves once this address has been requested.
 
         Raises `NotReadyError` if the node does not run.
         """
@@ -230,7 +230,7 @@ class ClusterNode:
         return f"http://{self.host}:{self._registry_port}"
 
     def _started_run(self) -> _NodeRun:
-        """Raises `NotReadyError`: another thread may have stopped the node just now."""
+        """Returns the current run. Raises `NotReadyError` if the broker is stopped, possibly by another thread."""
         run = self._current_run
         if run is None:
             raise NotReadyError(f"broker {self.id} is not running")
@@ -312,7 +312,7 @@ class _NodeRun:
             resumed.set()
 
     def serve_registry(self, timeout: float) -> int:
-        """Returns the port. Raises `NotReadyError`, `TimeoutError`."""
+        """Starts the schema registry, and returns its port. Raises `NotReadyError`, `TimeoutError`."""
         return self._wait_for(self._serve_registry(0), timeout)
 
     def drop_connections(self, timeout: float) -> int:
@@ -325,7 +325,7 @@ class _NodeRun:
         return self._wait_for(drop(), timeout)
 
     def close_across_cuts(self, timeout: float) -> None:
-        """Closes the node's connections to nodes behind a cut. A paused node does so when it resumes."""
+        """Closes the node's connections to nodes that it is partitioned from. A paused node does so when it resumes."""
 
         async def close() -> None:
             self._runtime.reachable.close_across_cuts()
@@ -475,7 +475,7 @@ async def _lag(control: Control, read: NextRead, end: int, start: int) -> int:
     """Returns the lag in one partition; 0 if only the markers of transactions and aborted records are left."""
     lag = read.lag(end, start)
     if lag and not read.finished:
-        with suppress(ApiError, ClientError):  # without an answer of the leader, the lag stands
+        with suppress(ApiError, ClientError):  # if the leader does not respond, the lag stands
             if not await has_unread(control, read.topic, read.partition, max(read.offset, start), end):
                 return 0
     return lag
@@ -495,7 +495,7 @@ async def delete_subjects(services: Services) -> None:
     if listed.status != HTTPStatus.OK:
         raise ClusterError(f"the schema registry does not list its subjects: {listed.body}")
     subjects: list[str] = json.loads(listed.body)
-    while subjects:  # a subject that others refer to goes in a later round
+    while subjects:  # a subject that others refer to is deleted in a later round
         refusals: dict[str, str] = {}
         for subject in subjects:
             path = f"/subjects/{quote(subject, safe='')}"

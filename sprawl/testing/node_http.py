@@ -33,7 +33,7 @@ class NodeHttp:
         )
 
     async def start(self) -> None:
-        """Raises `ConfigError`, `OSError`."""
+        """Starts the HTTP API and its listener. Raises `ConfigError`, `OSError`."""
         await self._api.start()
         await self._server.start(self._address.host, self._address.port)
 

@@ -60,7 +60,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def _settings(file: str, pairs: Sequence[str]) -> Mapping[str, str]:
-    """Raises `ConfigError`."""
+    """Loads the settings from a file and from `key=value` pairs. Raises `ConfigError`."""
     content = (file, read(file)) if file else None
     loaded = load(file=content, arguments=[parse_pair(pair) for pair in pairs], placeholders=placeholders())
     if loaded.warning:
