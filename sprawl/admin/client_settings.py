@@ -32,7 +32,7 @@ _URL_WITH_PASSWORD: Final = re.compile(r"://[^/@]*:[^/@]*@")
 
 
 class BadSettings(ValueError):
-    """Raised for settings that this client cannot follow."""
+    """Raised for settings that this client cannot apply."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,8 +43,7 @@ class ClientSettings:
 
 
 def read_settings(path: Path) -> dict[str, str]:
-    """Reads the settings of a client, in Java or with librdkafka. Blanks around a value are no part of it, as in Kafka.
-    Raises `BadSettings`."""
+    """Reads a Java or librdkafka client's settings, and trims the values as Kafka does. Raises `BadSettings`."""
     return java_settings({name: value.strip() for name, value in read_properties(path).items()})
 
 
@@ -64,7 +63,7 @@ def has_secrets(given: Mapping[str, str]) -> bool:
 
 
 def client_settings(given: Mapping[str, str]) -> ClientSettings:
-    """Raises `BadSettings`."""
+    """Parses a Kafka client's bootstrap, TLS and SASL settings. Raises `BadSettings`."""
     protocol = given.get("security.protocol", "PLAINTEXT").upper()
     if protocol not in PROTOCOLS:
         raise BadSettings(f"security.protocol={protocol}: must be one of {', '.join(PROTOCOLS)}")
@@ -106,15 +105,15 @@ class Profiles:
         "bootstrap.servers" = "broker-1:9092"
         "security.protocol" = "SASL_SSL"
 
-    A profile is a set of settings of Kafka's Java clients. Only the owner can read the file, from its first byte on. A
-    file with secrets that others can read is refused.
+    A profile is a set of settings of Kafka's Java clients. The file is created readable only by its owner. A file with
+    secrets that others can read is rejected.
     """
 
     current: str | None = None
     by_name: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
 
     def named(self, name: str) -> Mapping[str, str]:
-        """Raises `BadSettings`."""
+        """Returns a profile's settings. Raises `BadSettings`."""
         if name not in self.by_name:
             known = ", ".join(sorted(self.by_name)) or "none"
             raise BadSettings(f"profile {name} does not exist; available: {known}")
@@ -126,7 +125,7 @@ def profiles_file() -> Path:
 
 
 def load(path: Path) -> Profiles:
-    """Raises `BadSettings`."""
+    """Reads the profiles file, which must be private if it contains secrets. Raises `BadSettings`."""
     try:
         if not _exists(path):
             return Profiles()
@@ -146,7 +145,8 @@ def load(path: Path) -> Profiles:
 
 
 def _exists(path: Path) -> bool:
-    """Returns False if the home directory belongs to another user, as after `sudo -u` and in containers."""
+    """Returns True if the file exists, but False if the home directory belongs to another user, as after `sudo -u` and
+    in containers."""
     try:
         return path.exists()
     except PermissionError:
@@ -154,7 +154,7 @@ def _exists(path: Path) -> bool:
 
 
 def save(path: Path, profiles: Profiles) -> None:
-    """Raises `BadSettings`."""
+    """Replaces the profiles file atomically, readable only by its owner. Raises `BadSettings`."""
     lines = [f"current = {_quoted(profiles.current)}"] if profiles.current else []
     for name, settings in sorted(profiles.by_name.items()):
         lines += ["", f"[profiles.{_quoted(name)}]"]
@@ -171,5 +171,5 @@ def save(path: Path, profiles: Profiles) -> None:
 
 
 def _quoted(text: str) -> str:
-    """A basic string of TOML: JSON's, but for one character."""
+    """Quotes a TOML basic string, whose escapes differ from JSON's in only one character."""
     return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -75,7 +75,10 @@ class RestoreRequest:
 async def restore(
     store: ObjectStore, runtime: Runtime, request: RestoreRequest, progress: Progress | None = None
 ) -> RestoreReport:
-    """Plans the restore, and may carry it out. Raises `ClusterRefusedError`, `BadBackup`, `StoreError`, `OSError`."""
+    """Plans the restore, and optionally executes it.
+
+    Raises `ClusterRefusedError`, `BadBackup`, `StoreError`, `OSError`.
+    """
     _reject_if_used(runtime, request.data_dir)
     etag = await marker_etag(store)
     owner = await owner_of(store)

@@ -18,7 +18,7 @@ from sprawl.base.contract.manifests import CommandEntry, HelpSection
 _ANYWHERE: Final = ("--profile", "--command-config")
 _OF_ALL_COMMANDS: Final = ("-o", "--output", "--timeout")
 SCREENS: Final = "tui"
-"""The command that is meant where none is named."""
+"""The default command."""
 _OF_ITSELF: Final = frozenset(("--help", "--version", "--install-completion", "--show-completion"))
 _BOOTSTRAP: Final = ("--bootstrap-server", "--bootstrap", "-b")
 
@@ -67,7 +67,10 @@ class Root(TopLevelGroup, ModuleGroup):
     def __init__(
         self, name: str, entries: Sequence[CommandEntry], added_verbs: Sequence[tuple[str, str]], **settings: Any
     ) -> None:
-        """`added_verbs` pairs the name of a command with a module that declares further verbs for it."""
+        """Registers the commands.
+
+        `added_verbs` pairs the name of a command with a module that declares further verbs for it.
+        """
         super().__init__(name, [entry.module for entry in entries if not entry.has_verbs], **settings)
         self._entries = entries
         for entry in entries:

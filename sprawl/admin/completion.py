@@ -83,7 +83,7 @@ def _names(work: Callable[[Session], Awaitable[Rows]], incomplete: str) -> list[
 
 
 def _target() -> Target | None:
-    """Returns None if the settings of the cluster cannot be used."""
+    """Returns the cluster to query, or None if its settings are invalid."""
     try:
         with redirect_stderr(io.StringIO()):
             return target(typed_address(), _REQUEST_TIMEOUT)

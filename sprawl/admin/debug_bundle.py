@@ -48,7 +48,7 @@ MAX_BYTES: Final = 64 * 1024 * 1024
 
 class DebugBundle:
     def __init__(self, folder: str, *, max_bytes_of_file: int = MAX_BYTES_OF_FILE, max_bytes: int = MAX_BYTES) -> None:
-        """`folder` has all files of the archive."""
+        """Creates an empty bundle. `folder` is the top-level directory of the archive."""
         self._folder = folder
         self._max_bytes_of_file = max_bytes_of_file
         self._left = max_bytes
@@ -129,13 +129,13 @@ class _BundledApi(msgspec.Struct):
 class BundleContents:
     """Collects the contents of a debug bundle from all nodes that can be reached.
 
-    Each file is read by itself, so that a dead node, a missing permission or a slow answer costs only the files
+    Each file is read independently, so that a dead node, a missing permission or a slow response costs only the files
     concerned. The Kafka protocol gives metadata and settings. The HTTP server of each node gives its metrics, alerts
     and log.
     """
 
     def __init__(self, session: Session, where: Target, bundle: DebugBundle, seconds: float) -> None:
-        """`seconds`: time for everything. Files that are not complete by then are missing."""
+        """Starts the overall timeout of `seconds`. Files that are incomplete by then count as missing."""
         self._session = session
         self._where = where
         self._bundle = bundle
@@ -160,7 +160,7 @@ class BundleContents:
         )
 
     async def _persistently(self, read: Callable[[], Awaitable[T]]) -> T:
-        """Reads up to three times. A broker that hangs gets fenced meanwhile, and others answer for it."""
+        """Reads up to three times. A broker that hangs gets fenced meanwhile, and others take over."""
         for _ in range(_ATTEMPTS - 1):
             try:
                 return await read()

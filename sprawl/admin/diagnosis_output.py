@@ -21,7 +21,10 @@ _MAX_WIDTH: Final = 120
 def print_diagnosis(
     diagnosis: Diagnosis, *, details: Iterable[str] = (), alternatives: Iterable[str] = (), docs: str | None = None
 ) -> None:
-    """`details` extend the evidence, and `alternatives` are further commands. Commands are never wrapped."""
+    """Prints a diagnosis with its evidence and fix.
+
+    `details` extend the evidence, and `alternatives` are further commands. Commands are never wrapped.
+    """
     label = click.style(diagnosis.level.upper().ljust(len(_INDENT)), fg=LEVEL_COLORS.get(diagnosis.level), bold=True)
     click.echo(label + click.style(visible(diagnosis.title_line), bold=True))
     if diagnosis.headline:

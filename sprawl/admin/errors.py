@@ -14,7 +14,7 @@ from sprawl.admin.operations.errors import CONFLICT, USAGE, ClusterRefusedError
 INTERRUPTED: Final = 130
 """The exit code that shells use for Ctrl-C."""
 _harmless: ContextVar[int | None] = ContextVar("harmless", default=None)
-"""The exit code that is no failure for this command, by `--if-exists` or `--if-not-exists`."""
+"""The exit code that counts as success for this command, because of `--if-exists` or `--if-not-exists`."""
 
 
 class CommandExit(Exception):
@@ -54,6 +54,6 @@ def wrong_usage(*errors: type[Exception]) -> Iterator[None]:
 
 
 def fail_by(problem: ClusterRefusedError) -> NoReturn:
-    """Ends a command that the cluster refused, at least in part."""
+    """Ends a command that the cluster rejected, at least in part."""
     harmless = _harmless.get()
     fail(str(problem), harmless if harmless is not None and problem.kinds == {harmless} else problem.exit_code)

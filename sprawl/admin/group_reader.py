@@ -47,7 +47,7 @@ _SESSION_MS: Final = 45_000
 _REBALANCE_MS: Final = 60_000
 _BEAT_EVERY: Final = 3.0
 _COMMIT_VERSION: Final = 9
-"""The last that names topics."""
+"""The last version of OffsetCommit that uses topic names."""
 _JOIN_AGAIN: Final = (
     ErrorCode.REBALANCE_IN_PROGRESS,
     ErrorCode.ILLEGAL_GENERATION,
@@ -69,7 +69,7 @@ class GroupReader:
     """Reads a topic as a member of a group. Call `records` only once."""
 
     def __init__(self, session: Session, group: str, topic: str, begin: StartPosition, *, committed: bool) -> None:
-        """`begin`: in partitions to which the group has committed nothing."""
+        """Creates a group consumer. `begin` is the start position for partitions without a committed offset."""
         self._session = session
         self._group = group
         self._topic = topic
@@ -87,7 +87,7 @@ class GroupReader:
                 async with aclosing(reader.records(follow=True)) as records:
                     async for record in records:
                         yield record
-                await beating  # without partitions: until a member joins or leaves
+                await beating  # with no partitions, waits until a member joins or leaves
             except BaseException:
                 beating.cancel()
                 await self._leave(place, reader)
@@ -130,7 +130,10 @@ class GroupReader:
     async def _share(
         self, coordinator: int, joined: JoinGroupResponse, shares: Mapping[str, Partitions]
     ) -> tuple[Partition, ...] | None:
-        """None: the group changed meanwhile. Raises `ClusterRefusedError`."""
+        """Returns this member's assignment, or None if the group has rebalanced meanwhile.
+
+        Raises `ClusterRefusedError`.
+        """
         request = SyncGroupRequest(
             group_id=self._group,
             generation_id=joined.generation_id,
@@ -168,7 +171,7 @@ class GroupReader:
                     return
                 await self._commit(place, reader)
         except ClusterRefusedError:
-            return  # the coordinator is gone: to join again finds the next
+            return  # the coordinator is gone; rejoining finds the next one
         finally:
             reader.stop()
 

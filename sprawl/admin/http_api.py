@@ -52,7 +52,7 @@ def request(
     answer: type[A],
     timeout: float,
 ) -> A:
-    """Waits for the answer of a node. Logs in with the user name and password of `where`.
+    """Sends a blocking request to a broker. Authenticates with the user name and password of `where`.
 
     Raises `ClusterRefusedError`.
     """
@@ -100,7 +100,7 @@ def _response(
 
 
 def login_headers(where: Target, host: str, *, encrypted: bool) -> dict[str, str]:
-    """Returns the headers that log in at a node. Raises `ClusterRefusedError` if others could read the password."""
+    """Returns the authentication headers. Raises `ClusterRefusedError` if others could read the password."""
     if where.credentials is None:
         return {}
     if not encrypted and not is_loopback(host):
@@ -112,7 +112,7 @@ def login_headers(where: Target, host: str, *, encrypted: bool) -> dict[str, str
 
 
 def connection_to(where: Target, address: str, timeout: float) -> http.client.HTTPConnection:
-    """Raises `ClusterRefusedError`."""
+    """Creates an HTTP or HTTPS connection for an address. Raises `ClusterRefusedError`."""
     scheme, _, place = address.rpartition("://")
     host, _, port = place.rstrip("/").rpartition(":")
     if scheme not in ("", "http", "https") or not host or not port.isdecimal() or int(port) > _LAST_PORT:
@@ -124,8 +124,10 @@ def connection_to(where: Target, address: str, timeout: float) -> http.client.HT
 
 
 async def address_at(session: Session, broker: int) -> str | None:
-    """Returns the HTTP address of a broker; None if it has none, or one only for its own machine, which is not this
-    one. Raises `ClusterRefusedError`."""
+    """Returns the HTTP address of a broker; None if it has none, or only a loopback address on another host.
+
+    Raises `ClusterRefusedError`.
+    """
     try:
         address = await setting_of(session, "broker", broker, _LISTENER)
     except ClusterRefusedError as refusal:
@@ -146,7 +148,7 @@ async def address_at(session: Session, broker: int) -> str | None:
 
 
 def _is_this_machine(host: str) -> bool:
-    """Only addresses of this machine can be bound. Sends nothing to the host."""
+    """Checks whether an address is local by binding it, which sends nothing to the host."""
     try:
         addresses = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)
     except OSError:
@@ -159,7 +161,7 @@ def _is_this_machine(host: str) -> bool:
 
 
 def _reachable(address: str, broker: str) -> str:
-    """If a node listens on all addresses, its client address is used."""
+    """Returns a broker's HTTP address, with its client address in place of a wildcard."""
     scheme, separator, place = address.rpartition("://")
     host, _, port = place.rpartition(":")
     try:

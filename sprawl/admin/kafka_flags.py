@@ -97,7 +97,7 @@ _ELSEWHERE: Final = {
     ("topic describe", "--unavailable-partitions"): "use `sprawl-admin partition list --offline`",
     ("topic describe", "--under-replicated-partitions"): "use `sprawl-admin partition list --under-replicated`",
 }
-"""Answers to flags that a command does not serve, by command and flag."""
+"""Hints for flags that a command does not support, by command and flag."""
 _ACL_OPTIONS: Final = {
     "--topic": "--topic",
     "--group": "--group",
@@ -140,7 +140,7 @@ def own_verb(noun: str, words: Sequence[str]) -> list[str]:
 
 
 def verb_first(words: Sequence[str], verbs: Callable[[], Iterable[str]]) -> list[str]:
-    """Makes `create --topic orders` of `--topic orders --create`."""
+    """Converts `--topic orders --create` to `create --topic orders`."""
     if words and words[0].startswith("--") and words[0] not in ("--", "--help"):
         known = frozenset(verbs())
         for place, word in enumerate(words):
@@ -172,7 +172,7 @@ def other_command(noun: str, words: Sequence[str]) -> str:
 
 
 def _acl_command(given: Mapping[str, Sequence[str]]) -> str:
-    """Each principal has a command of its own."""
+    """Returns the equivalent of a `kafka-acls` call, with one command per principal."""
     denied = [_acl_words(given, each, denied=True) for each in given.get("--deny-principal", ())]
     allowed = [_acl_words(given, each, denied=False) for each in given.get("--allow-principal", ())]
     return " && sprawl-admin ".join([*allowed, *denied] or [_acl_words(given, "User:NAME", denied=False)])
@@ -194,7 +194,7 @@ def _acl_words(given: Mapping[str, Sequence[str]], principal: str, *, denied: bo
 
 
 def _quota_command(given: Mapping[str, Sequence[str]], kinds: Sequence[str]) -> str:
-    """Users have passwords and quotas. `kafka-configs` changes both as settings."""
+    """Returns the command for a user's password or quota, both of which `kafka-configs` changes as settings."""
     names = [*given.get("--entity-name", ()), *(value for kind in kinds for value in given.get(f"--{kind[:-1]}", ()))]
     if not names and "--describe" in given and "--entity-default" not in given:
         return "quota list"
@@ -254,7 +254,7 @@ def translated(words: Sequence[str], command: CommandShape, path: str) -> list[s
 
 
 def _spelled_out(word: str, letters: Mapping[str, str]) -> str:
-    """Makes `--count` of `-n`, and `--count=5` of `-n5`. Other letters behind a flag may be a name with a dash."""
+    """Expands `-n` to `--count`, and `-n5` to `--count=5`. Other letters after a flag may be a name with a dash."""
     flag, value = word[:2], word[2:]
     if flag not in letters or (value and not value.isdecimal()):
         return word

@@ -53,7 +53,7 @@ _GENERATIONS: Final = GENERATION_PREFIX + "[0-9a-f]" * 2 * GENERATION_BYTES
 
 
 class KafkaLogError(Exception):
-    """Raised for a file that is no log or is damaged. Names the file and the position."""
+    """Raised for a file that is not a log or is damaged. Names the file and the position."""
 
 
 @dataclass(slots=True)
@@ -71,9 +71,9 @@ class Examined:
     """Records of transactions that were still open."""
     markers: int = 0
     damage: str | None = None
-    """The first that was found. Later bytes are ignored."""
+    """The first damage that was found. Later bytes are ignored."""
     left_out: set[int] = field(default_factory=set)
-    """Base offsets of batches that have no place in the new log."""
+    """Base offsets of batches that are omitted from the new log."""
     stop: tuple[Path, int] | None = None
     """File and position of the damage."""
 
@@ -143,7 +143,7 @@ def _wal_segment_files(directory: Path) -> list[tuple[WalSegmentName, bytes]]:
 
 
 def _segment_has(path: Path, entry: StoredEntry) -> bool:
-    """Returns True also if retention has deleted the entry's segment."""
+    """Returns True if a segment contains the entry, or if retention has deleted that segment."""
     segment = path / file_name(entry.segment)
     if not segment.exists():
         return True
@@ -179,7 +179,7 @@ class _Damage(Exception):
 
 
 def _walk(segments: tuple[Path, ...], stop: tuple[Path, int] | None) -> Iterator[tuple[memoryview, int, BatchHeader]]:
-    """Every batch, checked, up to `stop`. Raises `_Damage`, `KafkaLogError`, `OSError`."""
+    """Yields each verified batch up to `stop`. Raises `_Damage`, `KafkaLogError`, `OSError`."""
     due = 0
     for path in segments:
         base = int(path.stem)
@@ -213,7 +213,7 @@ def _walk(segments: tuple[Path, ...], stop: tuple[Path, int] | None) -> Iterator
 
 
 def _next(path: Path, view: memoryview, position: int, due: int) -> BatchHeader | None:
-    """None: there is nothing but zeros, of a file made at its full size. Raises `_Damage`, `KafkaLogError`."""
+    """Reads the next batch, or returns None at the zeros of a preallocated file. Raises `_Damage`, `KafkaLogError`."""
     left = len(view) - position
     if left >= HEADER_SIZE and view[position + _MAGIC_AT] in (0, 1) and any(view[position : position + HEADER_SIZE]):
         raise KafkaLogError(
@@ -237,7 +237,7 @@ def _next(path: Path, view: memoryview, position: int, due: int) -> BatchHeader 
 def _end_of(
     data: memoryview, at: int, header: BatchHeader, open_: dict[int, list[tuple[int, int]]], found: Examined
 ) -> None:
-    """A transaction's end: what came of the records that its producer has open."""
+    """Applies a transaction marker to its producer's open records."""
     try:
         keys = [bytes(record.key or b"") for record in records_of(data, at)]
     except ProtocolError:
@@ -253,7 +253,7 @@ def _end_of(
 
 
 def _widened(batch: bytearray, until: int) -> Iterator[bytearray]:
-    """The batch, whose offsets go on up to where the next one begins."""
+    """Returns the batch with its last offset extended to just before the next batch."""
     header = read_header(batch)
     if until > header.next_offset:
         delta = min(until - 1 - header.base_offset, _MAX_DELTA - 1)
@@ -263,7 +263,7 @@ def _widened(batch: bytearray, until: int) -> Iterator[bytearray]:
 
 
 def _empty(due: int, until: int) -> Iterator[bytearray]:
-    """Batches without records over offsets that nothing is at."""
+    """Builds empty batches that cover a gap in the offsets."""
     while due < until:
         upto = min(until, due + _MAX_DELTA)
         yield empty_batch(due, upto, -1)
@@ -294,7 +294,7 @@ class KafkaPartition:
     high_watermark: int | None
     """High watermark that the broker last stored; None if it stored none."""
     clean: bool
-    """The broker was stopped in order."""
+    """True if the broker was shut down cleanly."""
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.partition}"

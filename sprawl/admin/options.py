@@ -74,12 +74,12 @@ Yes = Annotated[
 Confirmed = Annotated[bool, Option("--yes", "-y", help="Do not ask for confirmation.")]
 DryRun = Annotated[bool, Option("--dry-run", help="Validate the change without applying it.")]
 LOCAL: Final = ""
-"""No option names the brokers."""
+"""The value if no option specifies the brokers."""
 _CLEARED: Final = "\x1b[2J\x1b[H"
 
 
 def target(bootstrap: str, timeout: float, http: str = "") -> Target:
-    """`bootstrap` and `http` are the typed addresses, or empty."""
+    """Returns the cluster to connect to. `bootstrap` and `http` come from the command line, and may be empty."""
     known = "" if bootstrap or settings_typed() else environ.get(HTTP_VARIABLE, "")
     return replace(target_of(settings_for(bootstrap), timeout), http=http or known)
 
@@ -153,7 +153,7 @@ def listed(
     columns: Columns[R] = None,
     narrow: Columns[R] = None,
 ) -> None:
-    """Ask and show rows; with `every`, again after so many seconds, until interrupted."""
+    """Fetches and prints rows. With `every`, it repeats at that interval until interrupted."""
     shown_again(where, work, lambda rows: show_rows(rows, output, columns=columns, narrow=narrow), every)
 
 
@@ -167,7 +167,7 @@ def described(
     columns: Columns[R] = None,
     narrow: Columns[R] = None,
 ) -> None:
-    """Ask and show one thing that has rows; with `every` as `listed` does."""
+    """Fetches and prints one object that has rows. `every` is as for `listed`."""
     shown_again(
         where,
         work,
@@ -177,7 +177,7 @@ def described(
 
 
 def report(message: str, rows: Sequence[R], output: Output | None) -> None:
-    """Says that a command is done. Programs that asked for their format get rows, and the message beside them."""
+    """Reports that a command is done. Machine-readable formats get the rows, and the message separately."""
     plain = output in (None, Output.TABLE, Output.WIDE)
     if not plain:
         show_rows(rows, output)

@@ -92,7 +92,7 @@ def show_one(thing: R, output: Output | None, *, columns: Columns[R] = None) -> 
 
 
 def all_cells(row: object) -> Cells:
-    """Returns the fields of a struct, as JSON has them."""
+    """Returns the fields of a struct, as JSON data."""
     cells: Cells = row if isinstance(row, Mapping) else to_builtins(row)
     return cells
 
@@ -148,7 +148,7 @@ CONTROL_ESCAPES: Final = {
     code: ascii(chr(code))[1:-1]
     for code in (*range(0x20), *range(0x7F, 0xA0), 0x2028, 0x2029, *range(0x202A, 0x202F), *range(0x2066, 0x206A))
 }
-"""Characters that move the cursor, change colours or turn the order of a line, with their escapes."""
+"""Characters that move the cursor, change colors or reverse the text direction, with their escapes."""
 _IN_JSON: Final = {code: f"\\u{code:04x}" for code in range(0x7F, 0xA0)}
 """Control characters that JSON allows in strings. Terminals obey them, and YAML forbids them."""
 
@@ -175,9 +175,10 @@ def print_yaml(value: object) -> None:
 
 
 def print_csv(rows: Sequence[Cells]) -> None:
-    """The first row's keys head the columns; lists are joined by spaces.
+    """Prints CSV with the first row's keys as the header, and lists joined by spaces.
 
-    Names from clients may be formulas. An apostrophe before them keeps spreadsheets from calculating them."""
+    Names from clients may be formulas. An apostrophe before them keeps spreadsheets from evaluating them.
+    """
     if not rows:
         return
     lines = (",".join(map(_csv_cell, cells)) or '""' for cells in (rows[0], *(row.values() for row in rows)))
@@ -185,12 +186,12 @@ def print_csv(rows: Sequence[Cells]) -> None:
 
 
 def _csv_cell(cell: object) -> str:
-    """Quotes a carriage return too, which begins a row. Spreadsheets in Europe also begin a cell at each semicolon."""
+    """Quotes a cell, also for a carriage return, which starts a row. European spreadsheets also split at semicolons."""
     text = " ".join(map(str, cell)) if isinstance(cell, _LISTS) else "" if cell is None else str(cell)
     last_call = max(map(text.rfind, "(|!"))
 
     def guarded(start: re.Match[str]) -> str:
-        is_formula = start[1] == "=" or start.end() <= last_call  # names such as @acme/billing are none
+        is_formula = start[1] == "=" or start.end() <= last_call  # names such as @acme/billing are not formulas
         return f"'{start[0]}" if is_formula else start[0]
 
     text = _FORMULA_START.sub(guarded, text)
@@ -204,7 +205,7 @@ def print_names(rows: Sequence[Cells]) -> None:
 
 
 def _yaml(value: object) -> Iterator[str]:
-    """Blocks, with every scalar as in JSON, which YAML reads alike."""
+    """Formats block-style YAML, with scalars in JSON syntax, which is valid YAML."""
     if isinstance(value, Mapping) and value:
         for key, inner in value.items():
             if isinstance(inner, (Mapping, list)) and inner:
@@ -267,7 +268,7 @@ def print_table(rows: Sequence[Cells], *, wide: bool = False) -> None:
 
 
 def shows_styles() -> bool:
-    """Returns False if the user wants no colours (no-color.org), or if the terminal shows escapes as letters."""
+    """Returns False if the user wants no colors (no-color.org), or if the terminal shows escapes literally."""
     return not environ.get("NO_COLOR") and environ.get("TERM") != "dumb"
 
 

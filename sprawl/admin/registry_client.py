@@ -28,7 +28,7 @@ _AT_ONCE: Final = 1000
 
 
 class RegistryClient:
-    """The methods end the command if the registry does not answer, or refuses."""
+    """A registry client that exits the command if the registry does not respond, or rejects a request."""
 
     def __init__(self, options: Sequence[str] | None, bootstrap: str, http: str, timeout: float) -> None:
         self._other = registry_for(options, bootstrap)
@@ -37,7 +37,7 @@ class RegistryClient:
     def ask(
         self, method: str, path: str, body: SchemaDraft | None = None, *, answer: type[A], missing: A | None = None
     ) -> A:
-        """Returns the registry's answer; `missing`, if it is given and the registry does not have the subject."""
+        """Returns the registry's response; `missing`, if it is given and the registry does not have the subject."""
         try:
             typed: A = convert(self._json(method, path, body), answer)
         except ValidationError as problem:
@@ -49,7 +49,7 @@ class RegistryClient:
         return typed
 
     def _json(self, method: str, path: str, body: SchemaDraft | None) -> object:
-        """Raises `ClusterRefusedError`."""
+        """Sends a request to the registry, and returns the JSON response. Raises `ClusterRefusedError`."""
         if self._other is not None:
             return _answer_of(self._other, method, path, to_builtins(body), self._where.timeout)
 

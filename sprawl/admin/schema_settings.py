@@ -36,7 +36,7 @@ _INHERITED: Final = "SASL_INHERIT"
 
 
 def registry_for(options: Sequence[str] | None, bootstrap: str) -> RegistrySettings | None:
-    """Returns None for the cluster's own schemas. Exits where the settings cannot be used."""
+    """Returns the registry's settings, or None for the built-in registry. Exits if they are invalid."""
     with wrong_usage(BadSettings, SchemaError):
         others = [_variables(environ), properties_for(bootstrap)]
         return registry_settings(chosen(_options(options or ()), *(reversed(others) if settings_typed() else others)))
@@ -49,8 +49,11 @@ def registry_of_profile(profile: Mapping[str, str]) -> RegistrySettings | None:
 
 
 def chosen(*sources: Mapping[str, str]) -> dict[str, str]:
-    """Combines the registry's settings; the first source counts most. A source that names another registry is left out,
-    so that its password goes there only. Raises `BadSettings`."""
+    """Combines the registry's settings; the first source takes precedence.
+
+    A source that names another registry is left out, so that its password is never sent to this one. Raises
+    `BadSettings`.
+    """
     found: dict[str, str] = {}
     for source in sources:
         own = {_full(name): value for name, value in source.items() if is_registry_setting(name)}

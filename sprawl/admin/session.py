@@ -65,14 +65,14 @@ R = TypeVar("R", bound=Response)
 T = TypeVar("T")
 
 _VERDICT_SECONDS: Final = 5.0
-"""A group is described without its verdict if a firewall keeps the HTTP port silent."""
+"""Timeout after which a group is described without its diagnosis, as when a firewall blocks the HTTP port."""
 _MIN_HTTP_SECONDS: Final = 30.0
-"""Time for an answer, because a plan of the balancer takes a while."""
+"""Minimum HTTP timeout, because computing a balancer plan takes a while."""
 _SEVERAL_COORDINATORS: Final = 4
 """First version in which FindCoordinator takes a list."""
 _GROUP: Final = 0
 _TRANSACTION: Final = 1
-"""FindCoordinator's numbers."""
+"""FindCoordinator's key types."""
 _TLS_STEPS: Final = (
     ("certificate has expired", "Replace the certificate of the broker"),
     ("certificate is not yet valid", "Set the clock of this host, or replace the certificate of the broker"),
@@ -86,9 +86,9 @@ _TLS_STEPS: Final = (
     ),
     ("WRONG_VERSION_NUMBER", "This listener does not use TLS: choose another listener or security.protocol"),
 )
-"""Faults of a TLS handshake, by their text in OpenSSL, and the next steps. The first one that fits counts."""
+"""TLS handshake errors, by OpenSSL's text, with their fixes. The first match wins."""
 _SILENCE: Final = 2.0
-"""Seconds after which a broker counts as silent."""
+"""Seconds after which a broker counts as unresponsive."""
 _DIRECT_SECONDS: Final = 1.0
 """Time for a connection to a broker's own address. Then a tunnel is tried."""
 _MIN_BACKOFF: Final = 0.2
@@ -104,7 +104,7 @@ class _TunnelFailure(NamedTuple):
 
 
 class Session:
-    """An open connection, for one command; and those to other brokers that turn out to be needed."""
+    """One command's connections: to the bootstrap broker, and to other brokers on demand."""
 
     def __init__(self, client: KafkaClient, target: Target, runtime: Runtime) -> None:
         self._client = client
@@ -114,7 +114,7 @@ class Session:
         self._others: dict[int, KafkaClient] = {}
         self._addresses: dict[int, tuple[str, int]] = {}
         self._connecting: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
-        """One for each broker, so that a broker that hangs holds up no questions to others."""
+        """One lock per broker, so that a hung broker does not block requests to others."""
         self._reconnecting = asyncio.Lock()
         self._closed = False
         self._is_greeted = False
@@ -186,14 +186,14 @@ class Session:
         """Returns the coordinator of a group. Raises `ClusterRefusedError`."""
 
         async def loads(broker: int) -> int:
-            """Returns the error that means loading. Others will appear in the answer to the request itself."""
+            """Returns the error code if the coordinator is loading. Other errors surface in the actual request."""
             probe = await self.ask(DescribeGroupsRequest(groups=[group]), DescribeGroupsResponse, broker)
             return probe.groups[0].error_code
 
         return await self.with_retries(lambda: self._coordinator(_GROUP, group, f"group {group}", loads))
 
     async def coordinator_of_transaction(self, name: str) -> int:
-        """Raises `ClusterRefusedError`."""
+        """Returns the broker ID of a transaction coordinator, with retries. Raises `ClusterRefusedError`."""
         self.must_offer(DescribeTransactionsRequest)
 
         async def loads(broker: int) -> int:
@@ -240,13 +240,13 @@ class Session:
         return self._runtime.clock.wall_ms()
 
     async def alerts(self) -> list[Alert] | None:
-        """Returns None if no broker serves HTTP. Raises `ClusterRefusedError`."""
+        """Returns the firing alerts, or None if no broker serves HTTP. Raises `ClusterRefusedError`."""
         if await self._http_address(None) is None:
             return None
         return await self.http("GET", "/v1/alerts?of=cluster", answer=list[Alert])
 
     async def loads(self) -> list[LoadRow] | None:
-        """Returns None if no broker serves HTTP. Raises `ClusterRefusedError`."""
+        """Returns each broker's load, or None if no broker serves HTTP. Raises `ClusterRefusedError`."""
         if await self._http_address(None) is None:
             return None
         return await self.http("GET", "/v1/load", answer=list[LoadRow])
@@ -266,7 +266,10 @@ class Session:
         return await self.get_if_served(f"/v1/verdicts{query}", list[Verdict], seconds)
 
     async def get_if_served(self, path: str, answer: type[A], seconds: float | None = None) -> A | None:
-        """Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`."""
+        """Sends a GET request.
+
+        Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`.
+        """
         if await self._http_address(None) is None:
             return None
         try:
@@ -275,7 +278,7 @@ class Session:
             return None
 
     async def is_port_closed(self, host: str, port: int) -> bool:
-        """Lets the connected node try too, because a broker's address may lead nowhere from this machine."""
+        """Probes a port, also through the connected broker, because the address may be unreachable from this host."""
         is_closed = await is_port_closed(self._runtime.network, host, port)
         if not is_closed or self._entry_node is None:
             return is_closed
@@ -286,7 +289,7 @@ class Session:
         return True
 
     async def _is_gone(self, broker: int) -> bool:
-        """Returns True if a tunnel fails at once. A broker that hangs lets the tunnel wait."""
+        """Returns True if a tunnel fails immediately. A broker that hangs lets the tunnel wait."""
         self._failed_tunnels.pop((broker, self._client.address), None)  # the result must be current
         try:
             async with asyncio.timeout(_SILENCE):
@@ -332,7 +335,7 @@ class Session:
             raise
 
     async def _http_address(self, wanted: int | None) -> str | None:
-        """Returns None if no broker serves HTTP. Raises `ClusterRefusedError`."""
+        """Returns an HTTP address, or None if no broker serves HTTP. Raises `ClusterRefusedError`."""
         if self._target.http:
             return self._target.http
         for broker in sorted(await self.brokers(), key=lambda broker: (broker != self._entry_node, broker != wanted)):
@@ -347,7 +350,7 @@ class Session:
 
     @property
     def apis(self) -> frozenset[int]:
-        """Keys of the requests that the broker says it knows."""
+        """The API keys that the broker advertises."""
         return frozenset(self._client.versions)
 
     async def versions(self, broker: int) -> Mapping[int, VersionRange]:
@@ -367,15 +370,17 @@ class Session:
         return self._client.version_for(request)
 
     def must_offer(self, request: type[Request]) -> None:
-        """Checks that the broker announces a request to which it would otherwise answer with nothing. Raises
-        `ClusterRefusedError`."""
+        """Checks that the broker advertises an API, because it would not respond to an unsupported one.
+
+        Raises `ClusterRefusedError`.
+        """
         try:
             self._client.version_for(request)
         except ClientError as problem:
             raise refusal_of(problem) from problem
 
     async def close(self) -> None:
-        """Ends all connections. Later questions fail, so that no work in the background opens new ones."""
+        """Closes all connections. Later requests fail, so that background work cannot open new ones."""
         self._closed = True
         for client in (self._client, *self._others.values()):
             await client.close()
@@ -399,7 +404,7 @@ class Session:
             return self._client
 
     async def _at(self, broker: int) -> KafkaClient:
-        async with self._connecting[broker]:  # two questions at once must not open two connections
+        async with self._connecting[broker]:  # concurrent requests must not open two connections
             if broker in self._others and not self._others[broker].connected:
                 await self._others.pop(broker).close()
             if broker not in self._others:
@@ -407,7 +412,10 @@ class Session:
             return self._others[broker]
 
     async def _connect_to(self, broker: int) -> KafkaClient:
-        """Raises `ClientError`, `ClusterRefusedError`."""
+        """Connects to a broker directly or, failing that, through another broker.
+
+        Raises `ClientError`, `ClusterRefusedError`.
+        """
         address = await self.address(broker)
         self._refused_certificates.pop(broker, None)
         if self._entry_node is None:
@@ -469,7 +477,8 @@ class Session:
 def run(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool = False) -> T:
     """Connects, does the work and disconnects. Ends the command with a message if that fails.
 
-    Repeats the work after passing errors, unless it may run only `once` because it prints or reads as it goes."""
+    Retries the work after retriable errors, unless it may run only `once` because it prints or reads as it goes.
+    """
     try:
         return run_or_raise(target, work, once=once)
     except ClusterRefusedError as problem:
@@ -492,7 +501,7 @@ def run_or_raise(target: Target, work: Callable[[Session], Awaitable[T]], *, onc
 
 
 async def connected(target: Target) -> Session:
-    """Connects to the first address that answers. Raises `ClusterRefusedError`."""
+    """Connects to the first address that responds. Raises `ClusterRefusedError`."""
     runtime = RealRuntime()
     try:
         return Session(await _first(runtime, target), target, runtime)
@@ -501,7 +510,7 @@ async def connected(target: Target) -> Session:
 
 
 async def _first(runtime: Runtime, target: Target) -> KafkaClient:
-    """Raises `NotConnectedError`, `ClusterRefusedError`."""
+    """Connects to the first reachable bootstrap server. Raises `NotConnectedError`, `ClusterRefusedError`."""
     problems: list[str] = []
     for text in target.bootstrap:
         try:
@@ -520,7 +529,7 @@ async def _first(runtime: Runtime, target: Target) -> KafkaClient:
 
 
 async def _connect(runtime: Runtime, target: Target, host: str, port: int) -> KafkaClient:
-    """Raises `ClusterRefusedError` if it is not let in."""
+    """Connects and authenticates. Raises `ClusterRefusedError` if authentication fails."""
     client = KafkaClient(runtime, client_id="sprawl-admin", timeout=target.timeout, tls=target.tls)
     credentials = target.credentials
     if credentials is None:
@@ -540,7 +549,7 @@ def ask(
     *,
     answer: type[A],
 ) -> A:
-    """Sends a request to the HTTP API. Ends the command if there is no answer, or an error."""
+    """Sends a request to the HTTP API. Ends the command if there is no response, or an error."""
     seconds = max(where.timeout, min_seconds)
     if not where.http:
         return run(where, lambda session: session.http(method, path, body, answer=answer, timeout=seconds), once=True)

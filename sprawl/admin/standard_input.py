@@ -23,13 +23,15 @@ _COMPRESSED: Final = {
     b"\xfd7zXZ": "xz -dc",
     b"PK\x03\x04": "unzip -p",
 }
-"""Programs that give the text back, by the first bytes of the file."""
+"""Decompression commands, by a file's magic bytes."""
 _LONGEST_MARK: Final = max(map(len, _COMPRESSED))
 
 
 async def input_lines(wanted: Callable[[], int] = lambda: _READ) -> AsyncGenerator[list[bytes], None]:
-    """Leaves what stands behind the wanted lines to the next program, as `head` does with a file. `wanted` returns the
-    number of lines that are still due. Raises `EncodingError`."""
+    """Yields lines, and leaves any further input for the next program, as `head` does with a file.
+
+    `wanted` returns the number of lines that are still due. Raises `EncodingError`.
+    """
     stream = TextStream()
     begun: list[bytes] = []
     """A line whose end is still to come."""
@@ -68,7 +70,7 @@ def first_line() -> str:
 
 
 async def _pieces(wanted: Callable[[], int]) -> AsyncGenerator[bytes, None]:
-    """Each line takes at least one byte. So a read of as many bytes as there are lines due never takes too much."""
+    """Yields chunks of input. A line has at least one byte, so reading one byte per wanted line never reads too far."""
     try:
         source = sys.stdin.fileno()
     except (OSError, ValueError):  # it is kept in memory

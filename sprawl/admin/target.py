@@ -35,13 +35,16 @@ class Target:
 
 
 def bootstrap_servers(typed: str | None, of_settings: str | None, *, settings_typed: bool) -> str:
-    """Returns the addresses of the brokers. Options count for more than variables, and variables for more than the
-    default profile. `of_settings` is the address in the profile or file, which an option may have named."""
+    """Returns the addresses of the brokers.
+
+    Options take precedence over variables, and variables over the default profile. `of_settings` is the address in the
+    profile or file, which an option may have named.
+    """
     return typed or (settings_typed and of_settings) or environ.get(VARIABLE) or of_settings or HERE
 
 
 def bootstrap_address(text: str) -> tuple[str, int]:
-    """Takes HOST:PORT, also with the name of a listener before it, as Java clients do. Raises `ValueError`."""
+    """Parses HOST:PORT with an optional listener prefix, as Java clients do. Raises `ValueError`."""
     host, _, port = text.strip().rpartition("://")[2].rstrip("/").rpartition(":")
     if not host or not (port.isascii() and port.isdecimal()) or int(port) > _MAXIMUM:
         raise ValueError(f"{text}: expected a bootstrap address as host:port, such as 127.0.0.1:9092.")

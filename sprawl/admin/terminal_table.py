@@ -31,7 +31,10 @@ _STATE_STYLES: Final = {
 
 
 def print_terminal_table(rows: Sequence[Row]) -> None:
-    """A narrow terminal loses the frame first, then empty columns, and then the last columns. Words stay whole."""
+    """Prints a table.
+
+    A narrow terminal loses the frame first, then empty columns, and then the last columns. Words stay whole.
+    """
     console = _console()
     columns = [_Column.of(name, [row.get(name) for row in rows]) for name in rows[0]]
     if sum(column.width + 3 for column in columns) + 1 <= console.width:
@@ -59,7 +62,7 @@ def print_terminal_facts(facts: Mapping[str, str | float | Mapping[str, str] | N
 
 
 def _console() -> Console:
-    """Under NO_COLOR, rich would still print bold and dim text."""
+    """Creates a console that fully honors NO_COLOR, under which rich would still print bold and dim text."""
     console = Console()
     return Console(color_system=None) if console.no_color else console
 

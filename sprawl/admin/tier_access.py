@@ -44,7 +44,7 @@ _EXITS: Final = (
 
 
 def in_store(place: str, work: Callable[[ObjectStore, Runtime], Awaitable[T]]) -> T:
-    """`place`: a URL or a directory. Exits with a message where that fails."""
+    """Runs `work` on the store at `place`, a URL or a directory. Exits with a message if it fails."""
     url = typed_url(place)
 
     async def whole() -> T:

@@ -24,7 +24,7 @@ from sprawl_protocol.errors import ProtocolError
 def markers_of_topic(
     notes: Iterable[TrashMarker], topic: str, partitions: Collection[int], reason: str | None
 ) -> list[TrashMarker]:
-    """`topic`: a name or an id. Raises `ClusterRefusedError`."""
+    """Returns the matching trash markers of a topic, given by name or ID. Raises `ClusterRefusedError`."""
     wanted = [
         note
         for note in notes
@@ -85,9 +85,10 @@ def offsets_in(notes: Iterable[TrashMarker]) -> dict[int, list[range]]:
 async def download(
     store: ObjectStore, notes: Iterable[TrashMarker], directory: Path, copied: Callable[[int], None]
 ) -> tuple[KafkaPartition, ...]:
-    """Copies all partitions first, because their time may end during the import.
+    """Copies all partitions first, because they may expire from the trash during the import.
 
-    Raises `StoreError`, `OSError`, `ClusterRefusedError`."""
+    Raises `StoreError`, `OSError`, `ClusterRefusedError`.
+    """
     by_partition = defaultdict[int, list[TrashMarker]](list)
     for note in notes:
         by_partition[note.partition].append(note)

@@ -11,7 +11,8 @@ from sprawl.base.contract.deliveries import DeliveryCount
 from sprawl.base.contract.groups import Rebalance, RebalanceMember, RebalanceOutcome
 
 _LAST_MS: Final = 253_402_128_000_000
-"""30 December 9999. `datetime` has no later times in all zones. Records have, if their producer counts microseconds."""
+"""30 December 9999, the last day that `datetime` supports in all time zones. Records exceed it if their producer counts
+microseconds."""
 _MINUTE: Final = 60
 _HOUR: Final = 3600
 _DAY: Final = 86_400
@@ -35,7 +36,7 @@ def typed_seconds(text: str) -> int:
 
 
 def moment(ms: int) -> datetime:
-    """Returns a time in UTC. Times that `datetime` does not have become its last."""
+    """Returns a time in UTC, capped at the latest that `datetime` supports."""
     return datetime.fromtimestamp(min(ms, _LAST_MS) / 1000, UTC)
 
 
@@ -48,7 +49,7 @@ def local(ms: int) -> str:
 
 
 def lasted(ms: float) -> str:
-    """`350 ms`, `4.2 s`, `12 min`, `5 h`, `9 d`."""
+    """Formats a duration: `350 ms`, `4.2 s`, `12 min`, `5 h`, `9 d`."""
     seconds = ms / 1000
     if seconds < 1:
         return f"{ms:.0f} ms"
@@ -65,7 +66,7 @@ _SLOTS: Final = 30
 
 
 def change(rebalance: Rebalance) -> str:
-    """`+orders-1@10.0.0.7 -orders-2@10.0.0.8 and 3 more`; `as before` where the same members came again."""
+    """Formats a membership change, such as `+orders-1@10.0.0.7 -orders-2@10.0.0.8 and 3 more`, or `as before`."""
     names = [f"+{_name(who)}" for who in rebalance.who_joined] + [f"-{_name(who)}" for who in rebalance.who_left]
     unnamed = rebalance.joined + rebalance.left - len(names)
     return " ".join(names) + (f" and {unnamed} more" if unnamed else "") or "as before"
@@ -86,7 +87,7 @@ def stood_still(rebalances: Sequence[Rebalance], now_ms: int) -> list[float]:
 
 
 def summary(rebalances: Sequence[Rebalance], now_ms: int) -> str:
-    """Summarises the number of rebalances, their total time, and the last one."""
+    """Summarizes the number of rebalances, their total time, and the last one."""
     if not rebalances:
         return "none recorded"
     last = rebalances[-1]

@@ -32,7 +32,7 @@ from sprawl_protocol.records import BatchHeader, headers, read_header, records_o
 
 _REQUEST_BYTES: Final = 4 * 1024 * 1024
 _REQUEST_BATCHES: Final = 500
-"""A broker takes in a request at once: other clients wait for some milliseconds."""
+"""Batches per request. A broker appends a request without yielding, which delays other clients by milliseconds."""
 _AGAIN_AFTER: Final = 0.2
 _FOR_A_MOMENT: Final = frozenset(
     {
@@ -63,7 +63,7 @@ class ImportRequest:
     skip_existing: bool = False
     """Leave out topics that have records of their own."""
     needs_all: bool = False
-    """Refuse a topic that has deleted any of the records, as its retention may do between two attempts."""
+    """Reject a topic that has deleted any of the records, as its retention may do between two attempts."""
     step_after_conflict: str = "import into a new topic (--to), skip the existing topic (--skip-existing), or delete it"
 
 
@@ -237,9 +237,9 @@ class _Import:
                 await client.find()
                 asked = found.error_code != ErrorCode.LEADER_NOT_AVAILABLE
                 if asked and not (chunk := await self._unwritten(chunk)):
-                    return  # it was appended, and the answer said that this was not known
+                    return  # it was appended, although the response reported an unknown outcome
             except ClusterRefusedError:
-                await sleep(_AGAIN_AFTER)  # a topic just made is not known everywhere yet
+                await sleep(_AGAIN_AFTER)  # a new topic may not have reached all brokers yet
         must_succeed(f"{part[0]}-{part[1]}", found)
 
     async def _unwritten(self, chunk: bytes) -> bytes:
@@ -255,7 +255,7 @@ class _Import:
 
 
 def chunks(found: Iterator[bytearray], at: int, passed: ShimOutput) -> Iterator[bytes]:
-    """Whole batches, a request's worth each, from offset `at` on."""
+    """Yields request-sized chunks of whole batches, from offset `at` on."""
     chunk, count = bytearray(), 0
     for batch in found:
         if read_header(batch).next_offset <= at:
@@ -346,10 +346,11 @@ def _observe(offsets: dict[Partition, int], commit: OffsetRecord) -> None:
 async def commit_offsets(
     cluster: ClusterQueries, offsets: GroupOffsets, places: Mapping[Partition, Partition], *, execute: bool
 ) -> list[str]:
-    """Commits offsets of imported partitions for groups that have none there yet. Returns the groups. Only returns them
-    without `execute`.
+    """Commits offsets of imported partitions for groups that have none there yet.
 
-    `places` has the new place of each partition. Raises `ClusterRefusedError`.
+    Returns the groups. Without `execute`, it is a dry run.
+
+    `places` has the destination of each partition. Raises `ClusterRefusedError`.
     """
     done = []
     for group, known in offsets.items():

@@ -85,6 +85,9 @@ def properties_for(bootstrap: str) -> Mapping[str, str]:
 
 
 def _profile(said: ClusterOptions, *, use_current: bool) -> str | None:
-    """Raises `BadSettings`."""
+    """Returns the profile from the command line or the environment, or the current one if `use_current` is set.
+
+    Raises `BadSettings`.
+    """
     named = said.profile or environ.get(PROFILE_VARIABLE)
     return load(profiles_file()).current if named is None and use_current else named

@@ -147,7 +147,7 @@ def granted(
     transaction: str | None,
     prefixed: bool = False,
 ) -> list[Rule]:
-    """Returns the ACLs for these options. Ends the command if they make no sense."""
+    """Returns the ACLs for these options. Exits if they are invalid."""
     try:
         return Grant(tuple(reads or ()), group, tuple(writes or ()), transaction, _pattern(prefixed)).rules(principal)
     except ClusterRefusedError as problem:
@@ -263,7 +263,7 @@ def _resources(
 def _rules(
     wanted: list[What], principal: str | None, operations: str | None, deny: bool | None, host: str | None
 ) -> list[Rule]:
-    """Raises `ClusterRefusedError`. Ends the command if no resource is named."""
+    """Builds a rule for each resource and operation. Exits if no resource is selected. Raises `ClusterRefusedError`."""
     if not wanted:
         fail("Select a resource with --topic, --group, --txn or --cluster.", USAGE)
     if principal is not None and not all(principal.partition(":")):

@@ -91,7 +91,7 @@ def export(where: Target) -> None:
 
 
 def _files_at(path: str) -> list[str]:
-    """Leaves out hidden directories, such as `.github`, and those of a mounted ConfigMap."""
+    """Finds the files at a path. Skips hidden directories, such as `.github`, and those of a mounted ConfigMap."""
     from sprawl.admin.operations.declared.folders import OTHER_SUFFIXES, YAML_SUFFIXES
 
     if not Path(path).is_dir():

@@ -241,7 +241,7 @@ class _ChosenBrokers:
     brokers: list[int]
     name: str
     arguments: str
-    """The words that choose the same brokers in another command."""
+    """The arguments that select the same brokers in another command."""
 
     @property
     def how_to_cancel(self) -> str:
@@ -260,7 +260,7 @@ def _choose(where: Target, broker: int | None, machine: str) -> _ChosenBrokers:
 
 
 async def _last_copies(session: Session, chosen: _ChosenBrokers) -> list[str]:
-    """Kafka, and clusters without HTTP, do not list deleted topics. Their brokers can be drained all the same."""
+    """Checks for last copies of deleted topics. Kafka and clusters without HTTP list none, but can still be drained."""
     try:
         return await last_copies(session, chosen.brokers)
     except ClusterRefusedError as problem:

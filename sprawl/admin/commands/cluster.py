@@ -103,7 +103,7 @@ def cluster_doctor(
         fail("specify either --machine or --rack.", USAGE)
     checks: Sequence[DoctorCheck] = RESTART_CHECKS if wait else CHECKS
     if machine or rack:
-        bad = {Level.CRITICAL, Level.UNKNOWN}  # a check that was not possible fails: scripts stop the machine next
+        bad = {Level.CRITICAL, Level.UNKNOWN}  # an impossible check fails, because scripts stop the host next
         checks = (DoctorCheck.MACHINES,)
         place = Subject(SubjectType.RACK, rack) if rack else Subject(SubjectType.MACHINE, machine)
         findings = run(where, lambda session: examine_stop(session, place, seconds), once=seconds > 0)

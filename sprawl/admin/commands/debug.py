@@ -62,7 +62,7 @@ def debug_bundle(
 
 
 def _write(path: Path, data: bytes) -> None:
-    """Creates a file that only its owner can read, from its first byte on. Ends the command if the file exists."""
+    """Creates a file that only its owner can ever read. Exits if the file exists."""
     try:
         path.touch(mode=0o600, exist_ok=False)
     except FileExistsError:

@@ -100,7 +100,7 @@ def topic_get(
 
 
 def encoding_hint(key: str) -> str:
-    """Names other bytes that a producer may have written for the key."""
+    """Suggests other encodings that a producer may have used for the key."""
     if re.fullmatch(r"-?[0-9]{1,18}", key):
         number = int(key)
         forms = [

@@ -103,7 +103,7 @@ def profile_remove(name: Name) -> None:
 
 
 def _with_whole_paths(settings: dict[str, str]) -> dict[str, str]:
-    """Commands in other directories use the profile, too."""
+    """Makes file paths absolute, because the profile is also used from other directories."""
     return {
         name: ",".join(str(Path(each.strip()).absolute()) for each in value.split(","))
         if name.endswith(".location") and value

@@ -81,9 +81,9 @@ Separator = Annotated[
     ),
 ]
 _PROBLEMS: Final = 5
-"""Reasons that `topic consume` tells beside the records. JSON lines have all."""
+"""Maximum number of decoding problems that `topic consume` reports separately. JSON output includes all of them."""
 _CHECKED_KEYS: Final = 3
-"""A producer with another partitioner disagrees about most keys, so a few tell."""
+"""A producer with another partitioner disagrees about most keys, so checking a few is enough."""
 _RETENTION: Final = ("retention.ms", "cleanup.policy", "message.timestamp.type")
 
 
@@ -201,7 +201,7 @@ class _RecordDefaults:
     headers: tuple[Header, ...]
     partition: int | None
     any_partition: bool
-    """True if the partitions in the input do not count."""
+    """True if the partitions in the input are ignored."""
 
     def complete(self, line: RecordLine) -> RecordLine:
         return RecordLine(
@@ -281,7 +281,7 @@ def reader_of(topic: str, schemas: RecordSchemas | None) -> RecordReader:
 async def _minding_partitions(
     session: Session, reader: RecordReader, batches: AsyncGenerator[list[RecordLine], None], *, may_add: bool
 ) -> AsyncGenerator[list[RecordLine], None]:
-    """Warns if other partitions have one of the first keys. `may_add`: the one tombstone goes to those."""
+    """Warns if one of the first keys exists in other partitions. With `may_add`, a single tombstone also goes there."""
     checks_left = _CHECKED_KEYS
     async with aclosing(batches):
         async for batch in batches:
@@ -401,7 +401,7 @@ def _terminal_escapes(shape: LineFormat) -> Mapping[int, str]:
 
 
 async def _written(writer: Writer, lines: list[RecordLine], written_before: int) -> list[Written]:
-    """Adds to a refusal what the user needs to go on: the part of the input that must not be sent again."""
+    """Adds to an error which part of the input was already written, and must not be sent again."""
     try:
         return await writer.write(lines)
     except ClusterRefusedError as problem:
@@ -422,14 +422,14 @@ def _source(shape: InputFormat, separator: str, fields: Sequence[SchemaField]) -
     if shape is InputFormat.JSON:
         return JsonRecords(_warn)
     if shape is InputFormat.CSV:
-        return TableRecords(_warn, fields, "" if separator == "\t" else separator)  # a tab that fits wins the guess
+        return TableRecords(_warn, fields, "" if separator == "\t" else separator)  # detection prefers a tab if it fits
     return RecordPerLine(
         read_value if shape is InputFormat.VALUE else lambda line: read_keyed(line, bytes_of(separator))
     )
 
 
 def _fitting(condition: str | None) -> Callable[[Record, int, Mapping[RecordPart, Content]], bool]:
-    """Returns a function that tells whether a record, its partition, and what a schema says of it fit."""
+    """Returns a predicate over a record, its partition and its decoded content."""
     if condition is None:
         return lambda *_: True
 
@@ -464,7 +464,7 @@ async def schemas_for(settings: RegistrySettings | None, session: Session, timeo
 
 
 def _tell(reported: set[str], record: str, part: RecordPart, problem: str) -> None:
-    """Says once why records are shown as they are."""
+    """Reports each reason for not decoding records once."""
     if not problem or problem in reported or len(reported) > _PROBLEMS:
         return
     reported.add(problem)

@@ -110,7 +110,7 @@ def schema_register(
     client = RegistryClient(registry, bootstrap, http, timeout)
     body = _body(client, file, kind, references or ())
     path = f"/subjects/{quote(subject, safe='')}"
-    client.ask("POST", f"{path}/versions", body, answer=object)  # older registries answer with the id alone
+    client.ask("POST", f"{path}/versions", body, answer=object)  # older registries return only the ID
     schema = client.ask("POST", path, body, answer=RegisteredVersion)
     schema.schema_type = body.schema_type
     show_one(_row(schema), output)
@@ -183,7 +183,7 @@ def _indented(schema: RegisteredVersion) -> str:
 
 
 def _body(client: RegistryClient, file: str, kind: str | None, references: list[str] | tuple[()]) -> SchemaDraft:
-    """Ends the command if the file cannot be used."""
+    """Builds the request body from a schema file, or exits if the file is unusable."""
     ending = file[file.rfind(".") :].lower() if "." in file else ""
     chosen = (kind or _KINDS.get(ending, "")).upper()
     if chosen not in _KINDS.values():
@@ -224,7 +224,7 @@ def _verdict(client: RegistryClient, subject: str, version: str, body: SchemaDra
 
 
 def _in_words(message: str) -> str:
-    """The registry sends reasons as `{errorType:'...', description:'...', additionalInfo:'...'}`."""
+    """Extracts readable text from a reason such as `{errorType:'...', description:'...', additionalInfo:'...'}`."""
     parts = [found[1] for each in (_REASON, _MORE) if (found := each.search(message))]
     return ": ".join(parts) or message
 

@@ -398,7 +398,7 @@ def topic_redrive(
         done = await redrive(session, returns) if yes else 0
         return [planned.row(with_reason=True) for planned in returns], done
 
-    rows, done = run(where, work, once=True)  # again would write some of them twice
+    rows, done = run(where, work, once=True)  # a retry would write some of them twice
     show_rows(rows, output)
     if not yes:
         print_plan(redrive_plan(rows))

@@ -67,7 +67,7 @@ def tui(
 
 
 def _serve(address: str) -> None:
-    """Serves the page to this machine only, because it asks for no login."""
+    """Serves the TUI on loopback only, because the page has no authentication."""
     host, _, port = address.rpartition(":")
     if not port.isdecimal() or not is_loopback(host.strip("[]")):
         fail(

@@ -73,7 +73,7 @@ _LONG_POLL_MS: Final = 1000
 """A fetch that may wait longer has a connection of its own."""
 _TIMEOUT: Final = 10.0
 _SILENT_SECONDS: Final = 2.0
-"""Time after which a node counts as silent."""
+"""Time after which a broker counts as unresponsive."""
 _VERDICTS_PER_ITERATION: Final = 100
 _SILENCE_KEPT: Final = 2.0
 """Seconds for which the list of silent nodes is reused."""
@@ -81,7 +81,7 @@ _SILENCE_KEPT: Final = 2.0
 
 class ClusterClient:
     def __init__(self, services: Services, routes: Mapping[ApiKey, Handler], runtime: Runtime, listener: str) -> None:
-        """Raises `ConfigError`."""
+        """Routes each Kafka API to the broker that serves it. Raises `ConfigError`."""
         self.services = services
         self.runtime = runtime
         self.budget = services.long_requests
@@ -97,7 +97,7 @@ class ClusterClient:
         self._asked_at = -math.inf
         self._asking_all = asyncio.Lock()
         self._handlers = routes
-        """Answer for this node alone. `_routes` find the right node first."""
+        """Handlers for this broker only. `_routes` first finds the responsible broker."""
         self._routes = {key: APIS[key].served_by.route(routes[key], self._forwarder) for key in routes}
 
     def of(self, caller: Caller) -> CallerQueries:
@@ -105,7 +105,7 @@ class ClusterClient:
         return CallerQueries(self, caller)
 
     def require(self, caller: Caller, operation: Operation) -> None:
-        """Raises `Problem` unless the caller may do this on the cluster."""
+        """Checks that the caller may perform the operation on the cluster. Raises `Problem`."""
         if not self.authorizer.authorize(caller, operation, CLUSTER):
             wanted = operation.name.replace("_", " ").lower()
             raise Problem(403, f"{caller.principal} needs {wanted} on the cluster", "CLUSTER_AUTHORIZATION_FAILED")
@@ -118,7 +118,7 @@ class ClusterClient:
     async def offsets(
         self, caller: Caller, leaders: Mapping[Partition, int], timestamp: int, *, committed: bool = False
     ) -> dict[int, int]:
-        """Returns offsets by partition, without partitions whose leader did not answer.
+        """Returns offsets by partition, without partitions whose leader did not respond.
 
         `committed`: the latest offset is that of the first record of an open transaction.
         """
@@ -136,14 +136,14 @@ class ClusterClient:
         return sorted(self.services.image().brokers)
 
     def coordinator_of(self, kind: CoordinatorKind, key: str) -> int:
-        """Raises `ClusterRefusedError` while there is none."""
+        """Returns the coordinator's broker ID. Raises `ClusterRefusedError` while there is none."""
         node_id = self._forwarder.coordinator_of(kind, key)
         if node_id == NOBODY:
             raise ClusterRefusedError.of(key, ErrorCode.COORDINATOR_NOT_AVAILABLE, None)
         return node_id
 
     async def ask(self, caller: Caller, request: Request, expect: type[R]) -> R:
-        """Raises `ApiError`, `ClientError`, `InvalidFieldError`."""
+        """Executes a Kafka request on the caller's behalf. Raises `ApiError`, `ClientError`, `InvalidFieldError`."""
         key = ApiKey(type(request).API_KEY)
         context = self._context(caller, key)
         if isinstance(APIS[key].served_by, ActiveController):
@@ -160,7 +160,7 @@ class ClusterClient:
     async def ask_node(
         self, caller: Caller, node: int, request: Request, expect: type[R], version: int | None = None
     ) -> R:
-        """Asks one node for what only it can tell. Raises `ApiError`, `ClientError`."""
+        """Sends a request to one specific broker. Raises `ApiError`, `ClientError`."""
         if node not in self.services.image().brokers:
             raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {node} does not exist")
         key = ApiKey(type(request).API_KEY)
@@ -183,9 +183,9 @@ class ClusterClient:
         return await self.calls.ask_node(node, call, query, caller)
 
     async def silent(self) -> frozenset[int]:
-        """Returns the active nodes that do not answer this one: they hang, or the network is cut.
+        """Returns the active brokers that do not respond to this one, because they hang or are partitioned.
 
-        The controller fences such nodes once their session has expired.
+        The controller fences such brokers once their session has expired.
         """
         async with self._asking_all:
             now = self.runtime.clock.monotonic()
@@ -239,8 +239,8 @@ class CallerQueries:
     async def ask(
         self, message: Request, answer: type[R], broker: int | None = None, *, version: int | None = None
     ) -> R:
-        """Raises `ClusterRefusedError`."""
-        await sleep(0)  # this node answers at once, and an operation may ask about thousands of partitions
+        """Sends a request to `broker`, or routes it if that is None. Raises `ClusterRefusedError`."""
+        await sleep(0)  # local handlers never yield, and an operation may cover thousands of partitions
         try:
             if broker is None:
                 return await self._cluster.ask(self._caller, message, answer)
@@ -265,14 +265,14 @@ class CallerQueries:
         return {}  # a node does not connect as a client
 
     async def coordinator(self, group: str) -> int:
-        """Raises `ClusterRefusedError`."""
+        """Returns the broker ID of a group's coordinator. Raises `ClusterRefusedError`."""
         if OFFSETS_TOPIC not in self._cluster.services.image().topics:
             message = f"group {group!r} does not exist: the cluster has no groups yet"
             raise ClusterRefusedError.of(f"group {group}", ErrorCode.GROUP_ID_NOT_FOUND, message)
         return self._cluster.coordinator_of(CoordinatorKind.GROUP, group)
 
     async def coordinator_of_transaction(self, name: str) -> int:
-        """Raises `ClusterRefusedError`."""
+        """Returns the broker ID of a transaction coordinator. Raises `ClusterRefusedError`."""
         return self._cluster.coordinator_of(CoordinatorKind.TRANSACTION, name)
 
     async def with_retries(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
@@ -295,9 +295,9 @@ class CallerQueries:
         return merged([*answers.rows(), *map(unwatched_alert, unwatched)], self._cluster.silences(), self.now_ms())
 
     async def _unwatched(self, nodes: Sequence[int]) -> list[int]:
-        """Returns the nodes that check no alerts. Before version 0.2.0, nodes without --http or a webhook do not.
+        """Returns the brokers that evaluate no alerts: those before 0.2.0 without --http or a webhook.
 
-        Earlier versions do not know the question about the load. They have a history of traffic if they are watched.
+        These versions do not support the load call, but have a traffic history if they are monitored.
         """
         earlier = (await self._cluster.calls.ask(LOAD, NoQuery(), self._caller, nodes=nodes)).silent
         now_ms = self.now_ms()
@@ -306,9 +306,9 @@ class CallerQueries:
         return [node for node, [rate] in rates.by_node.items() if rate is None]
 
     async def of_each_node(self, call: NodeCall[NoQuery, A], failure: str, *, since: str) -> dict[int, A | str]:
-        """Returns the answer of each registered node, or the reason why it has none.
+        """Returns the response of each registered broker, or the reason why it has none.
 
-        `since` is the first version that knows the call. Raises `ApiError`.
+        `since` is the first version that supports the call. Raises `ApiError`.
         """
         answers = await self._cluster.calls.ask(call, NoQuery(), self._caller)
         silent = await self.silent(answers.silent) if answers.silent else []
@@ -319,13 +319,13 @@ class CallerQueries:
         return outcomes | answers.by_node
 
     async def loads(self) -> list[LoadRow]:
-        """Raises `ApiError` if the caller may not describe the cluster."""
+        """Returns each broker's load. Raises `ApiError` if the caller may not describe the cluster."""
         failure = "did not report its load"
         loads = await self.of_each_node(LOAD, failure, since="0.2.0")
         return [load_row(node, load or failure) for node, load in loads.items()]
 
     async def backup(self) -> ClusterBackup:
-        """Raises `ApiError` if the caller may not describe the cluster."""
+        """Collects the backup status from all brokers. Raises `ApiError` if the caller may not describe the cluster."""
         cluster, services = self._cluster, self._cluster.services
         nodes = cluster.active_nodes() if services.tiers.service is not None else [services.identity.node_id]
         answers = await cluster.calls.ask(BACKUP, NoQuery(), self._caller, nodes=nodes)
@@ -363,7 +363,7 @@ class CallerQueries:
         return sorted(answers.rows(), key=lambda drop: (drop.level.rank, drop.topic))
 
     async def verdicts(self, group: str | None = None) -> list[Verdict]:
-        """Returns verdicts, without the groups whose coordinator does not answer or is of an earlier release."""
+        """Returns lag diagnoses, omitting groups whose coordinator does not respond or runs an earlier release."""
         nodes = None if group is None else [await self.coordinator(group)]
         answers = await self._cluster.calls.ask(VERDICTS, VerdictQuery(group), self._caller, nodes=nodes)
         self.missed.update(await self.silent(answers.silent) if answers.silent else ())
@@ -382,28 +382,28 @@ class CallerQueries:
 
 
 _SHARE: Final = 0.1
-"""Largest part of the time that collections may take."""
+"""Maximum fraction of time spent on collecting."""
 _CALLERS: Final = 16
 F = TypeVar("F")
 
 
 class RecentFacts(Generic[F]):
-    """Keeps facts about all partitions while they are new, because collecting them may take seconds.
+    """Caches facts about all partitions, because collecting them may take seconds.
 
     One collection runs at a time. Its facts serve all requests of the same caller for ten times as long as it took. The
-    host of a caller counts, because access control lists may name it.
+    caller's host is part of the cache key, because ACLs may refer to it.
     """
 
     def __init__(self, now: Callable[[], float], is_whole: Callable[[F], bool] = lambda _: True) -> None:
-        """`now` returns monotonic time in seconds. Facts that are not whole are collected anew for each request."""
+        """Creates an empty cache. `now` returns monotonic seconds. Only results that pass `is_whole` are cached."""
         self._now = now
         self._is_whole = is_whole
         self._kept: dict[Caller, tuple[float, F]] = {}
-        """The time until which the facts are new, and the facts."""
+        """The expiry time and the facts, by caller."""
         self._collecting = asyncio.Lock()
 
     async def of(self, caller: Caller, collect: Callable[[], Awaitable[F]]) -> F:
-        """Raises what `collect` raises."""
+        """Returns the caller's cached result, or calls `collect` and propagates its errors."""
         async with self._collecting:
             began = self._now()
             if caller in self._kept and began < self._kept[caller][0]:

@@ -50,25 +50,25 @@ class ApiCall:
     headers: Mapping[str, str] = field(default_factory=dict)
     """Request headers, by lower-case name."""
     silent: set[int] = field(default_factory=set)
-    """Brokers whose part the answer lacks, because they did not answer. The header `SILENT_BROKERS` names them."""
+    """Brokers that did not respond, so that their part is missing. The `SILENT_BROKERS` header lists them."""
     answer_headers: list[tuple[str, str]] = field(default_factory=list)
     """The operation may add headers of the response here."""
 
 
 @dataclass(frozen=True, slots=True)
 class EncodedAnswer(Generic[T]):
-    """An answer that is JSON already, because encoding it would hold up the event loop."""
+    """A response that is already JSON, because encoding it would block the event loop."""
 
     json: bytes
 
     @classmethod
     def of(cls, answer: T) -> EncodedAnswer[T]:
-        """Runs in a thread."""
+        """Encodes a response. Call it in a thread."""
         return cls(f"{json_text(answer)}\n".encode())
 
 
 def json_text(answer: object) -> str:
-    """Encodes an answer. Unlike msgspec's encoder, `json` can write half a surrogate pair, which records may have."""
+    """Encodes a response. Unlike msgspec's encoder, `json` can write half a surrogate pair, which records may have."""
     return json.dumps(answer, default=to_builtins)
 
 
@@ -82,7 +82,7 @@ class RouteTypes:
     """Values of the query's parameters that a request leaves out."""
     body: JsonType | None
     answer: JsonType | None
-    """None for an operation without an answer (status 204)."""
+    """None for an operation without a response body (status 204)."""
 
     @classmethod
     def of(cls, path: str, do: Callable[..., object]) -> RouteTypes:

@@ -42,16 +42,16 @@ from sprawl.node.services import Services
 from sprawl_protocol.records import Record
 
 _SECONDS: Final = 10.0
-"""Time at the registry for all records of an answer. Those that are left say so."""
+"""Total time for registry lookups in one response. Records that remain undecoded report the timeout."""
 _REGISTRY_SECONDS: Final = 3.0
-"""A silent registry delays one answer by this time, and then counts as silent for a while."""
+"""Registry timeout. An unresponsive registry delays one response by this long, and is then skipped for a while."""
 _DECODED_CHARACTERS: Final = 24 * 1024 * 1024
-"""Decoded keys and values of one answer. A schema repeats the names of fields, so they exceed the records by far."""
+"""Limit on decoded text per response. Decoding repeats the field names, so the text is far larger than the records."""
 
 
 class RequestReaders:
     def __init__(self, services: Services, runtime: Runtime) -> None:
-        """Raises `ConfigError`."""
+        """Selects the configured schema registry, or the built-in one. Raises `ConfigError`."""
         self._services = services
         self._runtime = runtime
         url = services.settings.broker(services.image()).sprawl_schema_registry_url
@@ -59,7 +59,7 @@ class RequestReaders:
         self.schemas = RecordSchemas(self._own or settings_of(url), runtime, _REGISTRY_SECONDS)
 
     def quota(self, caller: Caller, wait_limit: float) -> ReadQuota:
-        """`wait_limit`: seconds for which the request waits for its quotas."""
+        """Returns the caller's read quota. `wait_limit` is the longest time to wait for it, in seconds."""
         quotas = self._services.quotas.client_quotas
         return ReadQuota(quotas, self._runtime.clock, caller.principal.name, HTTP_CLIENT_ID, wait_limit)
 
@@ -102,7 +102,7 @@ class RequestReaders:
 
 
 class DecodedTexts:
-    """Decodes the records of one answer to JSON text."""
+    """Decodes the records of one response to JSON text."""
 
     def __init__(self) -> None:
         self._room = _DECODED_CHARACTERS
@@ -149,7 +149,7 @@ def left_out_record(partition: int, record: LeftOut) -> LeftOutRecord:
 
 
 def settings_of(url: str) -> RegistrySettings:
-    """Raises `ConfigError`."""
+    """Parses `sprawl.schema.registry.url`. Raises `ConfigError`."""
     try:
         settings = registry_settings({"schema.registry.url": url})
     except SchemaError as problem:

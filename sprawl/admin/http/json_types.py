@@ -46,7 +46,7 @@ class JsonField:
     has_default: bool
     """True: a request may lack the field."""
     is_omittable: bool
-    """True: an answer may lack the field."""
+    """True: a response may lack the field."""
 
 
 @dataclass(frozen=True, slots=True)

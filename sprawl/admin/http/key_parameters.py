@@ -17,7 +17,10 @@ KeyEncoding = Annotated[Literal["text", "base64"], "Encoding of the key in the p
 def reader_and_key(
     cluster: ClusterClient, caller: Caller, topic: str, key: str, encoding: str
 ) -> tuple[RecordReader, bytes]:
-    """Raises `Problem` if the caller may not see the topic or its keys."""
+    """Returns the topic's reader and the decoded key.
+
+    Raises `Problem` if the caller may not see the topic or its keys.
+    """
     cluster.leaders(caller, topic)
     if cluster.readers.hides_key(caller, topic):
         raise Problem(403, f"the keys of {topic} are hidden from {caller.principal}", "TOPIC_AUTHORIZATION_FAILED")
@@ -26,7 +29,7 @@ def reader_and_key(
 
 
 def key_bytes_of(key: str, encoding: str) -> bytes:
-    """Raises `Problem`."""
+    """Decodes a key parameter from text or base64. Raises `Problem`."""
     try:
         return bytes_of_json({"base64": key} if encoding == "base64" else key)
     except ValueError as problem:

@@ -111,7 +111,7 @@ class Problem(Exception):
         self.error = error
         self.headers = headers
         self.refused: list[RefusedReceipt] = []
-        """The refused parts of a request whose other parts count."""
+        """The rejected parts of a request whose other parts were applied."""
 
     def page(self, path: str) -> HttpPage:
         kind = f"urn:kafka:error:{self.error}" if self.error else "about:blank"
@@ -129,7 +129,7 @@ def problem_of(error: ApiError) -> Problem:
 
 
 def problem_of_refusal(refusal: ClusterRefusedError) -> Problem:
-    """Returns the response for a failed operation. Kafka's error counts for more than the kind of the refusal."""
+    """Returns the response for a failed operation. Kafka's error code takes precedence over the kind of failure."""
     if isinstance(refusal, NoAnswerError):
         if refusal.not_done:
             return Problem(503, f"the request needs another broker, which is unreachable: {refusal}", Retry_After="1")

@@ -27,7 +27,7 @@ class TopicHealth:
     """Partitions with replicas out of sync."""
 
     def is_wanted(self, search: str, only: TopicSelection) -> bool:
-        """Takes the parameters of a list of topics."""
+        """Returns True if the topic matches the filter parameters of a topic listing."""
         fits = {"all": True, "own": not self.topic.is_own, "unhealthy": self.leaderless or self.under_replicated}
         return bool(fits[only]) and search.lower() in self.topic.name.lower()
 
@@ -41,7 +41,7 @@ class BrokerDuties:
 
 @dataclass(frozen=True, slots=True)
 class _Listing:
-    """An answer that holds for all callers with the same rights, as long as no topic changes."""
+    """A cached listing, which is valid for all callers with the same permissions until a topic changes."""
 
     topics: Mapping[str, TopicImage]
     scope: Scope | None
@@ -62,7 +62,7 @@ class VisibleTopics:
         return self._known(caller) or [health async for health in self.by_name(caller)]
 
     async def by_name(self, caller: Caller) -> AsyncIterator[TopicHealth]:
-        """Yields the topics that the caller may describe, by name. The first ones cost no look at all others."""
+        """Yields the topics that the caller may describe, by name. The first ones need no scan of all topics."""
         if known := self._known(caller):
             async for health in cooperatively(known):
                 yield health
@@ -84,7 +84,10 @@ class VisibleTopics:
         return self._authorizer.scope(caller, Operation.DESCRIBE, ResourceType.TOPIC)
 
     def one(self, caller: Caller, name: str) -> TopicHealth:
-        """Raises `Problem` like Kafka's Metadata: a missing topic is refused to a caller who may not describe it."""
+        """Returns a topic's health, or raises `Problem`.
+
+        As in Kafka's Metadata API, an unauthorized caller is denied even if the topic does not exist.
+        """
         if not self._may_see(caller, name):
             message = f"{caller.principal} is not authorized to describe topic {name!r}"
             raise problem_of(ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, message))

@@ -31,7 +31,7 @@ class ClusterQueries(Protocol):
         *,
         version: int | None = None,
     ) -> R:
-        """Asks this broker, or any. Uses no newer version than the given one.
+        """Sends a request to this broker or to any, with at most the given version.
 
         Raises `ClusterRefusedError`.
         """
@@ -49,11 +49,11 @@ class ClusterQueries(Protocol):
         ...
 
     async def silent(self, brokers: Sequence[int]) -> list[int]:
-        """Returns the brokers among `brokers` that do not answer within two seconds."""
+        """Returns the brokers among `brokers` that do not respond within two seconds."""
         ...
 
     def refused_certificates(self) -> Mapping[int, str]:
-        """Returns why this client has refused the certificates at brokers' own addresses. Call `silent` first."""
+        """Returns why this client has rejected the certificates at brokers' own addresses. Call `silent` first."""
         ...
 
     async def coordinator(self, group: str) -> int:
@@ -63,7 +63,7 @@ class ClusterQueries(Protocol):
     async def coordinator_of_transaction(self, name: str) -> int: ...
 
     async def with_retries(self, work: Callable[[], Awaitable[T]], *, only_reads: bool = False) -> T:
-        """Repeats work that fails for a moment, until the timeout. Raises the exceptions of the work."""
+        """Retries work after retriable errors, until the timeout. Raises the exceptions of the work."""
         ...
 
     def offers(self, request: type[Request]) -> bool:
@@ -75,32 +75,32 @@ class ClusterQueries(Protocol):
         ...
 
     def must_offer(self, request: type[Request]) -> None:
-        """Raises `ClusterRefusedError` if brokers do not announce this request."""
+        """Checks that the brokers support this API. Raises `ClusterRefusedError`."""
         ...
 
     async def alerts(self) -> list[Alert] | None:
-        """Returns the alerts that fire on all nodes, as `GET /v1/alerts` does; None if the cluster has none to tell.
+        """Returns the alerts that fire on all nodes, as `GET /v1/alerts` does; None if not supported.
 
         Raises `ClusterRefusedError`.
         """
         ...
 
     async def loads(self) -> list[LoadRow] | None:
-        """Returns the load of each node, as `GET /v1/load` does; None if the cluster has none to tell.
+        """Returns the load of each node, as `GET /v1/load` does; None if not supported.
 
         Raises `ClusterRefusedError`.
         """
         ...
 
     async def backup(self) -> ClusterBackup | None:
-        """Returns the backup's age, as `GET /v1/backup` does; None if the cluster has none to tell.
+        """Returns the backup's age, as `GET /v1/backup` does; None if not supported.
 
         Raises `ClusterRefusedError`.
         """
         ...
 
     async def secret_rotation(self) -> SecretRotation | None:
-        """Returns the nodes' secrets, as `GET /v1/secret` does; None if the cluster has none to tell.
+        """Returns the nodes' secrets, as `GET /v1/secret` does; None if not supported.
 
         Raises `ClusterRefusedError`.
         """
@@ -111,7 +111,7 @@ class ClusterQueries(Protocol):
         ...
 
     async def verdicts(self, group: str | None = None) -> list[Verdict] | None:
-        """Returns the verdicts on a group or on all, as `GET /v1/verdicts` does; None if the cluster has none to tell.
+        """Returns the lag diagnoses of one group or of all, as `GET /v1/verdicts` does; None if not supported.
 
         Raises `ClusterRefusedError`.
         """

@@ -49,8 +49,10 @@ _TAKES_LETTERS: Final = "errors.deadletterqueue.group.enable"
 async def describe_settings(
     cluster: ClusterQueries, kind: str, name: str, *, everything: bool
 ) -> list[DescribedSetting]:
-    """Returns the settings that differ from their defaults, or all. Brokers name the source of log.retention.hours for
-    log.retention.ms, too, which has no value."""
+    """Returns the settings that differ from their defaults, or all.
+
+    Brokers also report the source of log.retention.hours for log.retention.ms, even if that has no value.
+    """
     rows = [
         DescribedSetting(
             name=setting.name,
@@ -62,7 +64,7 @@ async def describe_settings(
         for setting in await settings_of(cluster, kind, name)
         if everything or (setting.config_source != DEFAULT and (setting.value is not None or setting.is_sensitive))
     ]
-    # Brokers have a value of min.insync.replicas for all of them from the first start on: it says nothing as it is.
+    # min.insync.replicas has a cluster-wide value from the first start, so its source alone does not show a change.
     return [row for row in rows if everything or row.set_by != _ALL_BROKERS or row.value != row.default]
 
 
@@ -78,7 +80,7 @@ async def settings_of(
 
 
 async def setting_of(cluster: ClusterQueries, kind: str, name: str | int, key: str) -> str | None:
-    """Returns None for a setting that the broker does not know or does not reveal."""
+    """Returns a setting's value, or None if the broker does not know or reveal it."""
     return next((setting.value for setting in await settings_of(cluster, kind, str(name)) if setting.name == key), None)
 
 
@@ -151,7 +153,7 @@ def _default(kind: str, setting: DescribeConfigsResourceResult, sources: Contain
 
 
 def _whom(kind: str, name: str) -> int | None:
-    """A broker answers for its own settings only."""
+    """Returns the broker to ask, because a broker describes only its own settings."""
     return whole_number(name) if kind == "broker" else None
 
 

@@ -54,7 +54,7 @@ FOR_A_MOMENT: Final = frozenset(
 
 
 class ClusterRefusedError(Exception):
-    """The cluster answered with an error."""
+    """The cluster responded with an error."""
 
     def __init__(
         self,
@@ -71,11 +71,11 @@ class ClusterRefusedError(Exception):
         self.retriable = retriable
         """Nothing was done, and the same may succeed in a moment."""
         self.code = code
-        """Kafka's error, if a broker has refused."""
+        """Kafka's error code, if a broker rejected the request."""
         self.reason = reason
         """The broker's message, without the name of the error."""
         self.kinds = frozenset(kinds or (exit_code,))
-        """Exit codes of all refused items."""
+        """Exit codes of all rejected items."""
 
     @classmethod
     def of(cls, subject: str, code: int, message: str | None) -> ClusterRefusedError:
@@ -91,7 +91,7 @@ class ClusterRefusedError(Exception):
 
     @classmethod
     def of_several(cls, refused: Sequence[ClusterRefusedError], asked: int) -> ClusterRefusedError:
-        """Combines the errors of `asked` items: done in part, unless all were refused."""
+        """Combines the errors of `asked` items into a partial failure, unless all of them were rejected."""
         if len(refused) == asked == 1:
             return refused[0]
         all_of_them = len(refused) == asked
@@ -104,13 +104,13 @@ class ClusterRefusedError(Exception):
 
 
 def must_succeed(subject: str, answer: Any) -> None:
-    """Raises `ClusterRefusedError` if an answer, or this part of one, has an error."""
+    """Checks the error code of a response, or of a part of one. Raises `ClusterRefusedError`."""
     if answer.error_code:
         raise _refusal(subject, answer)
 
 
 def must_all_succeed(answers: Iterable[tuple[str, Any]], harmless: ErrorCode = ErrorCode.NONE) -> None:
-    """Takes the parts of an answer with their subjects. Raises `ClusterRefusedError` that names all refused ones."""
+    """Checks (subject, response part) pairs. Raises a `ClusterRefusedError` that lists all rejected ones."""
     outcomes = list(answers)
     refused = [
         _refusal(subject, answer) for subject, answer in outcomes if answer.error_code not in (ErrorCode.NONE, harmless)
@@ -124,11 +124,11 @@ def _refusal(subject: str, answer: Any) -> ClusterRefusedError:
 
 
 class NoAnswerError(ClusterRefusedError, UnansweredError):
-    """No broker has answered."""
+    """No broker has responded."""
 
     def __init__(self, message: str, *, not_done: bool = False, lost: bool = False) -> None:
         super().__init__(message, UNREACHABLE)
         self.not_done = not_done
-        """True if the broker has certainly not acted, so that the request can be repeated."""
+        """True if the broker has certainly not acted, so that the request can be retried."""
         self.lost = lost
-        """True if the broker got the request, and the connection ended before the answer."""
+        """True if the broker got the request, and the connection ended before the response."""

@@ -30,7 +30,7 @@ def machine_names(machines: Mapping[int, BrokerMachine]) -> dict[int, str]:
 async def machines_of(cluster: ClusterQueries, brokers: Sequence[BrokerRow]) -> dict[int, str]:
     """Returns the machine of each of these rows of `list_brokers`, also of brokers that are down.
 
-    Kafka and earlier versions name no machines, so the hosts of their addresses count. Raises `ClusterRefusedError`,
+    Kafka and earlier versions report no host labels, so the brokers' addresses are used. Raises `ClusterRefusedError`,
     also if such brokers share an address.
     """
     keys = [machine_key(broker.id) for broker in brokers]
@@ -49,7 +49,7 @@ async def machines_of(cluster: ClusterQueries, brokers: Sequence[BrokerRow]) -> 
 
 
 async def known_machines(cluster: ClusterQueries, brokers: Sequence[BrokerRow]) -> dict[int, str]:
-    """Returns the result of `machines_of`, or nothing if the cluster does not tell this user its machines."""
+    """Returns the result of `machines_of`, or nothing if the cluster does not report its hosts to this user."""
     try:
         return await machines_of(cluster, brokers)
     except ClusterRefusedError as refusal:
@@ -68,7 +68,7 @@ async def list_brokers_with_machines(cluster: ClusterQueries) -> list[ListedBrok
 
 
 async def brokers_on(cluster: ClusterQueries, machine: str) -> list[int]:
-    """Raises `ClusterRefusedError`."""
+    """Returns the IDs of the brokers on a host. Raises `ClusterRefusedError`."""
     machines = await machines_of(cluster, await list_brokers(cluster, placed=()))
     return sorted(members_of("machine", machine, machines))
 

@@ -55,7 +55,7 @@ async def offsets_at(cluster: ClusterQueries, parts: Iterable[Partition], timest
 async def known_offsets(
     cluster: ClusterQueries, leaders: Mapping[Partition, int], timestamp: int, *, committed: bool = False
 ) -> dict[Partition, int]:
-    """Asks all leaders at once, and leaves out partitions without an answer. Raises nothing.
+    """Queries all leaders concurrently, and omits partitions without a response. Raises nothing.
 
     `committed`: the end of the log is the first record of an open transaction.
     """
@@ -85,13 +85,16 @@ def topic_clients(cluster: ClusterQueries, leaders: Mapping[Partition, int]) -> 
 
 
 class RetryingQueries:
-    """`ClusterQueries` as a `TopicClient` needs them."""
+    """Adapts `ClusterQueries` for a `TopicClient`."""
 
     def __init__(self, cluster: ClusterQueries) -> None:
         self.ask = cluster.ask
         self._cluster = cluster
 
     async def leaders(self, topic: str) -> tuple[UUID | None, dict[int, Leader]]:
-        """Waits for a broker if none can be reached: the only one may be restarting. Raises `ClusterRefusedError`."""
+        """Returns a topic's leaders, without its ID.
+
+        Waits for a broker if none can be reached: the only one may be restarting. Raises `ClusterRefusedError`.
+        """
         current = await self._cluster.with_retries(partial(leaders_of, self._cluster, [topic]), only_reads=True)
         return None, {partition: Leader(node) for (_, partition), node in current.items()}

@@ -17,7 +17,7 @@ _AGAIN_AFTER: Final = 0.2
 
 
 def refusal_of(problem: ClientError) -> ClusterRefusedError:
-    """Returns the error of an operation for a request without an answer."""
+    """Returns the error of an operation for a request without a response."""
     if isinstance(problem, UnsupportedError):
         return ClusterRefusedError(
             f"not supported by this broker: {problem}", USAGE, code=ErrorCode.UNSUPPORTED_VERSION
@@ -26,8 +26,10 @@ def refusal_of(problem: ClientError) -> ClusterRefusedError:
 
 
 async def with_retries(work: Callable[[], Awaitable[T]], seconds: float, *, only_reads: bool = False) -> T:
-    """Repeats the work for some seconds while it fails for a reason that passes by itself. If an answer was lost, the
-    broker may have acted: then only reads are repeated. Raises the exceptions of the work."""
+    """Retries the work for a few seconds after retriable errors.
+
+    If a response was lost, the broker may have acted, so only reads are retried. Raises the exceptions of the work.
+    """
     clock = asyncio.get_running_loop()
     until = clock.time() + seconds
     while True:

@@ -52,7 +52,10 @@ def run() -> NoReturn:
 
 
 def _interrupt(*_: object) -> None:
-    """Raises `KeyboardInterrupt` itself if SIGINT is ignored, as in what a script runs in the background."""
+    """Interrupts this process with SIGINT.
+
+    Raises `KeyboardInterrupt` directly if SIGINT is ignored, as it is in a script's background jobs.
+    """
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         raise KeyboardInterrupt
     signal.raise_signal(signal.SIGINT)

@@ -32,7 +32,7 @@ def main(words: Sequence[str]) -> None:
 
 
 def version_line(key: int, offered: VersionRange) -> str:
-    """`usable`: the newest that both sides know."""
+    """Formats an API's version range. "usable" is the newest version that both sides support."""
     span = str(offered.lowest) if offered.lowest == offered.highest else f"{offered.lowest} to {offered.highest}"
     request = REQUESTS.get(ApiKey(key)) if key in set(ApiKey) else None
     if request is None:

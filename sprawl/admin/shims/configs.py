@@ -82,7 +82,7 @@ def _entity(given: argparse.Namespace) -> tuple[str, str | None]:
 
 
 async def _names(session: Session, kind: str) -> list[str]:
-    """Raises `ClusterRefusedError`."""
+    """Lists all brokers, groups or topics. Raises `ClusterRefusedError`."""
     if kind == "broker":
         return [str(broker) for broker in await session.brokers()]
     if kind == "group":

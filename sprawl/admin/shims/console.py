@@ -58,7 +58,7 @@ _ACKS: Final = ("-1", "all", "1", "0")
 _CONNECTION: Final = ("security.protocol", "sasl.", "ssl.")
 """Prefixes of client settings that concern the connection."""
 _CONSUMER: Final = ("group.id", "auto.offset.reset", "isolation.level")
-"""Settings of a consumer that count, given one by one or in a file."""
+"""Consumer settings that have an effect, given individually or in a file."""
 _SHOWN: Final = tuple(f"print.{what}" for what in ("timestamp", "partition", "offset", "headers", "key", "value"))
 
 
@@ -159,7 +159,7 @@ def consume(words: Sequence[str]) -> None:
 
 
 async def _until_quiet(records: Records, milliseconds: int | None) -> Records:
-    """Ends once nothing came for so long."""
+    """Yields records until none arrives within the timeout."""
     async with aclosing(records):
         while True:
             try:
@@ -247,7 +247,7 @@ class MessageReader:
 
     @classmethod
     def of(cls, properties: Mapping[str, str]) -> MessageReader:
-        """Raises `LineError` where the properties contradict each other."""
+        """Builds a reader from the console producer's properties. Raises `LineError` if they conflict."""
         marks = {**_SEPARATORS, **{name: properties[name] for name in _SEPARATORS if name in properties}}
         null = properties.get("null.marker")
         for one, other in combinations([name for name in marks if name.startswith("headers.")], 2):
@@ -277,7 +277,7 @@ class MessageReader:
         )
 
     def read(self, line: bytes) -> RecordLine:
-        """Raises `LineError`."""
+        """Splits a line into headers, key and value. Raises `LineError`."""
         rest = line.decode("utf-8", "surrogateescape")
         headers = key = None
         if self.parse_headers:
@@ -317,7 +317,7 @@ class MessageReader:
 
 
 def kind_of(java_class: str) -> str:
-    """Ends the command where it is not known."""
+    """Returns the kind of a deserializer, or exits if it is unknown."""
     kind = java_class.rpartition(".")[2].removesuffix("Deserializer")
     if kind not in (*_NUMBERS, *_TEXTS):
         fail(f"{java_class} is not supported; deserializers exist for {', '.join((*_TEXTS, *_NUMBERS))}", USAGE)
@@ -370,7 +370,7 @@ async def open_topic(session: Session, name: str) -> None:
 
 
 async def _creates_topics(session: Session) -> bool:
-    """Returns True also if the broker does not say. The command then waits for the topic to be created."""
+    """Returns True if the broker auto-creates topics, or does not report it. The command then waits for the topic."""
     broker = next(iter(await session.brokers()), -1)
     try:
         return await setting_of(session, "broker", broker, _ENABLED) in (None, "true")

@@ -82,7 +82,7 @@ async def _groups(session: Session, given: argparse.Namespace) -> list[str]:
 
 
 async def _consumer_groups(session: Session) -> list[GroupRow]:
-    """Leaves out share groups, streams groups, and groups of Connect's workers, as Kafka's command does."""
+    """Lists groups, without share groups, streams groups, and groups of Connect's workers, as Kafka's command does."""
     return [
         row
         for row in await list_groups(session)
@@ -108,7 +108,7 @@ async def _list(session: Session, given: argparse.Namespace) -> ShimOutput:
 
 
 def _among(value: str, wanted: str | None) -> bool:
-    """Without wanted values, every value fits."""
+    """Returns True if a value is among the wanted ones, or if none are specified."""
     return not wanted or value.lower() in [each.strip().lower() for each in wanted.split(",")]
 
 
@@ -209,7 +209,7 @@ AIMS: Final[Mapping[str, type | None]] = {
     "by-duration": str,
     "from-file": Path,
 }
-"""Kafka's flags that say where to, and what each takes."""
+"""Kafka's flags for the target of a reset, with their argument types."""
 
 
 class Aside(str):
@@ -225,12 +225,14 @@ class ShimOutput:
 
 
 ByGroup = Mapping[str | None, Mapping[Partition, int]]
-"""A file's offsets; of None where its lines name no group."""
+"""A file's offsets by group, under None for lines without a group."""
 
 
 def reset_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[ShimOutput]]:
-    """Ends the command where the flags do not fit. Without `--execute`, the work changes nothing. `--export` prints the
-    plan as the lines that `--from-file` reads."""
+    """Implements `--reset-offsets`, and exits if the flags are invalid.
+
+    Without `--execute`, the work changes nothing. `--export` prints the plan as the lines that `--from-file` reads.
+    """
     chosen = [name for name in AIMS if getattr(given, name.replace("-", "_")) not in (None, False)]
     if len(chosen) != 1:
         fail(f"exactly one of {', '.join(f'--{name}' for name in AIMS)}", USAGE)
@@ -269,7 +271,7 @@ def reset_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[Sh
 
 
 def delete_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[ShimOutput]]:
-    """Ends the command where the flags do not fit."""
+    """Implements `--delete-offsets`, and exits if the flags are invalid."""
     if len(given.group) != 1 or not given.topic:
         fail("--delete-offsets needs one --group, and --topic", USAGE)
     (group,) = given.group
@@ -291,7 +293,7 @@ def delete_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[S
 
 
 def read_plan(path: Path) -> ByGroup:
-    """Lines of `topic,partition,offset`, or with the group in front. Ends the command where there are others."""
+    """Reads lines of `[group,]topic,partition,offset`. Exits on any other line."""
     found: dict[str | None, dict[Partition, int]] = {}
     try:
         for line in csv.reader(decode_text(read_file(str(path))).splitlines()):

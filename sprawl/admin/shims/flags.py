@@ -18,7 +18,7 @@ _GIVEN: Final = "given_flags"
 
 
 class _StoreOnce(argparse.Action):
-    """Refuses a flag that is given twice and takes one value, as Kafka's commands do."""
+    """Rejects a flag that is given twice and takes one value, as Kafka's commands do."""
 
     def __call__(
         self, parser: argparse.ArgumentParser, namespace: argparse.Namespace, values: Any, flag: str | None = None
@@ -31,7 +31,7 @@ class _StoreOnce(argparse.Action):
 
 
 def parser(name: str, *config_flags: str) -> argparse.ArgumentParser:
-    """Takes Kafka's flags only whole: an abbreviation may mean another one there."""
+    """Creates a parser without abbreviations, because one may stand for a different flag in Kafka's tools."""
     found = argparse.ArgumentParser(prog=name, allow_abbrev=False)
     for action in (None, "store"):
         found.register("action", action, _StoreOnce)
@@ -64,7 +64,7 @@ def settings_file(given: argparse.Namespace) -> dict[str, str]:
 
 
 def target_of(given: argparse.Namespace, more: Mapping[str, str] | None = None) -> Target:
-    """`more`: a client's settings that were given one by one; they count for more than those of the file."""
+    """Returns the cluster to connect to. The client settings in `more` override those in the file."""
     with wrong_usage(BadSettings):
         settings = client_settings({**settings_file(given), **(more or {})})
     addresses: Sequence[str] = given.bootstrap_server.split(",")
@@ -72,7 +72,10 @@ def target_of(given: argparse.Namespace, more: Mapping[str, str] | None = None) 
 
 
 def columns(widths: Mapping[str, int], rows: Sequence[Sequence[object]]) -> list[str]:
-    """`widths` names the columns; a width of 0 leaves the last one as it is. None is printed as `-`."""
+    """Formats a table.
+
+    `widths` names the columns; a width of 0 leaves the last one as it is. None is printed as `-`.
+    """
     cells = [tuple(widths), *(tuple("-" if each is None else str(each) for each in row) for row in rows)]
     needed = [
         max(minimum, *(len(line[at]) for line in cells)) if minimum else 0 for at, minimum in enumerate(widths.values())

@@ -152,11 +152,11 @@ _NAMED: Final = {
     "latest-tiered": -5,
     "earliest-pending-upload": -6,
 }
-"""Kafka's numbers for places that are no times."""
+"""The special timestamps of ListOffsets, by name."""
 
 
 def get_offsets(words: Sequence[str]) -> None:
-    """`kafka-get-offsets`: where partitions begin or end, or what came at a time, as `topic:partition:offset`."""
+    """Runs `kafka-get-offsets`, which prints start, end or timestamp offsets as `topic:partition:offset`."""
     flags = parser("kafka-get-offsets")
     flags.add_argument("--topic")
     flags.add_argument("--partitions", default="")

@@ -43,7 +43,10 @@ class ClusterHealth:
 
 
 async def fetch_health(access: ClusterAccess) -> ClusterHealth:
-    """Raises `ClusterRefusedError` if brokers or partitions cannot be listed."""
+    """Summarizes replication, alerts, lag and backup.
+
+    Raises `ClusterRefusedError` if brokers or partitions cannot be listed.
+    """
     survey, session = access.survey, access.session
     liveness, placed = await asyncio.gather(survey.liveness(session), survey.layout.get(session))
     alerts, verdicts, backup, _ = await asyncio.gather(

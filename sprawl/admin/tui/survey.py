@@ -209,12 +209,12 @@ class Survey:
         self._queries.remove(self.routes)
 
     async def liveness(self, session: Session) -> BrokerLiveness:
-        """Raises `ClusterRefusedError`."""
+        """Returns the brokers, the controller, and the brokers that do not respond. Raises `ClusterRefusedError`."""
         (controller, brokers), silent = await asyncio.gather(self.brokers.get(session), self.silent.get(session))
         return BrokerLiveness(brokers, controller, silent, await self.voters.get(session) if silent else ())
 
     async def group_lags(self, session: Session) -> list[GroupLagSummary]:
-        """Raises `ClusterRefusedError`."""
+        """Returns each group's lag. Raises `ClusterRefusedError`."""
         groups, placed, begins, ends, verdicts = await asyncio.gather(
             self.groups.get(session),
             self.layout.get(session),

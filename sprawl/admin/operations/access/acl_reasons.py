@@ -66,7 +66,7 @@ TOPIC_RULES: Final = Rule(What(ResourceType.TOPIC, None, Pattern.ANY))
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """Settings that count beside the entries. None: the brokers do not tell."""
+    """Broker settings that affect authorization. None means that the brokers do not report the value."""
 
     checked: bool = True
     """False: the cluster has no authorizer and allows everything."""
@@ -80,7 +80,7 @@ class Settings:
 class Answer:
     question: AccessQuestion
     allowed: bool | None
-    """None: a setting decides that the brokers do not tell."""
+    """None if the result depends on a setting that the brokers do not report."""
     why: str
     commands: tuple[str, ...] = ()
     """Commands that would allow it, without `sprawl-admin`."""
@@ -107,7 +107,7 @@ def option(resource: Resource) -> str:
 
 
 def questions(rules: Iterable[Rule], groups: frozenset[str] = frozenset()) -> list[AccessQuestion]:
-    """Returns the questions behind each rule, one per operation. `groups` are those of the principal."""
+    """Returns each rule's authorization checks, one per operation. `groups` are those of the principal."""
     found = []
     for rule in rules:
         resource = Resource(rule.what.type, rule.what.name or "")
@@ -125,7 +125,10 @@ def questions(rules: Iterable[Rule], groups: frozenset[str] = frozenset()) -> li
 
 
 def _must_be_address(host: str) -> None:
-    """Raises `ClusterRefusedError`. A name or a range would pass by each entry for an address."""
+    """Checks that `host` is one IP address, because a name or range would miss address-specific ACLs.
+
+    Raises `ClusterRefusedError`.
+    """
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -194,7 +197,7 @@ def bypassed_denials(
 
 
 def answered(question: AccessQuestion, found: Iterable[AclEntry], settings: Settings) -> Answer:
-    """Answers by the first way that is open or may be open. Without one, explains why the question itself is denied."""
+    """Explains the first alternative that is or may be allowed, or else why the request itself is denied."""
     found = sorted(found, key=lambda each: (each.name == ANY_NAME, each.pattern, -len(each.name), each.principal))
     answers = [_judged(way, found, settings) for way in _ways(question)]
     return max(answers, key=lambda each: _OPEN.index(each.allowed))
@@ -220,7 +223,7 @@ async def access_settings(cluster: ClusterQueries) -> Settings:
 
 
 def _ways(question: AccessQuestion) -> Iterator[AccessQuestion]:
-    """Yields the question and its alternatives: CREATE on the cluster also allows to create each topic."""
+    """Yields the check and its alternatives: CREATE on the cluster also allows creating any topic."""
     yield question
     if question.operation is Operation.CREATE and question.resource.type is ResourceType.TOPIC:
         yield replace(question, resource=CLUSTER)
@@ -260,7 +263,7 @@ def _judged(question: AccessQuestion, found: Sequence[AclEntry], settings: Setti
 
 
 def _about_denied_hosts(effects: Sequence[tuple[AclEffect, AclEntry]]) -> str:
-    """Names the entries that deny it to some addresses, for a question without an address."""
+    """Lists the ACLs that deny the operation to some addresses, for a check without an address."""
     return "".join(
         f"; but {entry}"
         for effect, entry in effects
@@ -279,7 +282,7 @@ def _about_other_groups(question: AccessQuestion, acls: Sequence[AclEntry], effe
 
 
 def _commands(question: AccessQuestion, meant: Sequence[tuple[AclEffect, AclEntry]]) -> Iterator[str]:
-    """Delete what forbids it; allow it, if then nothing does."""
+    """Returns the commands that delete the denying ACLs, and add an ALLOW if there is none."""
     for each, entry in meant:
         if each is AclEffect.FORBIDS:
             prefixed = " --prefixed" if entry.pattern is Pattern.PREFIXED else ""

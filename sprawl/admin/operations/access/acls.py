@@ -42,7 +42,7 @@ class What:
 
 F = TypeVar("F", DescribeAclsRequest, DeleteAclsFilter)
 _RESOURCES_AT_ONCE: Final = 100
-"""Resources whose entries are listed in one turn of the event loop."""
+"""Resources whose entries are listed in one iteration of the event loop."""
 _PRINCIPAL_KINDS: Final = ("User", "Group")
 EVERYTHING: Final = What(ResourceType.ANY, None, Pattern.ANY)
 THE_CLUSTER: Final = What(ResourceType.CLUSTER, CLUSTER.name)
@@ -50,7 +50,7 @@ THE_CLUSTER: Final = What(ResourceType.CLUSTER, CLUSTER.name)
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """Describes one entry. A rule with open parts stands for all entries that fit."""
+    """One ACL or, if some parts are unset, a filter for all matching ACLs."""
 
     what: What
     principal: str | None = None
@@ -73,7 +73,7 @@ class Rule:
 
 
 def operation_named(text: str) -> Operation:
-    """Takes `describe-configs`, and `DescribeConfigs` as Kafka's tools do."""
+    """Parses an operation, as `describe-configs` or in the spelling of Kafka's tools, `DescribeConfigs`."""
     known = {word(each): each for each in Operation if each is not Operation.ANY}
     plain = {name.replace("-", ""): each for name, each in known.items()}
     found = plain.get(text.strip().lower().replace("-", "").replace("_", ""))
@@ -92,10 +92,10 @@ class Grant:
     writes: tuple[str, ...] = ()
     transactional_id: str | None = None
     pattern: Pattern = Pattern.LITERAL
-    """`PREFIXED`: all names begin so."""
+    """With `PREFIXED`, all names are prefixes."""
 
     def rules(self, principal: str) -> list[Rule]:
-        """Raises `ClusterRefusedError`."""
+        """Returns the ACL rules that grant this access to a principal. Raises `ClusterRefusedError`."""
         if not self.reads and not self.writes:
             raise ClusterRefusedError("specify a topic to read or write", USAGE)
         if self.group is not None and not self.reads:
@@ -126,8 +126,10 @@ class Grant:
 
 
 def check_meant(entry: AclEntry) -> None:
-    """Refuses patterns and lists, which brokers take for plain names that match nothing. Raises
-    `ClusterRefusedError`."""
+    """Rejects wildcards and lists, which brokers treat as literal names that match nothing.
+
+    Raises `ClusterRefusedError`.
+    """
     problem = _problem_of_principal(entry.principal) or _problem_of_name(entry) or _problem_of_host(entry.host)
     if problem:
         raise ClusterRefusedError(problem, USAGE)
@@ -210,7 +212,7 @@ def _filter(kind: type[F], rule: Rule) -> F:
 
 
 async def create_acls(cluster: ClusterQueries, rules: Sequence[Rule]) -> list[ListedAcl]:
-    """Creates no entry if one of them would match nothing. Raises `ClusterRefusedError`."""
+    """Creates the ACLs, or none if one of them would match nothing. Raises `ClusterRefusedError`."""
     wanted = [rule.entry() for rule in rules]
     for entry in wanted:
         check_meant(entry)
@@ -239,7 +241,7 @@ async def create_entries(cluster: ClusterQueries, wanted: Sequence[AclEntry]) ->
 
 
 async def delete_acls(cluster: ClusterQueries, wanted: Sequence[Rule], *, execute: bool) -> list[ListedAcl]:
-    """Deletes the matching entries and returns them. Only returns them without `execute`.
+    """Deletes the matching entries and returns them. Without `execute`, it is a dry run.
 
     Raises `ClusterRefusedError`, also if no entry matches.
     """

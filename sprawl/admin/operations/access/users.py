@@ -80,7 +80,8 @@ async def set_password(
 ) -> list[str]:
     """Sets the password of a new or an existing user, as `new` says. Returns the mechanisms that keep an old password.
 
-    Without a `mechanism`, the password counts for the default one, and replaces all passwords of the user."""
+    Without a `mechanism`, the password is set for the default one, and replaces all passwords of the user.
+    """
     there = await list_users(cluster, name)
     if new and there:
         raise ClusterRefusedError(f"user {name} exists; use `user alter` to change the password", CONFLICT)
@@ -88,7 +89,7 @@ async def set_password(
         raise ClusterRefusedError(f"user {name} does not exist; use `user create`", NOT_FOUND)
     present = there[0].mechanisms if there else []
     changed = [mechanism] if mechanism else sorted({*present, DEFAULT_MECHANISM})
-    for sasl_name in changed:  # Kafka takes one change of a user in a request
+    for sasl_name in changed:  # Kafka accepts one change per user and request
         salt = cluster.random_bytes(_SALT_BYTES)
         wanted = ScramCredentialUpsertion(
             name=name,
@@ -114,7 +115,7 @@ async def delete_users(cluster: ClusterQueries, names: list[str]) -> None:
     if missing:
         raise ClusterRefusedError(f"no such user: {', '.join(missing)}", NOT_FOUND)
     for name in names:
-        for mechanism in there[name]:  # Kafka takes one change of a user in a request
+        for mechanism in there[name]:  # Kafka accepts one change per user and request
             deletion = ScramCredentialDeletion(name=name, mechanism=int(MECHANISMS[mechanism]))
             await _alter(cluster, AlterUserScramCredentialsRequest(deletions=[deletion]))
 

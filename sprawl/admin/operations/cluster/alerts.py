@@ -32,7 +32,7 @@ _ALL_BROKERS: Final = ""
 
 
 def merged(alerts: Iterable[Alert], silences: Sequence[AlertSilence], now_ms: int) -> list[Alert]:
-    """Marks silenced alerts, and sorts all: audible ones first, then the critical ones, then the oldest."""
+    """Marks silenced alerts, and sorts all: unsilenced ones first, then the critical ones, then the oldest."""
     marked = (
         with_fields(alert, silenced_until=silenced_until(silences, alert.kind, alert.subject, now_ms))
         for alert in alerts

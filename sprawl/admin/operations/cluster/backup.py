@@ -16,9 +16,9 @@ LIST_OBJECTS: Final = "list the affected objects"
 def backup_row(
     answers: Mapping[int, NodeBackup | None], needed: Iterable[int], leaderless: Iterable[str], left_out: Iterable[str]
 ) -> ClusterBackup:
-    """Joins the answers of the nodes. A node without a cloud tier answers None.
+    """Combines the brokers' responses, which are None without a cloud tier.
 
-    `needed`: the nodes that must answer. `leaderless`: tiered partitions without a leader, whose age no node knows.
+    `needed`: the brokers that must respond. `leaderless`: tiered partitions without a leader, whose age no node knows.
     """
     parts = {node: answer for node, answer in answers.items() if answer is not None}
     unknown = [f"broker {node} has not reported its backup status" for node in sorted(needed) if node not in parts]
@@ -50,7 +50,7 @@ def backup_row(
 
 
 def risks_in(backup: NodeBackup | ClusterBackup) -> tuple[BackupRisk, ...]:
-    """Brokers before 0.7.0 report problems without their next steps."""
+    """Returns the reported risks. Brokers before 0.7.0 report them without a fix."""
     return backup.risks or tuple(BackupRisk(cause, LIST_OBJECTS) for cause in backup.problems)
 
 

@@ -35,11 +35,11 @@ from sprawl_protocol.messages import (
 
 _POLL_SECONDS: Final = 0.5
 _STALLED_POLLS: Final = 20
-"""Looks without progress, after which the reason is looked for."""
+"""Number of polls without progress after which the cause is diagnosed."""
 
 
 async def describe_broker(cluster: ClusterQueries, broker: int) -> BrokerDescription:
-    """Raises `ClusterRefusedError`."""
+    """Describes a broker, with its settings and log directories if it is online. Raises `ClusterRefusedError`."""
     rows = await list_brokers(cluster)
     listed = next((row for row in rows if row.id == broker), None)
     if listed is None:
@@ -83,7 +83,7 @@ async def drain(cluster: ClusterQueries, brokers: Sequence[int], watch: Callable
 
 
 async def _obstacle(cluster: ClusterQueries, broker: int, placed: list[Placed]) -> str:
-    """The drain goes on even if its user may not see the disks."""
+    """Returns why the drain has stalled, if known. The drain continues even if the user may not describe the disks."""
     try:
         return await drain_obstacles.obstacle_of(cluster, broker, placed)
     except ClusterRefusedError as problem:
@@ -91,7 +91,7 @@ async def _obstacle(cluster: ClusterQueries, broker: int, placed: list[Placed]) 
 
 
 async def check_drain(cluster: ClusterQueries, leaving: Sequence[int]) -> list[Placed]:
-    """Returns the present places of partitions. Raises `ClusterRefusedError` if the brokers could never be emptied."""
+    """Returns the current assignments. Raises `ClusterRefusedError` if the brokers could never be emptied."""
     _, brokers = await registered_brokers(cluster)
     moving = await moves(cluster)
     placed = await layout(cluster)

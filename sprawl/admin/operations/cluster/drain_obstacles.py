@@ -73,7 +73,7 @@ def obstacle(left: Sequence[Placed], broker: int, others: Collection[int], disks
 
 
 def _whole(disks: Sequence[Disk]) -> NodeDisk:
-    """A broker that does not tell its free space counts as one with room, as for the controller."""
+    """Sums up a broker's disks. One that reports no free space counts as having room, as it does for the controller."""
     measured = [disk for disk in disks if not disk.failed and disk.usable >= 0]
     return NodeDisk(
         {(held.topic, held.partition): held.size for disk in disks for held in disk.held},

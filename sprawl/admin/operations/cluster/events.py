@@ -90,13 +90,13 @@ async def _reject_if_never(cluster: ClusterQueries) -> None:
     except ClusterRefusedError as problem:
         if problem.exit_code != DENIED:
             raise
-        return  # who may not read settings may still ask for events
+        return  # a user who may not read settings may still read events
     if not any(setting.name.startswith("sprawl.") for setting in settings):
         raise ClusterRefusedError("this cluster has no events, because its brokers are not Sprawl", USAGE)
 
 
 def parsed_event(value: bytes) -> EventRecord | None:
-    """Parses a record. Returns None if it is no event, because any client may write to the topic."""
+    """Parses a record. Returns None if it is not an event, because any client may write to the topic."""
     try:
         whole = json.loads(value)
         event = msgspec.convert(whole, ClusterEvent)

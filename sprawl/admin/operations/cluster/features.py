@@ -40,7 +40,7 @@ async def list_features(cluster: ClusterQueries) -> list[FeatureLevel]:
 
 
 async def set_levels(cluster: ClusterQueries, wanted: Mapping[str, int], *, execute: bool) -> list[LevelChange]:
-    """Returns the changes. Without any wanted level, each feature gets the highest."""
+    """Sets feature levels, and returns the changes. If none is given, each feature gets its highest level."""
     known = {feature.name: feature for feature in await list_features(cluster)}
     for name in wanted:
         if name not in known:

@@ -40,7 +40,7 @@ def client_name(client: ClientLoad) -> str:
 
 
 def latency_caveat(load: NodeLoad) -> str:
-    """Returns a warning if the latencies of a node lack a notable wait; empty otherwise."""
+    """Returns a warning if the latencies of a broker omit a significant wait; empty otherwise."""
     if not is_overloaded(load):
         return ""
     cause = "the disk is saturated and " if is_disk_bound(load) else ""

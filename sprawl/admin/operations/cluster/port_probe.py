@@ -11,8 +11,10 @@ _SECONDS: Final = 1.0
 
 
 async def is_port_closed(network: Network, host: str, port: int) -> bool:
-    """Returns True if a connection fails at once. The kernel accepts connections for a process that hangs, and lets
-    them wait once its queue is full."""
+    """Returns True if a connection fails immediately.
+
+    The kernel accepts connections for a process that hangs, and lets them wait once its queue is full.
+    """
     try:
         async with asyncio.timeout(_SECONDS):
             transport, _ = await network.connect(asyncio.Protocol, host, port)

@@ -43,7 +43,7 @@ async def quorum_state(cluster: ClusterQueries) -> tuple[DescribeQuorumResponseP
 
 
 async def last_known_voters(cluster: ClusterQueries) -> list[int]:
-    """Asks any node, which needs no controller for that. Returns nothing if this listener does not tell the voters."""
+    """Returns the voters from any broker, without needing a controller. Empty if the listener does not report them."""
     request = DescribeClusterRequest(endpoint_type=_CONTROLLERS, include_fenced_brokers=True)
     answer = await cluster.ask(request, DescribeClusterResponse)
     return sorted(broker.broker_id for broker in answer.brokers)

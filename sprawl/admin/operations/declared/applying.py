@@ -44,7 +44,7 @@ _NEEDS_PRUNE: Final = "not in the files; --prune removes it"
 
 
 class FilePlan:
-    """Call `check`, and then `carry_out`."""
+    """The plan for applying files to a cluster. Call `check`, and then `carry_out`."""
 
     def __init__(self, cluster: ClusterQueries, files: DeclaringFiles, *, prune: bool, host: str | None) -> None:
         """Without `prune`, the plan removes nothing. `host` is the caller's address, for ACLs that name one."""
@@ -57,10 +57,10 @@ class FilePlan:
         self._order = StepOrder()
         self._changes_acls = False
         self.lockout = ""
-        """Names the caller's own rights that the plan ends; empty if it ends none."""
+        """Describes the caller's own permissions that the plan revokes; empty if there are none."""
 
     async def check(self) -> list[DeclaredChange]:
-        """Returns all differences. Raises `ClusterRefusedError` with each step that the cluster would refuse."""
+        """Returns all differences. Raises `ClusterRefusedError` with each step that the cluster would reject."""
         cluster = self._cluster
         self._present = await cluster.with_retries(partial(state_for, cluster, self._files), only_reads=True)
         differences = list(steps(self._files, self._present))
@@ -101,7 +101,10 @@ class FilePlan:
             )
 
     async def carry_out(self, *, allow_lockout: bool) -> None:
-        """Stops at the first refusal, because later steps may rely on this one. Raises `ClusterRefusedError`."""
+        """Executes the plan.
+
+        It stops at the first error, because later steps may rely on this one. Raises `ClusterRefusedError`.
+        """
         if self.lockout and not allow_lockout:
             raise ClusterRefusedError(f"{self.lockout}; nothing was changed", CONFLICT)
         if self._changes_acls:
@@ -129,7 +132,10 @@ class FilePlan:
             await delete_acls(self._cluster, [Rule.of(step.entry) for step in request], execute=True)
 
     async def _confirm(self) -> None:
-        """Raises a passing `ClusterRefusedError` until the broker shows all changes, so that a check may follow."""
+        """Verifies that the broker reports all changes, so that a subsequent check passes.
+
+        Until then, it raises a retriable `ClusterRefusedError`.
+        """
         for step in steps(self._files, await state_for(self._cluster, self._files)):
             if not self._why_kept(step):
                 message = f"all steps were accepted, but {step.kind} {step.name} still differs from the files"
@@ -226,7 +232,7 @@ class FilePlan:
                 yield change("keep", key, step.present[key], note=self._why_kept(step) or _NEEDS_PRUNE)
 
     async def _consequence(self, step: SettingsStep, key: str) -> str | None:
-        """Returns what an operator may not expect of a topic's changed setting."""
+        """Describes any surprising consequence of a changed topic setting."""
         if key in DELETING_SETTINGS:
             unread = await self._readers.before_settings(step.name, {key: step.changed.get(key)})
             return _remarks(unread, "changing this setting may delete records")

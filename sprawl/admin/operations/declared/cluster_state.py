@@ -32,7 +32,10 @@ _OF_LINKS: Final = "sprawl.link"
 
 
 async def state_for(cluster: ClusterQueries, files: DeclaringFiles) -> DeclaredState:
-    """Reads only what the files concern, so that their owner needs no further rights. Raises `ClusterRefusedError`."""
+    """Reads only what the files concern, so that their owner needs no further permissions.
+
+    Raises `ClusterRefusedError`.
+    """
     state = DeclaredState()
     state.topics = await _topics(cluster, files.topics, partial(files.claims, DeclaredKind.TOPIC))
     listed = await configured_names(cluster, "group") if DeclaredKind.GROUP in files.claimed else []
@@ -80,7 +83,7 @@ def _optional(state: DeclaredState, part: str) -> Iterator[None]:
 async def _topics(
     cluster: ClusterQueries, listed: Collection[str], is_claimed: Callable[[str], bool]
 ) -> dict[str, DeclaredTopic]:
-    """No claim covers an internal topic."""
+    """Reads the selected topics. Claims never cover internal topics."""
     placed = [
         place
         for place in await layout(cluster)
@@ -106,7 +109,10 @@ async def _topics(
 
 
 async def _replicas_after_moves(cluster: ClusterQueries) -> dict[Partition, int]:
-    """A moving partition lists both its old and its new replicas. A user who may not see moves cannot start one."""
+    """Returns the final replica count of each moving partition, which lists both its old and its new replicas.
+
+    A user who may not list reassignments cannot start one either.
+    """
     request = ListPartitionReassignmentsRequest(topics=None, timeout_ms=cluster.timeout_ms)
     answer = await cluster.ask(request, ListPartitionReassignmentsResponse)
     if answer.error_code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:

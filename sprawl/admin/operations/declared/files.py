@@ -40,7 +40,7 @@ _PATTERNS: Final = {"literal": Pattern.LITERAL, "prefixed": Pattern.PREFIXED}
 
 
 def add_document(files: DeclaringFiles, root: YamlValue) -> None:
-    """Raises `ClusterRefusedError`."""
+    """Adds a document's claims, topics, groups, ACLs and quotas to `files`. Raises `ClusterRefusedError`."""
     sections = root.fields(SECTIONS)
     claims = sections.section("claims").fields((*_CLAIMS, "except"))
     exceptions = claims.section("except").fields(_CLAIMS)

@@ -28,7 +28,7 @@ _GENERATORS: Final = ("Kustomization", "Component", "Application", "ApplicationS
 """Kinds that bring in or change other resources."""
 _PLAIN_KUSTOMIZATION: Final = {"apiVersion", "kind", "metadata", "namespace", "resources", "labels", "commonLabels"}
 _WITHOUT_NAMES: Final = ("Kafka", "KafkaNodePool", "CustomResourceDefinition", "ClusterRole", "Role")
-"""Kinds that speak of topics and users, but list none."""
+"""Kinds that mention topics and users, but list none."""
 _MENTIONS: Final = {
     DeclaredKind.TOPIC: ("topic",),
     DeclaredKind.GROUP: ("groups:",),
@@ -40,7 +40,7 @@ _MENTIONS: Final = {
 def read_files(
     contents: Mapping[str, bytes], in_folders: Collection[str] = (), strimzi_cluster: str | None = None
 ) -> DeclaringFiles:
-    """Takes the content of each file by its name. Only the files `in_folders` may be of a foreign format.
+    """Parses files, given as content by name. Only the files `in_folders` may be of a foreign format.
 
     Raises `ClusterRefusedError` with the line of the first error.
     """
@@ -130,14 +130,17 @@ class _DocumentReader:
 
 
 def _looks_ours(text: str) -> bool:
-    """Returns True also for a misspelled section. Prometheus' rules have `groups`, too."""
+    """Returns True if a document resembles Sprawl's format, even with a misspelled section.
+
+    Prometheus' rules also have `groups`.
+    """
     sections = [section for section in SECTIONS if section != "groups" or "rules:" not in text]
     has_section = any(get_close_matches(key.lower(), sections, cutoff=0.8) for key in set(_TOP_KEY.findall(text)))
     return has_section or _STRIMZI_KIND.search(text) is not None
 
 
 def _reject_collisions(files: DeclaringFiles) -> None:
-    """A cluster checks each new topic alone, so it would refuse the second one only in the middle of the plan."""
+    """Rejects colliding topic names. A cluster validates each topic alone, so it would fail only in mid-plan."""
     first_names: dict[str, str] = {}
     for name in files.topics:
         if (other := first_names.setdefault(name.replace(".", "_"), name)) != name:

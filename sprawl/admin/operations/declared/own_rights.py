@@ -48,10 +48,12 @@ class PlanCaller:
 
 
 async def restricted_caller(cluster: ClusterQueries, host: str | None) -> PlanCaller | None:
-    """Returns None for a super user, or if the cluster does not name the caller. Raises `ClusterRefusedError`.
+    """Returns the caller, or None for a super user, or if the cluster does not identify it.
 
-    Kafka has no request for the caller's principal. But its refusal of a delegation token names the owner, and a
-    renewer that is no user makes that refusal certain.
+    Raises `ClusterRefusedError`.
+
+    Kafka has no request for the caller's principal. However, a rejected delegation token request reports the owner, and
+    a renewer that is not a user guarantees the rejection.
     """
     if not cluster.offers(CreateDelegationTokenRequest):
         return None
@@ -65,7 +67,10 @@ async def restricted_caller(cluster: ClusterQueries, host: str | None) -> PlanCa
 
 
 async def check_may_change_acls(cluster: ClusterQueries) -> None:
-    """Raises `ClusterRefusedError`. A cluster checks every other step beforehand, but no change of ACLs."""
+    """Checks for ALTER permission on the cluster. Raises `ClusterRefusedError`.
+
+    ACL changes are the only steps that a cluster cannot validate in advance.
+    """
     if cluster.offers(DescribeClusterRequest):
         request = DescribeClusterRequest(include_cluster_authorized_operations=True)
         operations = (await cluster.ask(request, DescribeClusterResponse)).cluster_authorized_operations
@@ -74,7 +79,7 @@ async def check_may_change_acls(cluster: ClusterQueries) -> None:
 
 
 class _CallerRights:
-    """The rights of the caller under one set of entries."""
+    """The permissions of the caller under one set of ACLs."""
 
     def __init__(self, caller: PlanCaller | None, entries: Iterable[AclEntry]) -> None:
         self._caller = caller
@@ -106,13 +111,16 @@ class StepOrder:
     awaiting_rights: list[PlanStep] = field(default_factory=list)
     """Steps that only the plan's own ACLs permit. The cluster cannot check them beforehand."""
     ended_rights: list[str] = field(default_factory=list)
-    """The rights that the caller has now, needs for the next run, and loses."""
+    """The permissions that the caller has now, needs for the next run, and loses."""
 
 
 def in_order(
     steps: Sequence[PlanStep], files: DeclaringFiles, present: Sequence[AclEntry], caller: PlanCaller | None
 ) -> StepOrder:
-    """Keeps the order of `steps` as far as the rights allow. Raises `ClusterRefusedError` if no order works."""
+    """Keeps the order of `steps` as far as the caller's permissions allow.
+
+    Raises `ClusterRefusedError` if no order works.
+    """
     now = _CallerRights(caller, present)
     if (Operation.DESCRIBE, CLUSTER) not in now:  # the caller has read the ACLs, so it is a super user
         now = _CallerRights(None, present)
@@ -138,7 +146,7 @@ def in_order(
 
 
 def _batches(steps: Sequence[AclStep], now: _CallerRights) -> list[list[AclStep]]:
-    """Adds entries before it removes others, so that a replaced right has no gap. A lockout must come last."""
+    """Orders ACL additions before removals, so that a replaced permission has no gap. A lockout must come last."""
     added, added_to_cluster, removed, removed_from_cluster = (
         [step for step in steps if (step.is_wanted, step.entry.type is ResourceType.CLUSTER) == (wanted, of_cluster)]
         for wanted in (True, False)

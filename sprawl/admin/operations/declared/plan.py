@@ -138,7 +138,7 @@ def _implied(present: Settings, wanted: Settings) -> Settings:
 
 
 def _acl_steps(files: DeclaringFiles, cluster: DeclaredState) -> Iterator[AclStep]:
-    """Adds denials first and removes them last, so that no principal has more rights between two steps."""
+    """Adds denials first and removes them last, so that no principal gains permissions between two steps."""
     wanted, present = set(files.acls), set(cluster.acls)
     for entry in sorted(wanted - present, key=lambda entry: (entry.permission is not Permission.DENY, str(entry))):
         yield AclStep(DeclaredKind.ACL, str(entry), entry, is_wanted=True)
@@ -157,7 +157,7 @@ def _settings_steps(kind: DeclaredKind, name: str, wanted: Settings, present: Se
 
 
 def _meaning(text: str) -> object:
-    """Returns the same for two spellings of a value, because brokers describe a value in their own spelling."""
+    """Normalizes a value for comparison, because brokers report values in their own spelling."""
     try:
         number = Decimal(text)
     except InvalidOperation:

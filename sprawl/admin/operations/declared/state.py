@@ -24,7 +24,7 @@ class DeclaredKind(StrEnum):
 class DeclaredTopic:
     partitions: int | None
     replicas: int | None
-    """None if no single number holds: a file leaves it open, or the topic's partitions differ."""
+    """None if a file leaves it unspecified, or if the topic's partitions differ."""
     settings: Settings
     max_replicas: int = 0
     """Replicas of the widest partition, for a topic of a cluster."""
@@ -61,7 +61,10 @@ class NamePatterns:
     prefixes: tuple[str, ...] = ()
 
     def add(self, pattern: str) -> None:
-        """A final `*` makes a prefix. `User:*` is a name, because it is Kafka's principal for all users."""
+        """Adds a pattern.
+
+        A final `*` makes a prefix. `User:*` is a name, because it is Kafka's principal for all users.
+        """
         if pattern.endswith("*") and pattern != ANY_PRINCIPAL:
             self.prefixes += (pattern[:-1],)
         else:
@@ -74,7 +77,7 @@ class NamePatterns:
 @dataclass(slots=True)
 class DeclaringFiles(DeclaredState):
     claimed: dict[DeclaredKind, NamePatterns] = field(default_factory=dict)
-    """The names of which the files list all. ACLs go by their principals."""
+    """The names for which the files are authoritative. ACLs are claimed by principal."""
     excluded: dict[DeclaredKind, NamePatterns] = field(default_factory=dict)
     """The names that no claim covers: exceptions, and resources that are listed but not managed."""
     unread: dict[DeclaredKind, str] = field(default_factory=dict)

@@ -41,12 +41,15 @@ _LIMITS: Final = {
     "controllerMutationRate": "controller_mutation_rate",
 }
 _NAME_PREFIXES: Final = {"tls": "CN=", "tls-external": "CN=", "scram-sha-512": ""}
-"""The beginning of a user's name, by the type of its authentication."""
+"""Prefix of a user's name, by authentication type."""
 
 
 class StrimziResources:
     def __init__(self, files: DeclaringFiles, cluster: str | None) -> None:
-        """`cluster` selects resources by their label `strimzi.io/cluster`. Without it, all labels must be equal."""
+        """Creates a reader of Strimzi resources.
+
+        `cluster` selects resources by their label `strimzi.io/cluster`. Without it, all labels must be equal.
+        """
         self._files = files
         self._cluster = cluster
         self._labels: dict[str, str] = {}
@@ -67,7 +70,10 @@ class StrimziResources:
             self._add_user(resource, fields)
 
     def finish(self) -> None:
-        """Raises `ClusterRefusedError` if it is unclear which resources are for this cluster."""
+        """Excludes the ACLs and quotas of idle users, after all resources have been read.
+
+        Raises `ClusterRefusedError` if no resource has the selected cluster's label.
+        """
         labels = ", ".join(f"{label} ({place})" for label, place in self._labels.items()) or "none"
         if self._cluster is not None and self._cluster not in self._labels:
             raise ClusterRefusedError(
@@ -108,7 +114,10 @@ class StrimziResources:
         )
 
     def _add_user(self, resource: YamlValue, fields: YamlFields) -> None:
-        """A user owns the ACLs and limits of both its names, so that a change of its login leaves no rights behind."""
+        """Adds a user, which owns the ACLs and quotas of both its names.
+
+        A change of its authentication type therefore leaves no permissions behind.
+        """
         files, metadata = self._files, fields["metadata"].fields()
         name = metadata["name"].text()
         if idle := self._why_idle(resource, metadata):

@@ -20,7 +20,7 @@ from sprawl_protocol.text import InvalidFieldError, check_text
 T = TypeVar("T")
 _NOTHING: Final = yaml.ScalarNode("tag:yaml.org,2002:null", "")
 _ADVICE: Final = {"\t": "indent with spaces", "\xa0": "replace the no-break space", " *": 'put quotes around "*"'}
-"""Usual causes of invalid YAML, by a sign near the error."""
+"""Usual causes of invalid YAML, by a character near the error."""
 _CURLY_QUOTES: Final = tuple("\u201c\u201d\u201e\u2018\u2019\u201a\xab\xbb")
 _SPELLED_NUMBER: Final = re.compile(r"-?\d+(_\d+)+|-?\d+(\.\d+)?e\+[01]?\d")
 """People write 86_400_000, and Helm writes 8.64e+07."""
@@ -70,7 +70,7 @@ def _joined_pairs(text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class YamlValue:
-    """Its methods raise `ClusterRefusedError` with the file and the line."""
+    """A YAML value with its location. Its methods raise `ClusterRefusedError` with the file and the line."""
 
     file: str
     node: yaml.Node
@@ -96,7 +96,7 @@ class YamlValue:
         return ClusterRefusedError(f"{self.place}: {problem}", USAGE)
 
     def parsed(self, parse: Callable[[str], T]) -> T:
-        """Parses the text, and adds the place to a refusal."""
+        """Parses the text, and adds the file and line to any error."""
         text = self.text()
         try:
             return parse(text)
@@ -104,7 +104,7 @@ class YamlValue:
             raise self.error(str(refusal)) from None
 
     def declares(self, files: DeclaringFiles, kind: DeclaredKind, name: str) -> None:
-        """Notes this place for a name that only one place may declare."""
+        """Records this location for a name that may be declared only once."""
         if earlier := files.places.get((kind, name)):
             raise self.error(f"{kind} {name} is declared twice, first in {earlier}")
         files.places[kind, name] = self.place
@@ -161,7 +161,7 @@ class YamlValue:
         return [] if self.is_null else [self]
 
     def fields(self, known: Collection[str] = ()) -> YamlFields:
-        """Returns the fields of a mapping, and refuses others than the `known` ones, if there are any."""
+        """Returns the fields of a mapping. If `known` is given, it rejects all other fields."""
         fields = YamlFields(self)
         sources, seen = [self], set()
         while sources:

@@ -41,7 +41,7 @@ def level_of(alert: Alert) -> Level:
 
 
 def check_alerts(facts: Facts, findings: Sequence[Finding]) -> Iterator[Finding]:
-    """Joins the audible alerts of one name, because one certificate may serve several listeners of all nodes."""
+    """Merges the unsilenced alerts of one name, because one certificate may serve several listeners of all nodes."""
     problems: dict[tuple[DoctorCheck | None, str | None], ProblemId] = {}
     for finding in findings:
         if finding.level in (Level.CRITICAL, Level.WARNING):

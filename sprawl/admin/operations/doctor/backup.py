@@ -110,7 +110,10 @@ def _age(backup: ClusterBackup) -> Finding:
 
 
 def _store_settings(store: StoreDescription) -> Iterator[Finding]:
-    """Versioning alone needs no advice, because the erasure check removes old versions."""
+    """Checks the bucket's settings.
+
+    Versioning alone needs no advice, because the erasure check removes old versions.
+    """
     if store.object_lock:
         cause = "the bucket has object lock, so `topic erase --check` cannot remove locked versions"
         yield STORE_SETTINGS.about([], cause, "keep the lock's retention period below your erasure deadline")

@@ -105,7 +105,7 @@ def _no_controller(facts: Facts, voters: Sequence[Subject]) -> Finding:
 
 
 def _recovery_options(facts: Facts) -> list[str]:
-    """Returns the data directory and the secret's file of a machine that answers; a placeholder if none tells them."""
+    """Returns the data directory and secret file of a responding host, or a placeholder if none reports them."""
     for broker, disks in facts.disks.items():
         if disks:
             options = ["--data-dir", disks[0].path.removesuffix(f"/node-{broker}")]

@@ -55,8 +55,8 @@ async def examine(
 ) -> list[Finding]:
     """Returns the findings. For at most `seconds`, repeats the examination until none of these checks has a bad one.
 
-    Raises `ClusterRefusedError` if the last examination failed. Earlier ones may fail, because a node
-    that is restarting does not answer.
+    Raises `ClusterRefusedError` if the last examination failed. Earlier ones may fail, because a node that is
+    restarting does not respond.
     """
 
     async def poll() -> list[Finding]:
@@ -66,7 +66,7 @@ async def examine(
 
 
 async def examine_stop(cluster: ClusterQueries, place: Subject, seconds: float) -> list[Finding]:
-    """Tells whether a machine or a rack may stop now. Waits for that for at most `seconds`. Raises as `examine`."""
+    """Checks whether a host or rack can stop now, and waits up to `seconds` for that. Raises as `examine`."""
 
     async def poll() -> list[Finding]:
         facts = await facts_of(cluster, quick=True)
@@ -225,8 +225,10 @@ def _missing_for_outages(placed: Sequence[Placed], settings: Collection[str], vo
 async def _closed_ports(
     cluster: ClusterQueries, brokers: Sequence[BrokerRow], away: Collection[int]
 ) -> dict[int, bool]:
-    """Tells for the brokers that are away whether their port is closed. An address that brokers share is a proxy's, and
-    tells nothing."""
+    """Checks whether the ports of unreachable brokers are closed.
+
+    An address that brokers share belongs to a proxy, and is inconclusive.
+    """
     addresses = [(broker.host, broker.port) for broker in brokers]
     own = {
         broker.id: address
@@ -265,7 +267,7 @@ async def _quorum(cluster: ClusterQueries, away: set[int]) -> tuple[int | None, 
             raise
         return NO_CONTROLLER, tuple(VoterLag(node, None) for node in known), None
     after = cluster.now_ms()
-    # The leader has always caught up just now: that is what its clock says.
+    # The leader's last caught-up time is always the current time on its own clock.
     now = next(
         (voter.last_caught_up_timestamp for voter in quorum.current_voters if voter.replica_id == quorum.leader_id), -1
     )

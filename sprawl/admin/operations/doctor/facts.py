@@ -40,7 +40,7 @@ class Facts:
     fenced: tuple[int, ...]
     placed: tuple[Placed, ...]
     controller: int | None
-    """-1: none; None: it was not told."""
+    """-1 if there is no controller; None if unknown."""
     voters: tuple[VoterLag, ...]
     skew_ms: int | None
     """Milliseconds by which the controller's clock is ahead of this machine's."""
@@ -64,24 +64,24 @@ class Facts:
     starts: Mapping[int, str] = field(default_factory=dict)
     """Commands that start the fenced brokers; empty for those that report none."""
     silent: tuple[int, ...] = ()
-    """Active brokers that do not answer."""
+    """Active brokers that do not respond."""
     hung: tuple[int, ...] = ()
     """Fenced brokers whose port is not closed."""
     stopped: tuple[int, ...] = ()
     """Silent brokers whose port is closed. Without a controller, they are never fenced."""
     refused_certificates: Mapping[int, str] = field(default_factory=dict)
-    """Reasons why the asking client refuses the certificates of brokers."""
+    """Reasons why this client rejects the brokers' certificates."""
     secret_files: Mapping[int, str] = field(default_factory=dict)
-    """The secret's file of each broker that answers, or an empty text. Is only collected without a controller."""
+    """The secret file of each responding broker, or an empty string. Collected only if there is no controller."""
     secret_rotation: SecretRotation | None = None
     loads: Sequence[LoadRow] = ()
     """Load of each node, as `GET /v1/load` returns it."""
     backup: ClusterBackup | None = None
     """Age of the backup, as `GET /v1/backup` returns it. None without a cloud tier, and in a quick examination."""
     unknown: Mapping[DoctorCheck, str] = field(default_factory=dict)
-    """Checks whose facts could not be had, and why."""
+    """Checks whose facts could not be collected, and why."""
     denied: Collection[DoctorCheck] = ()
-    """Checks whose facts this user may not have."""
+    """Checks whose facts this user may not read."""
     skipped: tuple[DoctorCheck, ...] = ()
     """Checks that were not wanted. They have no findings."""
     machines: Mapping[int, str] = field(default_factory=dict)
@@ -100,7 +100,7 @@ class Facts:
 
     @property
     def late_voters(self) -> list[int]:
-        """Returns the voters that are behind or away. One that has just died is not behind yet."""
+        """Returns the voters that are lagging or offline. One that has just failed is not lagging yet."""
         away = self.away_voters
         return [voter.node for voter in self.voters if (voter.behind_ms or 0) > _CURRENT_MS or voter.node in away]
 
@@ -114,5 +114,5 @@ class Facts:
         return frozenset(place.topic for place in self.placed if place.internal)
 
     def min_in_sync(self, place: Placed) -> int:
-        """Returns `min.insync.replicas`, as far as the partition has so many replicas."""
+        """Returns `min.insync.replicas`, capped at the partition's number of replicas."""
         return needed_in_sync(place, self.settings.get(place.topic, {}))

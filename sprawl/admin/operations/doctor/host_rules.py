@@ -23,7 +23,7 @@ class BlindHostRules:
 
 
 async def blind_host_rules(cluster: ClusterQueries, broker: int, *, has_acls: bool) -> BlindHostRules | None:
-    """Judges by the settings of one broker. Raises `ClusterRefusedError`."""
+    """Finds ineffective host rules, using the settings of one broker. Raises `ClusterRefusedError`."""
     settings = {setting.name: setting.value or "" for setting in await settings_of(cluster, "broker", str(broker))}
     listeners = _balanced_without_header(settings)
     if not listeners:

@@ -30,9 +30,11 @@ MAX_LAG: Final = 100_000
 
 
 def check_verdicts(facts: Facts) -> Iterator[Finding]:
-    """Repeats the verdicts that are not ok. A verdict whose alert is silenced is only advice.
+    """Reports the lag diagnoses that are not OK. One whose alert is silenced is only advice.
 
-    So is the step of an ok verdict, if no other group reads its topic. One coordinator cannot know that."""
+    The suggested action of an OK diagnosis is also advice, if no other group reads its topic, which a single
+    coordinator cannot determine.
+    """
     read = {verdict.topic for verdict in facts.verdicts if verdict.kind is not VerdictKind.IDLE}
     silenced = {alert.subject for alert in alerts_of(facts, DoctorCheck.LAG) if alert.silenced_until is not None}
     for verdict in facts.verdicts:

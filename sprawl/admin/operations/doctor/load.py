@@ -35,7 +35,7 @@ TRAFFIC_DROPPED: Final = ProblemKind(
 
 
 def check_traffic(facts: Facts) -> Iterator[Finding]:
-    """Joins the drops that are advice, because one producer may feed many topics. A warning comes as an alert."""
+    """Merges advice-level drops, because one producer may feed many topics. A warning comes as an alert."""
     if drops := [drop for drop in facts.traffic_drops if drop.level is Level.ADVICE]:
         cause = "; ".join(drop.cause for drop in drops[:MAX_NAMED])
         yield TRAFFIC_DROPPED.about(topics_of(drop.topic for drop in drops), cause, drops[0].step)

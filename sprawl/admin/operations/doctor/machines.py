@@ -101,7 +101,7 @@ def _effect_of_failure(outage: Outage) -> str:
 
 
 def _spreading(facts: Facts, outage: Outage, kind: str, places: int) -> str:
-    """Returns the step after which the cluster outlives a machine or rack. `places` is the number of these."""
+    """Returns the fix that lets the cluster survive the loss of a host or rack. `places` is their number."""
     steps = [f"add {kind}s until there are three: voters and replicas then spread automatically"] if places < 3 else []
     growing = growing_topics(facts)
     stopped = [place for place in (*outage.offline, *outage.read_only) if place.topic not in growing]

@@ -33,7 +33,7 @@ class Outage:
 
 
 class Outages:
-    """Groups partitions with the same demand, because the question is asked for each machine and rack."""
+    """Computes outages. It groups partitions with the same requirements, because it runs for each host and rack."""
 
     def __init__(
         self,
@@ -57,7 +57,10 @@ class Outages:
             )
 
     def without(self, gone: Set[int], gone_voters: Set[int] = frozenset()) -> Outage:
-        """`gone_voters` are further brokers that do not count as voters."""
+        """Returns the outage that losing the brokers in `gone` would cause.
+
+        `gone_voters` are further brokers that do not count as voters.
+        """
         offline: list[Placed] = []
         read_only: list[Placed] = []
         for demand, partitions in self._partitions.items():

@@ -74,7 +74,10 @@ def check_replicas(facts: Facts) -> Iterator[Finding]:
 
 
 def _back_in_sync(facts: Facts, missing: set[int]) -> Recovery:
-    """Blames full or slow disks only if they explain all missing brokers."""
+    """Returns the fix for out-of-sync replicas.
+
+    It blames full or slow disks only if they explain all missing brokers.
+    """
     named = brokers_named(missing)
     full = {broker for broker, disks in facts.disks.items() if any(disk.usable == 0 < disk.total for disk in disks)}
     if missing <= full:

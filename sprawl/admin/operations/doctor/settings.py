@@ -89,7 +89,10 @@ def growing_topics(facts: Facts) -> set[str]:
 
 
 def _missing_replicas(facts: Facts) -> Iterator[Finding]:
-    """Finds shrunken topics. With `min.insync.replicas` kept, it only advises: a small cluster may be meant."""
+    """Finds topics with fewer replicas than before.
+
+    If `min.insync.replicas` is met, that is only advice, because the cluster may be small on purpose.
+    """
     former = _former_replicas(facts)
     if not former:
         return
@@ -156,7 +159,7 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
             if minimum == width == 2 < len(facts.active):  # with min.insync.replicas=1, records may have only one copy
                 command = f"sprawl-admin topic alter {topic} --replicas 3"
             yield NO_SPARE_REPLICA.about([Subject.topic(topic)], cause, command=command)
-        elif minimum > width == 1 and not is_one_machine:  # one machine has the setting for the day on which it grows
+        elif minimum > width == 1 and not is_one_machine:  # a single host has this setting for when the cluster grows
             cause = f"min.insync.replicas={minimum} with 1 replica: acknowledged records have only one copy"
             command = f"sprawl-admin topic alter {topic} --replicas {minimum + 1}"
             if minimum >= len(facts.active):

@@ -17,7 +17,7 @@ class HealthSummary:
 
 
 def summarize(findings: Sequence[Finding], wanted: Sequence[DoctorCheck]) -> HealthSummary:
-    """The cluster only counts as healthy if all of the `wanted` checks ran."""
+    """Returns the summary. The cluster only counts as healthy if all of the `wanted` checks ran."""
     ran = {finding.check for finding in findings}
     # With HTTP, the backup check is only absent if there is no cloud tier.
     checks = [

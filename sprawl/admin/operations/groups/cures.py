@@ -41,7 +41,7 @@ async def cure_group(
     execute: bool,
     live: LiveMove | None = None,
 ) -> CurePlan:
-    """Returns the plan, and carries it out. Raises `ClusterRefusedError`, also if the cure can have no effect."""
+    """Plans a fix, and optionally applies it. Raises `ClusterRefusedError`, also if the fix can have no effect."""
     if not cure.has_its_fields:
         raise ClusterRefusedError(
             "rejoin requires `partition`, and rewind requires `skipped`; other fixes accept neither", USAGE
@@ -104,7 +104,7 @@ class _CurePlanner:
         commits: Mapping[Partition, int],
         live: LiveMove | None,
     ) -> None:
-        """`commits` are the group's offsets in the cure's topic."""
+        """Takes a fix and the group's state. `commits` are the group's offsets in the affected topic."""
         self._cluster = cluster
         self._group = group
         self._cure = cure
@@ -145,7 +145,7 @@ class _CurePlanner:
         return plan, partial(alter_settings, self._cluster, "topic", topic, names, only_check=False, append=True)
 
     async def _lack_of_room(self, limit: int, *, is_tiered: bool) -> str | None:
-        """Returns the reason why retention would not wait. Takes all records of a partition to be of one size."""
+        """Returns the reason why retention would not wait. Assumes that a partition's records are equal in size."""
         cluster, topic = self._cluster, self._cure.topic
         leaders = {part: node for part, node in (await leaders_of(cluster, [topic])).items() if node >= 0}
         starts, ends = await offsets_at(cluster, leaders, EARLIEST), await offsets_at(cluster, leaders, LATEST)

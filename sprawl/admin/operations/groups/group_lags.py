@@ -80,7 +80,7 @@ class Read:
 
 
 async def group_lags(cluster: ClusterQueries, markers: MarkerEnds | None = None) -> list[GroupLagSummary]:
-    """Asks for the `markers` unless the caller has them."""
+    """Returns each group's lag. It fetches `markers` unless the caller passes them."""
     groups = await read_by_groups(cluster)
     topics = {topic for group in groups for topic, _ in (*group.commits, *group.assigned)}
     placed = leaders([partition for partition in await layout(cluster) if partition.topic in topics]) if topics else {}
@@ -94,7 +94,7 @@ async def group_lags(cluster: ClusterQueries, markers: MarkerEnds | None = None)
 
 
 async def known_verdicts(cluster: ClusterQueries) -> list[Verdict]:
-    """Returns none if the cluster tells no verdicts. The lag then counts offsets, as Kafka's tools do."""
+    """Returns the lag diagnoses, or none if unavailable. The lag then counts offsets, as Kafka's tools do."""
     try:
         return await cluster.verdicts() or []
     except ClusterRefusedError:
@@ -108,7 +108,7 @@ def lags_of(
     ends: Mapping[Partition, int],
     markers: MarkerEnds,
 ) -> list[GroupLagSummary]:
-    """`begins` and `ends`: offsets of logs, as far as their leaders have answered."""
+    """Sums up each group's lag. `begins` and `ends` have the log offsets from the leaders that responded."""
     found = []
     for group in groups:
         lags = list(_lags(group, partitions, begins, ends, markers))

@@ -56,7 +56,7 @@ from sprawl_protocol.messages import (
 Partitions = dict[str, list[int]]
 """Partitions by topic."""
 MarkerEnds = Mapping[tuple[str, Partition, int | None], int]
-"""The offset behind the transaction markers that follow a commit, by group, partition and committed offset."""
+"""The offset after the transaction markers that follow a commit, by group, partition and committed offset."""
 
 CLASSIC: Final = "classic"
 SHARE: Final = "share"
@@ -166,8 +166,8 @@ def new_partitions(
 ) -> set[Partition]:
     """Returns the partitions that a group reads, but has committed nothing for.
 
-    Those are partitions of its members. A group without members has forgotten its topics, so all partitions of topics
-    with a commit count, unless it only commits and chooses its partitions itself. `partitions`: those of all topics.
+    These are its members' partitions. An empty group has no subscription, so all partitions of its committed topics
+    count, unless it assigns partitions manually. `partitions`: those of all topics.
     """
     if members != 0:
         return {part for part in assigned if part not in commits}
@@ -205,7 +205,10 @@ def _by_topic(assignment: Any) -> Partitions:
 
 
 async def existing_group(cluster: ClusterQueries, name: str, *, share: bool = False) -> GroupMembers:
-    """Raises `ClusterRefusedError`, also for a group of another kind if it must be a share group."""
+    """Returns a group's membership.
+
+    Raises `ClusterRefusedError` if the group does not exist, or if `share` is set and it is not a share group.
+    """
     if share:
         cluster.must_offer(ShareGroupDescribeRequest)
     group = await membership(cluster, name, await cluster.coordinator(name))
@@ -217,9 +220,11 @@ async def existing_group(cluster: ClusterQueries, name: str, *, share: bool = Fa
 async def group_progress(
     cluster: ClusterQueries, name: str, *, share: bool = False, judged: bool = False
 ) -> GroupProgress:
-    """`judged` adds the verdicts, which also tell the transaction markers that are no lag.
+    """Returns a group's members, offsets and lag.
 
-    Raises `ClusterRefusedError`, also for a group of another kind if it must be a share group."""
+    `judged` adds the diagnoses, which also identify transaction markers that do not count as lag. Raises
+    `ClusterRefusedError`, also if `share` is set and the group is not a share group.
+    """
     if share:
         cluster.must_offer(ShareGroupDescribeRequest)
     coordinator = await cluster.coordinator(name)
@@ -360,8 +365,10 @@ async def delete_groups(cluster: ClusterQueries, groups: Sequence[str]) -> None:
 async def committed(
     cluster: ClusterQueries, coordinator: int, names: Sequence[str]
 ) -> dict[str, dict[Partition, OffsetFetchResponsePartitions | OffsetFetchResponsePartition]]:
-    """Returns the committed offsets of the groups that this broker still coordinates. Raises `ClusterRefusedError` if a
-    single group is refused."""
+    """Returns the committed offsets of the groups that this broker still coordinates.
+
+    Raises `ClusterRefusedError` if a single group is rejected.
+    """
     groups: dict[str, OffsetFetchResponseGroup | OffsetFetchResponse] = {}
     if cluster.version_of(OffsetFetchRequest) >= _SEVERAL_GROUPS:
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=name, topics=None) for name in names])

@@ -26,7 +26,7 @@ LIVE_EFFECT: Final = (
     "a cooperative assignor reprocess their last records, unless they commit on revocation"
 )
 RELEASE_SECONDS: Final = 60
-"""Time for the members to give up their partitions. The session of a crashed member lasts 45 s."""
+"""Time for the members to release their partitions. The session of a crashed member lasts 45 s."""
 LIVE_SECONDS: Final = 2 * RELEASE_SECONDS
 """The pause of a live move ends by itself after this time, because its command may be killed."""
 _FAILOVER_MS: Final = 30_000
@@ -34,7 +34,7 @@ _POLL_SECONDS: Final = 0.25
 
 
 class PauseOrders(Protocol):
-    """The orders to the coordinator of one group. Each may be repeated, and raises `ClusterRefusedError`."""
+    """Commands to one group's coordinator. Each is idempotent, and raises `ClusterRefusedError`."""
 
     async def status(self) -> PauseStatus: ...
 
@@ -81,7 +81,7 @@ class GroupControl:
         return cls(cluster, HttpPauseOrders(cluster, group))
 
     async def pause(self, options: PauseOptions, seconds: float = RELEASE_SECONDS) -> PauseStatus:
-        """Returns once the group stands still, or after `seconds`."""
+        """Pauses the group, and waits up to `seconds` until it has stopped consuming."""
         deadline_ms = self._cluster.now_ms() + seconds * 1000
         status = await self._insist(partial(self._orders.pause, options))
         while not options.plan and status.pause and not status.stands_still and self._cluster.now_ms() < deadline_ms:
@@ -90,13 +90,15 @@ class GroupControl:
         return status
 
     async def resume(self) -> bool:
-        """Returns False if the group was not paused."""
+        """Resumes the group. Returns False if it was not paused."""
         before = await self._insist(self._orders.status)
         await self._insist(partial(self._orders.resume, ""))
         return before.pause is not None
 
     async def move(self, work: MovingWork[T], *, execute: bool, live: bool) -> T:
-        """Does the work, with `live` in a pause. A group that an operator has paused stays paused.
+        """Moves the offsets, and with `live` pauses the group meanwhile.
+
+        A group that an operator has paused stays paused.
 
         Plans first, so that a mistake pauses no group. Plans again once the members have made their last commits.
         """
@@ -144,7 +146,10 @@ class GroupControl:
 
 
 def must_stand_still(status: PauseStatus, outcome: str) -> None:
-    """Raises `ClusterRefusedError`, which begins with the `outcome`, and names the members that have partitions."""
+    """Checks that a paused group has no assigned partitions and no pending transactional offsets.
+
+    Raises `ClusterRefusedError`, which begins with `outcome` and lists the members that still have partitions.
+    """
     if status.pause is None:
         raise ClusterRefusedError(f"the pause of {status.group} ended before the group stopped consuming", CONFLICT)
     if status.holders:

@@ -27,10 +27,10 @@ class RestoredGroups:
     """Records by partition of the topic."""
     groups: set[str] = field(default_factory=set)
     drawn_back: list[DrawnBack] = field(default_factory=list)
-    """Offsets that were behind the end of their log."""
+    """Offsets that were past the end of their log."""
     rewound: list[DrawnBack] = field(default_factory=list)
     may_skip: set[str] = field(default_factory=set)
-    """Groups that keep an offset from after the moment."""
+    """Groups that keep an offset from after the restore point."""
     unreadable: int = 0
     """Records of unknown kinds, or damaged."""
 
@@ -38,7 +38,11 @@ class RestoredGroups:
 def restore_groups(
     backup: Backup, logs: Mapping[tuple[str, int], range], moment_ms: int | None, now_ms: int, *, newest: bool = False
 ) -> RestoredGroups:
-    """`logs`: the offsets of each partition. `moment_ms`: None if no record is lost. `newest` rewinds no group."""
+    """Builds the group and offset records of a restored cluster.
+
+    `logs` has each partition's offset range. `moment_ms` is None if no record was lost. With `newest`, no group is
+    rewound.
+    """
     restored = RestoredGroups()
     for index, body in sorted(backup.groups.items()):
         kept = restored.records[index] = []
@@ -53,7 +57,7 @@ def restore_groups(
                 then = _at_moment(backup.histories[f"{GROUPS}{index}"], key, record.committed, moment_ms)
                 chosen = _choose(restored, record, then, logs[record.topic, record.partition], newest=newest)
                 record = with_fields(record, committed=replace(chosen, committed_ms=now_ms, expires_ms=None))
-            else:  # members of the consumer protocol join again, and offsets go with their topics
+            else:  # consumer protocol members rejoin, and offsets of missing topics are dropped
                 restored.unreadable += record is None
                 continue
             restored.groups.add(record.group_id)
@@ -86,7 +90,7 @@ def _at_moment(
 def _choose(
     restored: RestoredGroups, record: OffsetRecord, at_moment: tuple[CommittedOffset, bool], log: range, *, newest: bool
 ) -> CommittedOffset:
-    """Also notes the choice in `restored`."""
+    """Chooses the offset to restore, and records the choice in `restored`."""
     assert record.committed is not None, "no tombstone"
     place, (then, is_known) = (record.group_id, record.topic, record.partition), at_moment
     last = _within(record.committed, min(record.committed.offset, log.start), log.stop)
@@ -102,6 +106,6 @@ def _choose(
 
 
 def _within(committed: CommittedOffset, minimum: int, maximum: int) -> CommittedOffset:
-    """The leader epoch of another offset is not known."""
+    """Limits an offset to its log. A changed offset loses its leader epoch, which is unknown."""
     offset = min(max(committed.offset, minimum), maximum)
     return committed if offset == committed.offset else replace(committed, offset=offset, leader_epoch=-1)

@@ -92,7 +92,7 @@ async def plan_seek(
     for part in parts:
         now = places.get(part)
         if aim.timestamp is not None:
-            wanted = at_time[part] if at_time[part] >= 0 else ends[part]  # nothing is as young: its end
+            wanted = at_time[part] if at_time[part] >= 0 else ends[part]  # no record is that recent, so use the log end
         elif aim.offset is not None:
             wanted = aim.offset
         elif aim.each is not None:
@@ -209,7 +209,7 @@ def _start_offsets(group: str, offsets: Mapping[Partition, int]) -> AlterShareGr
 
 
 async def forget(cluster: ClusterQueries, group: str, parts: Sequence[Partition]) -> dict[Partition, Any]:
-    """Deletes the committed offsets of these partitions. Returns the answer about each."""
+    """Deletes the committed offsets of these partitions. Returns the result for each."""
     topics = [
         OffsetDeleteRequestTopic(name=name, partitions=[PartitionIndex(partition_index=index) for index in indexes])
         for name, indexes in by_topic(parts).items()

@@ -56,7 +56,7 @@ async def skip_records(
             USAGE,
         )
     if letters is not None:
-        await leaders_of(cluster, [letters])  # refuses a topic that does not exist
+        await leaders_of(cluster, [letters])  # rejects a topic that does not exist
     records = await _next_records(cluster, group, part, count if offset is None else MAX_SKIPPED)
     if offset is not None:
         records = _up_to(offset, records, is_copied=letters is not None)
@@ -86,7 +86,10 @@ async def skip_records(
 
 
 def _up_to(offset: int, records: list[Record], *, is_copied: bool) -> list[Record]:
-    """A commit passes all earlier records, too. These may be unhandled, so they need copies."""
+    """Returns the records up to an offset.
+
+    A commit also skips the earlier ones, which may be unprocessed, and so need copies too.
+    """
     passed = [record for record in records if record.offset <= offset]
     if not passed or passed[-1].offset != offset:
         message = f"offset {offset} is not among the group's next records, {records[0].offset} to {records[-1].offset}"
@@ -98,7 +101,7 @@ def _up_to(offset: int, records: list[Record], *, is_copied: bool) -> list[Recor
 
 
 async def _next_records(cluster: ClusterQueries, group: str, part: Partition, count: int) -> list[Record]:
-    """Passes over markers and aborted records. A group without an offset is taken to begin at the oldest record."""
+    """Reads a group's next records, skipping markers and aborted ones. Without an offset, it starts at the oldest."""
     commit = (await committed(cluster, await cluster.coordinator(group), [group])).get(group, {}).get(part)
     offset = max((await offsets_at(cluster, [part], EARLIEST))[part], 0 if commit is None else commit.committed_offset)
     records = [record for _, record in await Reader(cluster, {part: offset}, committed=True).take(count)]
@@ -108,7 +111,7 @@ async def _next_records(cluster: ClusterQueries, group: str, part: Partition, co
 
 
 def _letter(group: str, part: Partition, record: Record) -> RecordLine:
-    """The copy gets the present time, because retention would delete an old one early."""
+    """Builds a dead letter with the current time, because retention would delete an old timestamp early."""
     origin = {
         "topic": part[0],
         "partition": str(part[1]),

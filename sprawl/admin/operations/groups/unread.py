@@ -29,7 +29,10 @@ DELETING_SETTINGS: Final = frozenset({*_LIMITS, _POLICY, WAIT_GROUPS, WAIT_BYTES
 
 
 class TopicReaders:
-    """Serves one plan, because it asks for the groups only once. A refused question becomes a warning."""
+    """Finds the groups that a change affects.
+
+    It fetches the groups only once, so use one instance per plan. A rejected request becomes a warning.
+    """
 
     def __init__(self, cluster: ClusterQueries) -> None:
         self._cluster = cluster
@@ -123,12 +126,12 @@ class TopicReaders:
 
 
 async def _or_unknown(topic: str, warnings: Awaitable[list[UnreadWarning]]) -> list[UnreadWarning]:
-    """Lets a change go on while a broker is down, because the change may be the cure for a full disk."""
+    """Lets a change proceed while a broker is offline, because the change may be the fix for a full disk."""
     try:
         return await warnings
     except ClusterRefusedError as refusal:
         if refusal.exit_code == NOT_FOUND:
-            return []  # the change itself is refused
+            return []  # the change itself is rejected
         return [
             UnreadWarning(None, None, f"groups may have unread records in {topic}, but the check failed: {refusal}")
         ]
@@ -145,5 +148,5 @@ def _deletes_sooner(key: str, present: Mapping[str, str], wanted: Mapping[str, s
 
 
 def _limit(text: str) -> float:
-    """Takes -1 for no limit, and also a value that the broker will refuse."""
+    """Parses a limit. Both -1 and a value that the broker will reject count as unlimited."""
     return float(text) if text.strip().isdecimal() else inf

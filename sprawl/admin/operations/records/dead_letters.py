@@ -34,7 +34,7 @@ from sprawl_protocol.records import Record
 from sprawl_protocol.text import whole_number
 
 MAXIMUM: Final = 1000
-"""Letters that are read at once."""
+"""Maximum number of dead letters per read."""
 _BATCH: Final = 100
 
 
@@ -44,9 +44,9 @@ class Letter:
     """Partition of the dead-letter topic."""
     record: Record
     origin: Partition | None
-    """Partition that the record was read from; None: no header tells."""
+    """The record's original partition; None if no header specifies it."""
     offset: int
-    """There; -1 without an origin."""
+    """The record's original offset; -1 without an origin."""
     who: str
     """Group or connector that could not process the record."""
     why: str
@@ -71,7 +71,7 @@ class _Family:
     who: Sequence[str]
     why: Sequence[str]
     origin: str = ""
-    """Stands before `topic`, `partition` and `offset`."""
+    """Prefix of the header names `topic`, `partition` and `offset`."""
     number: Callable[[bytes], int] = int
     tries: str = ""
     sparse: bool = False
@@ -93,7 +93,7 @@ _PREFIXES: Final = tuple(family.prefix for family in _FAMILIES)
 
 
 def letter_of(part: Partition, record: Record) -> Letter:
-    """Reads any record as a dead letter. What its headers do not tell stays unknown."""
+    """Reads any record as a dead letter. Fields without a header stay unknown."""
     headers = {name: bytes(value or b"") for name, value in record.headers}
     for family in _FAMILIES:
         own = {name.removeprefix(family.prefix): raw for name, raw in headers.items() if name.startswith(family.prefix)}
@@ -167,7 +167,7 @@ class LetterSource:
         reader_of: Callable[[str], RecordReader] = _tool_reader,
         max_bytes: float = math.inf,
     ) -> None:
-        """`reader_of` returns a reader without a mask, because records go back unchanged."""
+        """Sets the read budget. `reader_of` must return an unmasked reader, because records are redriven unchanged."""
         self._cluster = cluster
         self._reader_of = reader_of
         self._max_bytes = max_bytes
@@ -184,7 +184,7 @@ class LetterSource:
         return letters
 
     async def record_at(self, part: Partition, offset: int) -> Record | None:
-        """Returns None if the partition has no committed record there. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+        """Returns the committed record at an offset, or None. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
         reader = self._reader_of(part[0])
         name = f"{part[0]}-{part[1]}@{offset}"
         data = await self._cluster.with_retries(partial(self._fetch, reader, part, offset), only_reads=True)
@@ -214,7 +214,7 @@ class LetterSource:
 
 
 async def plan_redrive(source: LetterSource, letters: Sequence[Letter], into: str = "") -> list[Return]:
-    """`into`: another topic than where they came from."""
+    """Plans where each dead letter is sent. `into` overrides the original topic."""
     return [await _planned(source, letter, into) for letter in letters]
 
 

@@ -25,7 +25,7 @@ _MAX_NAMED: Final = 20
 
 
 class JsonRecords:
-    """A `RecordSource`. Its time grows with the text, also where an object takes many lines."""
+    """A `RecordSource` for JSON, which takes linear time even if an object spans many lines."""
 
     def __init__(self, warn: Warn) -> None:
         self._warn = warn
@@ -36,12 +36,12 @@ class JsonRecords:
         """Lines of an object whose end is still to come."""
         self._length = 0
         self._depth = 0
-        """Brackets that are open in it."""
+        """Number of open brackets in the incomplete object."""
         self._due = 0
-        """Length at which it is read again, because it may be wrong and have no end."""
+        """Length at which the incomplete object is parsed again, because it may be malformed and never end."""
 
     def read(self, line: bytes) -> Iterator[RecordLine]:
-        """Raises `LineError`."""
+        """Consumes a line, and yields the records that it completes. Raises `LineError`."""
         text = text_of_line(line)
         if self._begun:
             self._depth += _open_brackets(text)
@@ -53,7 +53,7 @@ class JsonRecords:
         yield from self._records(text)
 
     def end(self) -> Iterable[RecordLine]:
-        """Raises `LineError`."""
+        """Checks that the input does not end inside an object or array. Raises `LineError`."""
         if self._begun:
             raise LineError(f"the input ends inside a JSON object that begins with {self._begun[0][:80]!r}")
         if self._in_list:
@@ -87,7 +87,7 @@ class JsonRecords:
             at = _end_of_blanks(text, at + 1)
 
     def _value(self, text: str, at: int) -> tuple[Any, int]:
-        """Returns a value and its end. The end is -1 if it stands on a later line."""
+        """Returns a value and its end. The end is -1 if it is on a later line."""
         try:
             return _DECODER.raw_decode(text, at)
         except json.JSONDecodeError as problem:

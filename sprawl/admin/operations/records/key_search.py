@@ -39,7 +39,7 @@ _MAX_OFFSETS: Final = 64_000
 """Offsets that one step goes back. Each step reads forwards."""
 _WAIT_MS: Final = 500
 _EMPTY_ANSWERS: Final = 60
-"""Fetches in a row that may bring nothing while a leader gets the records from the cloud tier."""
+"""Consecutive empty fetches that are tolerated while a leader loads records from the cloud tier."""
 _PARTITIONS_AT_ONCE: Final = 4
 _MAX_UNREADABLE: Final = 100
 
@@ -52,7 +52,7 @@ class KeyRecords:
     """The key has older records than the limits allow."""
     searched: list[int] = field(default_factory=list)
     unavailable: list[int] = field(default_factory=list)
-    """Partitions whose leaders do not answer."""
+    """Partitions whose leaders do not respond."""
     unfinished: list[int] = field(default_factory=list)
     """Partitions that were not searched to their start within the time and the quota."""
     held_back: list[int] = field(default_factory=list)
@@ -87,7 +87,7 @@ class KeySearch:
         seconds: float = math.inf,
         max_bytes: float = math.inf,
     ) -> None:
-        """`seconds` is the time after which the search goes no further back. `max_bytes` limits the records."""
+        """Prepares a search, which stops scanning older records after `seconds`. `max_bytes` limits the records."""
         self._cluster = cluster
         self._reader = reader
         self.key = WantedKey(key, reader.codecs)
@@ -97,9 +97,9 @@ class KeySearch:
         self._wants_history = False
         self._result = KeyRecords()
         self._matches: dict[int, list[Record | LeftOut]] = {}
-        """By partition, the newest first. All together fit into the answer."""
+        """By partition, the newest first. All together fit into the result."""
         self._full: set[int] = set()
-        """Partitions whose older records have no place in the answer."""
+        """Partitions whose older records do not fit into the result."""
         self._throttled: QuotaUsedUp | None = None
         self._turns = asyncio.Semaphore(_PARTITIONS_AT_ONCE)
 
@@ -177,7 +177,7 @@ class KeySearch:
         return end if offset < 0 else max(start, offset)
 
     def _add(self, partition: int, older: _LastRecords) -> None:
-        """Keeps the newest records of all partitions that fit into the answer."""
+        """Keeps the newest records of all partitions that fit into the result."""
         self._matches.setdefault(partition, []).extend(reversed(older.records))
         runs = [[(number, record) for record in records] for number, records in self._matches.items()]
         budget = ReadBudget(self._max_bytes, self._limit)
@@ -235,13 +235,13 @@ class KeySearch:
 
 @dataclass(slots=True)
 class KeyInPartition:
-    """The records with the same bytes as key in one partition. Compaction takes each such set alone."""
+    """One partition's records with identical key bytes. Compaction treats each such set separately."""
 
     partition: int
     last: Record
     """Has no content, and only the header that names the key's schema."""
     values: int = 0
-    """Records that are no tombstones."""
+    """Records that are not tombstones."""
 
     @property
     def is_live(self) -> bool:
@@ -252,7 +252,7 @@ class KeySurvey(KeySearch):
     """Counts all records of a key, and keeps none."""
 
     async def stored(self) -> tuple[list[KeyInPartition], KeyRecords]:
-        """Also returns the gaps of the search. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+        """Returns the key's stored forms, and the gaps of the search. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
         self._stored: dict[tuple[int, bytes], KeyInPartition] = {}
         result = await self.history(_MAX_OFFSETS)
         return [self._stored[place] for place in sorted(self._stored)], result
@@ -270,7 +270,7 @@ class KeySurvey(KeySearch):
 
 
 class _LastRecords:
-    """The last records that fit into an answer, and one more, which shows that the answer is full."""
+    """The last records that fit into a result, plus one that shows that the result is full."""
 
     def __init__(self, max_records: int, max_bytes: float) -> None:
         self.records: deque[Record | LeftOut] = deque()

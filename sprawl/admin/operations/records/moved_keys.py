@@ -49,7 +49,7 @@ class KeyElsewhere:
 async def find_elsewhere(
     cluster: ClusterQueries, reader: RecordReader, line: RecordLine, *, is_thorough: bool
 ) -> KeyElsewhere:
-    """Unless it `is_thorough`, the search covers only the newest records of a large topic."""
+    """Finds values that a record would not replace. Unless `is_thorough`, it searches only a large topic's tail."""
     assert line.key is not None
     try:
         count = len(await leaders_of(cluster, [reader.topic]))
@@ -58,7 +58,7 @@ async def find_elsewhere(
         stored, search = await KeySurvey(
             cluster, reader, line.key, math.inf if is_thorough else _QUICK_SECONDS
         ).stored()
-    except ClusterRefusedError as refusal:  # a producer need not have the right to read
+    except ClusterRefusedError as refusal:  # a producer need not have permission to read
         return KeyElsewhere(gap=f"the topic cannot be searched ({refusal})")
     partition = partition_of(line.key, count) if line.partition is None else line.partition
     forms = [

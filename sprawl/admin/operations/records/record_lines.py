@@ -43,10 +43,10 @@ class InputFormat(enum.StrEnum):
 
 
 class LineError(ValueError):
-    """A line is no valid record."""
+    """A line is not a valid record."""
 
     def __init__(self, problem: str, line: int | None = None) -> None:
-        """`line`: its number, if a source has read further."""
+        """Creates the error. `line` is the line number, for a parser that has already read past it."""
         super().__init__(problem)
         self.line = line
 
@@ -57,7 +57,7 @@ Warn = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """A key or value as JSON has it."""
+    """A key or value as JSON data."""
 
     json: Any
     schema: str = ""
@@ -76,7 +76,7 @@ class RecordLine:
     partition: int | None = None
     timestamp: int | None = field(default=None)
     contents: Mapping[RecordPart, Content] = field(default_factory=dict, compare=False)
-    """Key and value as they stand in a line of JSON. A schema needs them."""
+    """Key and value as they appear in a JSON line, which is needed to encode them with a schema."""
 
     @classmethod
     def of(cls, record: Record) -> RecordLine:
@@ -86,7 +86,7 @@ class RecordLine:
 
 
 _AT_ONCE: Final = 10_000
-"""Records that are handed on together, where a long line has many."""
+"""Maximum number of records that are yielded together, if a long line has many."""
 _AS_IT_IS: Final[Mapping[RecordPart, Content]] = {}
 
 
@@ -97,11 +97,11 @@ class RecordSource(Protocol):
         """Returns the records that end in this line."""
 
     def end(self) -> Iterable[RecordLine]:
-        """Returns records that were held back. Refuses a text that ends within a record."""
+        """Returns records that were held back. Rejects input that ends within a record."""
 
 
 class RecordPerLine:
-    """`read_one` returns None for a line that is no record."""
+    """A source with one record per line. `read_one` returns None for a line that is not a record."""
 
     def __init__(self, read_one: Callable[[bytes], RecordLine | None]) -> None:
         self._read_one = read_one
@@ -117,7 +117,7 @@ class RecordPerLine:
 async def records_in(
     pieces: AsyncGenerator[list[bytes], None], source: RecordSource
 ) -> AsyncGenerator[list[RecordLine], None]:
-    """Yields the records of each piece. Those before a wrong line are handed on first. Raises `LineError`."""
+    """Yields each chunk's records. Those before an invalid line are yielded before `LineError` is raised."""
     number = 0
     written = False
     records: list[RecordLine] = []
@@ -147,7 +147,7 @@ async def records_in(
 
 
 def text_of_line(line: bytes) -> str:
-    """Raises `LineError`."""
+    """Decodes a line as UTF-8. Raises `LineError`."""
     try:
         return line.decode()
     except UnicodeDecodeError as problem:
@@ -162,7 +162,7 @@ def read_value(line: bytes) -> RecordLine:
 
 
 def read_keyed(line: bytes, separator: bytes) -> RecordLine | None:
-    """Returns None for an empty line, which is no record. Raises `LineError`."""
+    """Parses a key, a separator and a value. Returns None for an empty line. Raises `LineError`."""
     if not line.strip():
         return None
     key, has_separator, value = line.partition(separator)
@@ -209,7 +209,7 @@ def _shown(data: Buffer | None, content: Content | None) -> str:
 
 
 def record_of_json(fields: Any) -> RecordLine:
-    """Takes JSON as `topic consume --format json` prints it. Raises `LineError`."""
+    """Parses JSON as `topic consume --format json` prints it. Raises `LineError`."""
     if not isinstance(fields, dict) or "value" not in fields:
         raise LineError(
             "each record must be a JSON object with a `value` field. To write whole objects as values, pass them on "
@@ -226,7 +226,7 @@ def record_of_json(fields: Any) -> RecordLine:
 
 
 def _whole(fields: dict[str, Any], name: str, minimum: int) -> int | None:
-    """A whole number, however it is spelled: spreadsheets and JavaScript make 0.0 of 0."""
+    """Parses an integer in any spelling, because spreadsheets and JavaScript turn 0 into 0.0."""
     number = fields.get(name)
     if number is None:
         return None
@@ -240,7 +240,7 @@ def _whole(fields: dict[str, Any], name: str, minimum: int) -> int | None:
 
 
 def _headers(headers: Any) -> Iterator[Header]:
-    """A list of objects with name (or key) and value, or one object."""
+    """Parses headers from a list of objects with name (or key) and value, or from one object."""
     if isinstance(headers, dict):
         headers = [{"name": name, "value": value} for name, value in headers.items()]
     if headers is not None and not isinstance(headers, list):
@@ -250,14 +250,14 @@ def _headers(headers: Any) -> Iterator[Header]:
         if not isinstance(name, str):
             raise LineError(f"{json.dumps(header)} is not a valid header: its name must be a string")
         try:
-            name.encode("utf-8", "surrogateescape")  # as records have names that are not UTF-8
+            name.encode("utf-8", "surrogateescape")  # header names need not be UTF-8
         except UnicodeEncodeError as problem:
             raise LineError(f"{json.dumps(name)} is not a valid header name: {problem}") from None
         yield name, _bytes(header.get("value"))
 
 
 def _bytes(value: Any) -> bytes | None:
-    """A string, bytes in base64, null; any other JSON value is itself, as text. Raises `LineError`."""
+    """Converts a string, base64 or null to record data, and any other JSON value to its text. Raises `LineError`."""
     if value is None:
         return None
     if isinstance(value, str) or (isinstance(value, dict) and set(value) == {"base64"}):

@@ -84,7 +84,7 @@ class Reader:
     def __init__(
         self, cluster: ClusterQueries, position: Mapping[Partition, int], *, committed: bool, largest: int = ANY_SIZE
     ) -> None:
-        """`largest`: decompressed bytes of a record."""
+        """Creates a reader at `position`. `largest` limits a record's decompressed size in bytes."""
         self._cluster = cluster
         self._largest = largest
         self._committed = committed
@@ -99,7 +99,7 @@ class Reader:
         self._stopped = True
 
     async def records(self, *, follow: bool) -> AsyncGenerator[tuple[Partition, Record], None]:
-        """Reads up to the present ends, or without an end if it should follow."""
+        """Yields records up to the current log ends, or indefinitely when following."""
         cursor = await self._open(follow=follow)
         while wanted := {part: at for part, at in self.position.items() if follow or at < self._ends[part]}:
             if self._stopped:
@@ -195,7 +195,7 @@ class Reader:
 
 
 def refusal_for(name: str, record: LeftOut) -> ClusterRefusedError:
-    """Returns the error for an answer that cannot do without the record."""
+    """Returns the error for an unreadable record that a response cannot omit."""
     reason = f"{name} cannot be read: {record.problem}. Later records begin at offset {record.next_offset}"
     is_large = record.cause is LeftOutCause.TOO_LARGE
     if is_large:

@@ -33,7 +33,10 @@ class RecordSchemas:
     def __init__(
         self, registry: RegistrySettings | RegistryAddress, runtime: Runtime, timeout: float, *, named: bool = False
     ) -> None:
-        """`timeout`: seconds to wait for the registry. `named`: the user has named it, and expects schemas."""
+        """Creates a registry client with a `timeout` in seconds.
+
+        `named` means that the user specified the registry, and therefore expects schemas.
+        """
         self._named = named
         self.compiled = CompiledSchemas(SchemaRegistry(registry, runtime, timeout), runtime)
         self._runtime = runtime
@@ -46,7 +49,7 @@ class RecordSchemas:
         )
 
     async def newest(self, place: TopicPart) -> tuple[str, Schema, dict[str, str]] | None:
-        """Returns the subject, its schema and those that it refers to; None if the registry does not tell them."""
+        """Returns the subject, its schema and those that it refers to; None if the registry does not provide them."""
         with suppress(SchemaError):
             subject, schema = await self.compiled.latest(place)
             return subject, schema, await self.compiled.references(schema)
@@ -57,9 +60,9 @@ class RecordSchemas:
         return replace(name, schema=(await self.compiled.latest(place))[0]) if name.schema == NEWEST else name
 
     async def fields(self, topic: str, name: SchemaName | None) -> Sequence[SchemaField]:
-        """Returns the fields of a value by the named schema. Without a name, the topic's newest JSON Schema counts.
+        """Returns the fields of a value by the named schema. Without a name, the topic's newest JSON Schema is used.
 
-        Returns none if the schema cannot be had. Encoding by a named schema then fails with the reason.
+        Returns none if the schema is unavailable. Encoding by a named schema then fails with the reason.
         """
         place = TopicPart(topic, RecordPart.VALUE)
         wanted = place if name is None or name.schema == NEWEST else name.schema
@@ -110,7 +113,10 @@ class RecordSchemas:
         return line
 
     async def _encode(self, topic: str, part: RecordPart, values: Sequence[Any], name: SchemaName) -> Any:
-        """Takes the first value that fits. Raises `SchemaError` with the reason of the first that does not."""
+        """Encodes the first value that matches the schema.
+
+        Raises `SchemaError` with the reason of the first that does not.
+        """
         problem: SchemaError | None = None
         for value in values:
             try:
@@ -129,8 +135,7 @@ async def encoded(
     schemas: RecordSchemas | None,
     chosen: Mapping[RecordPart, SchemaName],
 ) -> AsyncGenerator[list[RecordLine], None]:
-    """Encodes the lines that have a schema. Those before one that does not fit are handed on first. Raises
-    `LineError`."""
+    """Encodes the lines that have a schema. Those before a mismatch are yielded before `LineError` is raised."""
     number = 0
     async with aclosing(lines) as batches:
         async for batch in batches:

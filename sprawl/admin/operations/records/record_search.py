@@ -66,7 +66,7 @@ class UnreadableBatchError(ClusterRefusedError):
 
 @dataclass(slots=True)
 class SearchedPartition:
-    """The offsets of a partition that a search has not looked at, and the matches so far in the order of the search."""
+    """A partition's offsets that have not been searched yet, and its matches so far in search order."""
 
     partition: int
     low: int
@@ -77,16 +77,16 @@ class SearchedPartition:
     """Timestamp of the last record that the search has looked at; None before the first one."""
     matches: list[Record | LeftOut] = field(default_factory=list)
     stalled: bool = False
-    """The leader had no records ready: they may be on their way from the cloud tier. Or the quota is used up."""
+    """True if the quota is used up, or the leader had no records ready, as while it loads them from the cloud tier."""
     silent: bool = False
-    """The leader does not answer any more."""
+    """True if the leader has stopped responding."""
     span: float = inf
     """Number of offsets that one read can take, by the size of the last batches."""
 
     bytes: int = 0
     """Size of the matches."""
     is_held_back: bool = False
-    """Records behind the start of an open transaction follow the end."""
+    """True if further records follow the last stable offset."""
 
     @property
     def left(self) -> bool:
@@ -99,7 +99,7 @@ class SearchedPartition:
         return -self.reached if order is SearchOrder.NEWEST else self.reached
 
     def position(self, order: SearchOrder, taken: int = 0) -> SearchPosition:
-        """Returns the position for the next search if this answer has `taken` matches."""
+        """Returns the position for the next search if this page has `taken` matches."""
         offset, reached = self._after(order, taken)
         return SearchPosition(self.partition, offset, UNSET if reached is None else reached)
 
@@ -206,7 +206,7 @@ def _has_plain_keys(piece: BatchPiece) -> bool:
     try:
         signs = {key.lstrip()[:1] for some in keyed_records(content, piece.count) for key in some.keys if key}
     except ProtocolError:
-        return False  # the walk names the damage
+        return False  # the full scan reports the damage
     return signs.isdisjoint((b"\0", b"\1", b'"')) and RecordPart.KEY.header.encode() not in content
 
 
@@ -229,7 +229,7 @@ def _in_order(
 def take(
     searched: Sequence[SearchedPartition], order: SearchOrder, limit: int, max_bytes: int = _PAGE_BYTES
 ) -> tuple[list[tuple[int, Record | LeftOut]], bool]:
-    """Returns the first matches, and True if the answer is full. Stops where a partition may have the next match."""
+    """Returns the first matches, and True if the page is full. Stops where a partition may have the next match."""
     taken: list[tuple[int, Record | LeftOut]] = []
     budget = ReadBudget(max_bytes, limit)
     for partition, record in _in_order(searched, order):
@@ -296,7 +296,10 @@ class RecordSearch:
         page_size: int,
         max_concurrency: int = MAX_SEARCHED_PARTITIONS,
     ) -> None:
-        """`max_concurrency` limits the fetches of a round, each of which holds at least one batch in memory."""
+        """Prepares a search.
+
+        `max_concurrency` limits the fetches of a round, each of which holds at least one batch in memory.
+        """
         self.partitions: Final = partitions
         self.scanned = 0
         self._cursor = cursor
@@ -402,9 +405,12 @@ class RecordSearch:
         return found.scanned
 
     async def _batches(self, searched: SearchedPartition, offset: int, room: int) -> PartitionData | None:
-        """Returns None if retention has deleted the offset, or if the partition has no leader. `searched` notes both.
+        """Fetches batches, or returns None if retention has deleted the offset, or if the partition has no leader.
 
-        Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+        `searched` records both.
+
+        Raises `ClusterRefusedError`, `QuotaUsedUp`.
+        """
         topic = self._reader.topic
         start, data = await self._cursor.read_partition((topic, searched.partition), offset, partition_bytes=room)
         if start > offset:

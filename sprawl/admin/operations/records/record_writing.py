@@ -32,7 +32,7 @@ class Written:
     partition: int
     offset: int
     places: Sequence[int]
-    """Places of the records among the given ones. Their offsets follow each other."""
+    """Indexes of the records in the input. Their offsets are consecutive."""
 
 
 class NoPartitionError(ClusterRefusedError):
@@ -55,8 +55,11 @@ class Writer:
         leaders: Mapping[Partition, int] | None = None,
         in_thread: InThread = without_thread,
     ) -> None:
-        """`leaders` of all partitions; None: asks for them. `in_thread` makes the batches: a node serves others
-        meanwhile."""
+        """Creates a producer for one topic.
+
+        `leaders` covers all partitions, or is None to look them up. `in_thread` builds the batches, so that a broker's
+        event loop is not blocked.
+        """
         self._cluster = cluster
         known = {partition: Leader(node) for (_, partition), node in (leaders or {}).items()}
         self._client = TopicClient(RetryingQueries(cluster), topic, leaders=known)
@@ -87,7 +90,7 @@ class Writer:
         return sorted(written, key=lambda record: (record.partition, record.offset))
 
     def _batches(self, lines: Sequence[RecordLine]) -> Mapping[int, list[tuple[list[int], bytearray]]]:
-        """Returns the batches of each partition, with the places of their records."""
+        """Returns the batches of each partition, with the input indexes of their records."""
         count = len(self._client.leaders)
         anywhere = self._turn % count
         self._turn += 1
@@ -121,7 +124,7 @@ class Writer:
 
 
 def _parts(records: Sequence[tuple[int, Record]]) -> Iterator[list[tuple[int, Record]]]:
-    """Splits records into batches of limited size. Only a record that is too large by itself is refused."""
+    """Splits records into batches of limited size. Only a record that is too large by itself is rejected."""
     batch: list[tuple[int, Record]] = []
     size = 0
     for place, record in records:

@@ -24,7 +24,7 @@ from sprawl.base.schemas.exact_json import COMPACT, exact_number, write_json
 
 _EXACT: Final = "record"
 _OTHERS: Final = "others"
-"""Column of the console for what has no column of its own: `{COLUMN: CELL}`."""
+"""The console's column for fields without their own column: `{COLUMN: CELL}`."""
 _VALUE: Final = "value"
 _FIELD: Final = "value."
 _HEADER: Final = "headers."
@@ -32,25 +32,28 @@ _REPEATED: Final = re.compile(r"(.*)\[[1-9]\d*\]", re.DOTALL)
 """Matches the column of a header that a record has several times."""
 _TITLES: Final = frozenset(("key", _VALUE, _EXACT, "partition", "offset", "time", "timestamp"))
 _MARKED: Final = re.compile(r"'(?=\s*[-+=@\d])")
-"""An apostrophe that keeps spreadsheets from changing the text behind it."""
+"""An apostrophe that keeps spreadsheets from changing the text after it."""
 _WORDS: Final = {"TRUE": "true", "FALSE": "false"}
 _LIKE_DATA: Final = re.compile(r"[-+]?\d[\d.,:/ T-]*|\S+@\S+")
-"""Matches numbers, dates and mail addresses, which are seldom titles."""
+"""Matches numbers, dates and mail addresses, which are seldom column headers."""
 _IN_1970: Final = re.compile(r"\d{5,10}")
 """Matches seconds, and a spreadsheet's days. As milliseconds they are so old that retention deletes the record."""
 _WITH_COMMA: Final = re.compile(r"-?\d[\d.]*,[\d,.]*\d")
 """Matches numbers with a decimal comma, or with commas between thousands."""
 _DECIMAL_COMMA: Final = re.compile(r"-?\d+,(\d\d?|\d{4,})")
-"""Leaves out `1,234`, which may be either."""
+"""Matches a decimal comma, except in the ambiguous `1,234`."""
 _SPREADSHEET: Final = 32_767
 """Characters that Excel keeps in a cell."""
 
 
 class TableRecords:
-    """A `RecordSource`."""
+    """A `RecordSource` for CSV."""
 
     def __init__(self, warn: Warn, fields: Iterable[SchemaField] = (), separator: str = "") -> None:
-        """`fields` are those of the value's schema. An empty `separator` is guessed."""
+        """Creates a CSV reader.
+
+        `fields` come from the value's schema. An empty `separator` is detected from the input.
+        """
         self._warn = warn
         self._fields = {field.name: field for field in fields}
         self._rows = TableRows(warn, separator)
@@ -64,11 +67,11 @@ class TableRecords:
         """True after the warning about numbers with commas."""
 
     def read(self, line: bytes) -> Iterator[RecordLine]:
-        """Raises `LineError`."""
+        """Consumes a line, and yields the records that it completes. Raises `LineError`."""
         return self._records(self._rows.read(text_of_line(line)))
 
     def end(self) -> Iterator[RecordLine]:
-        """Raises `LineError`."""
+        """Yields the remaining records at the end of the input. Raises `LineError`."""
         yield from self._records(self._rows.end())
         if self._titles and not self._has_records:
             self._warn(f"the CSV input has no rows after its header: {', '.join(self._title_row)[:80]}")
@@ -87,7 +90,7 @@ class TableRecords:
                 raise LineError(str(problem), line) from None
 
     def _begin(self, line: int, cells: list[str]) -> None:
-        """Takes the titles of the columns. Raises `LineError`."""
+        """Processes the header row. Raises `LineError`."""
         names = [cell.strip() for cell in cells]
         parts = list(map(_title, names))
         self._title_row = cells
@@ -164,7 +167,7 @@ def _unused(titles: Sequence[str]) -> list[str]:
 
 
 def _title(text: str) -> str:
-    """Known titles may have capital letters."""
+    """Normalizes a column title. Known titles are case-insensitive."""
     if text.lower() in _TITLES:
         return text.lower()
     known = next((prefix for prefix in (_FIELD, _HEADER) if text.lower().startswith(prefix)), "")
@@ -269,7 +272,8 @@ def _fields_of(value: Any) -> dict[str, Any] | None:
 
 
 def _same(cell: str, shown: str) -> bool:
-    """Spreadsheets leave out an apostrophe, write TRUE for true and 1 for 1.0, and end lines in another way."""
+    """Compares cells, allowing for spreadsheets that drop an apostrophe, write TRUE for true and 1 for 1.0, and change
+    line endings."""
     if _text(cell).replace("\r\n", "\n") == shown.replace("\r\n", "\n"):
         return True
     edited, original = _inferred(cell), _inferred(shown)

@@ -41,11 +41,11 @@ class _LayoutScore(NamedTuple):
     fitting_rows: int
     """Rows that the separator splits, into no more cells than the titles."""
     cells_without_quotes: int
-    """Zero or less. Another separator cuts quoted cells, and leaves their quotes in the parts."""
+    """The negated count of cells with stray quotes, which a wrong separator leaves when it splits quoted cells."""
 
 
 class TableRows:
-    """Returns the titles as the first row. Leaves out empty rows, and headings with a warning."""
+    """Splits CSV into rows, the header first. It skips empty rows, and skips headings with a warning."""
 
     def __init__(self, warn: Warn, separator: str = "") -> None:
         """An empty `separator` is guessed."""
@@ -63,7 +63,7 @@ class TableRows:
         csv.field_size_limit(_LONGEST_CELL)  # the topic limits the size of records
 
     def read(self, line: str) -> Iterator[TableRow]:
-        """Raises `LineError`."""
+        """Consumes a line, and yields complete rows once the layout has been detected. Raises `LineError`."""
         if self._layout is not None:
             yield from self._rows_ending_in(line, self._layout)
             return
@@ -79,14 +79,14 @@ class TableRows:
             yield from self._decide(by_all_rows=False, must=False)
 
     def end(self) -> Iterator[TableRow]:
-        """Raises `LineError`."""
+        """Yields the remaining rows at the end of the input. Raises `LineError`."""
         if self._layout is None:
             yield from self._decide(by_all_rows=True, must=True)
         if self._begun:
             raise LineError(f'the input ends inside a quoted cell: the closing " is missing in {self._begun[0][:80]!r}')
 
     def _decide(self, *, by_all_rows: bool, must: bool) -> Iterator[TableRow]:
-        """Raises `LineError`."""
+        """Tries to detect the layout from the sampled lines, and then yields their rows. Raises `LineError`."""
         text = "\n".join(self._sample)
         tables = {separator: _filled(_parsed(text, separator, strict=False)) for separator in self._separators}
         layout = self._layout = _plain_layout(tables) or (
@@ -121,7 +121,7 @@ class TableRows:
 
 
 def _parsed(text: str, separator: str, *, strict: bool) -> list[list[str]]:
-    """Raises `csv.Error` if `strict`."""
+    """Parses CSV text into rows. Raises `csv.Error` if `strict`."""
     return list(csv.reader(io.StringIO(text, newline=""), delimiter=separator, skipinitialspace=True, strict=strict))
 
 
@@ -175,7 +175,10 @@ def _likely_layout(tables: dict[str, list[list[str]]], text: str, *, must: bool)
 
 
 def _layout_by_punctuation(layouts: Sequence[_TableLayout], text: str) -> _TableLayout:
-    """Texts have no tabs, and a blank behind their commas, as in `Price, EUR`. Raises `LineError`."""
+    """Chooses a layout by punctuation: prose has no tabs, and a space after each comma, as in `Price, EUR`.
+
+    Raises `LineError`.
+    """
     tabs = [layout for layout in layouts if layout.separator == "\t"]
     unspaced = tabs or [layout for layout in layouts if f"{layout.separator} " not in text]
     if len(unspaced) == 1:

@@ -57,7 +57,7 @@ class NodesRegistry:
         self._cluster = cluster
 
     async def get(self, target: str) -> HttpAnswer:
-        """Raises `OSError`."""
+        """Sends a GET request to the registry through the cluster's HTTP API. Raises `OSError`."""
         try:
             answer = await self._cluster.http("GET", f"/v1/schema-registry{target}", answer=object)
         except ClusterRefusedError as problem:
@@ -69,7 +69,7 @@ class NodesRegistry:
 
 
 class TopicRegistry:
-    """A `RegistryAddress`."""
+    """A `RegistryAddress` that reads the `_schemas` topic."""
 
     name: Final = "of this cluster"
 
@@ -79,7 +79,7 @@ class TopicRegistry:
         self._reader: Reader | None = None
 
     async def get(self, target: str) -> HttpAnswer:
-        """Reads what the topic has by now. Raises `OSError`."""
+        """Serves a GET request from the topic's current content. Raises `OSError`."""
         try:
             if self._reader is None:
                 start = await begins(self._cluster, SCHEMAS_TOPIC, None, StartPosition())

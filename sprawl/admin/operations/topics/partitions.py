@@ -53,7 +53,7 @@ async def move(cluster: ClusterQueries, topic: str, targets: Mapping[int, Sequen
 
 
 async def moves(cluster: ClusterQueries) -> list[RunningMove]:
-    """Returns the moves under way."""
+    """Returns the reassignments in progress."""
     request = ListPartitionReassignmentsRequest(timeout_ms=cluster.timeout_ms)
     answer = await cluster.ask(request, ListPartitionReassignmentsResponse)
     must_succeed("cluster", answer)

@@ -83,7 +83,7 @@ async def topic_activity(cluster: HttpQueries) -> list[ActiveTopic]:
 
 
 async def backup_figures(cluster: HttpQueries) -> ClusterBackup:
-    """Returns one without figures for a user who may not describe the cluster, and for an old node."""
+    """Returns the backup status, which is empty if the user may not describe the cluster, or the broker is too old."""
     try:
         return await cluster.http("GET", "/v1/backup", answer=ClusterBackup)
     except ClusterRefusedError:

@@ -59,7 +59,7 @@ def _home(settings: Mapping[str, str | None]) -> Omittable[str]:
 async def describe_partitions(
     cluster: ClusterQueries, placed: Sequence[Placed], *, is_diskless: bool
 ) -> list[DescribedPartition]:
-    """Adds to partitions the offsets that their leaders tell."""
+    """Adds the offsets that the partitions' leaders report."""
     starts, ends = await asyncio.gather(*(known_offsets(cluster, leaders(placed), at) for at in (EARLIEST, LATEST)))
     tiered = await known_offsets(cluster, leaders(placed), LATEST_TIERED) if is_diskless else {}
     rows = []
@@ -82,7 +82,7 @@ async def describe_partitions(
 
 
 async def full_description(cluster: HttpQueries, name: str) -> TopicDescription:
-    """Describes a topic with its partitions. Adds its table and the object store's use if a node tells them."""
+    """Describes a topic with its partitions. Adds its table and the object store's usage if a broker reports them."""
     placed = await layout(cluster, name)
     facts = await describe_topic(cluster, placed)
     settings = facts.settings or {}

@@ -84,7 +84,7 @@ async def undo_notes(cluster: ClusterQueries, names: Sequence[str]) -> list[str]
         answering = sorted(set(brokers) - set(await cluster.silent(brokers)))
         kept_ms = min([int(await setting_of(cluster, "broker", node, _KEPT_MS) or 0) for node in answering], default=0)
         return [await _undo_note(cluster, name, kept_ms) for name in names]
-    except ClusterRefusedError as problem:  # a user may have the right to delete a topic, but not to read settings
+    except ClusterRefusedError as problem:  # a user may have permission to delete a topic, but not to read settings
         return [
             f"the deletion may be permanent, because the settings for undeleting are unknown ({problem}); "
             "`topic undelete NAME` works only if `topic list --deleted` shows the topic"
@@ -112,7 +112,7 @@ async def delete_topics(cluster: ClusterQueries, names: Sequence[str]) -> None:
 
 
 def _must_all_be_deleted(responses: Sequence[DeletableTopicResult]) -> None:
-    """Raises `ClusterRefusedError`, which also names the topics that are gone."""
+    """Checks the results of DeleteTopics. Raises `ClusterRefusedError`, which also lists the deleted topics."""
     try:
         must_all_succeed((response.name or "?", response) for response in responses)
     except ClusterRefusedError as refusal:
@@ -123,14 +123,14 @@ def _must_all_be_deleted(responses: Sequence[DeletableTopicResult]) -> None:
 
 
 async def _check_unprotected(cluster: ClusterQueries, names: Sequence[str]) -> None:
-    """Refuses a plan that the broker would refuse to carry out. Raises `ClusterRefusedError`."""
+    """Rejects a plan to delete protected topics, as the broker would. Raises `ClusterRefusedError`."""
     for name in names:
         try:
             protection = await setting_of(cluster, "topic", name, _PROTECTION)
         except ClusterRefusedError as refusal:
             if refusal.exit_code != DENIED:
                 raise
-            continue  # a user may have the right to delete a topic, but not to read its settings
+            continue  # a user may have permission to delete a topic, but not to read its settings
         if protection is not None and protection.strip().lower() == "true":
             reason = f"the topic is protected from deletion: set {_PROTECTION}=false first"
             raise ClusterRefusedError.of(name, ErrorCode.POLICY_VIOLATION, reason)
@@ -180,7 +180,7 @@ async def _delete(cluster: ClusterQueries, names: Sequence[str]) -> DeleteTopics
 
 
 async def add_partitions(cluster: ClusterQueries, topic: str, count: int, *, only_check: bool) -> None:
-    """`count` is the new total."""
+    """Increases a topic's number of partitions to `count`."""
     request = CreatePartitionsRequest(
         topics=[CreatePartitionsTopic(name=topic, count=count, assignments=None)],
         timeout_ms=cluster.timeout_ms,

@@ -92,7 +92,7 @@ async def _approve(access: ClusterAccess, row: Row, _: str) -> Plan:
 
 
 async def _undo(access: ClusterAccess, row: Row, _: str) -> Plan:
-    """Raises `ClusterRefusedError` if there is nothing to revert."""
+    """Plans to revert the balancer's last moves. Raises `ClusterRefusedError` if there is nothing to revert."""
     history = await access.get(f"/v1/balancer/history?limit={UNDO_HISTORY}", answer=list[MoveRow])
     return Plan(
         "Revert the moves of the last plan?",
@@ -116,7 +116,7 @@ async def _pause(access: ClusterAccess, row: Row, _: str) -> Plan:
 
 
 async def _done(access: ClusterAccess, path: str, body: PlanApproval | None = None) -> None:
-    """Raises `ClusterRefusedError` if the balancer canceled some moves."""
+    """Posts a balancer action. Raises `ClusterRefusedError` if the balancer canceled some moves."""
     refused = (await access.post(path, body, answer=MadeMoves)).refused
     if refused:
         raise ClusterRefusedError(f"The remaining moves were canceled: {refused}", CONFLICT)

@@ -262,7 +262,7 @@ class QuorumView(View):
 
 
 async def _drain(access: ClusterAccess, row: Row, _: str) -> Plan:
-    """Raises `ClusterRefusedError` if the other brokers cannot take its replicas."""
+    """Plans to drain a broker. Raises `ClusterRefusedError` if the other brokers cannot take its replicas."""
     broker: BrokerRow = row.source
     return Plan(
         f"Drain broker {broker.id}?",
@@ -285,7 +285,7 @@ async def _resume(access: ClusterAccess, row: Row, _: str) -> Plan:
 
 
 async def _unregister(access: ClusterAccess, row: Row, _: str) -> Plan:
-    """Raises `ClusterRefusedError` if the broker is online."""
+    """Plans to unregister a broker. Raises `ClusterRefusedError` if the broker is online."""
     broker = int(row.key)
     affected = await unregister(access.session, [broker], execute=False)
     return Plan(

@@ -190,7 +190,7 @@ class GroupOffsetsView(View):
     )
 
     def __init__(self, group: str, *, share: bool | None = None) -> None:
-        """`share` is True for a share group, and None if the type is not known yet."""
+        """Creates a group's view. `share` is True for a share group, and None if the type is not known yet."""
         self._group = group
         self._path = f"/v1/groups/{quote(group, safe='')}"
         self._share = share
@@ -255,7 +255,7 @@ class GroupOffsetsView(View):
             return []
 
     async def _rebalances(self, access: ClusterAccess) -> tuple[Note, ...]:
-        """Returns no notes without the HTTP API."""
+        """Returns notes on recent rebalances, or none without the HTTP API."""
         try:
             rebalances = await rebalances_of(access, self._group)
         except ClusterRefusedError:
@@ -493,7 +493,7 @@ def _pause_changes(group_of: Callable[[Row], str]) -> Sequence[Change]:
 
 
 async def _delete(access: ClusterAccess, row: Row, _: str) -> Plan:
-    """Raises `ClusterRefusedError` if the group has members."""
+    """Plans to delete a group. Raises `ClusterRefusedError` if the group has members."""
     group, share = row.key, row.source.type == SHARE
     return Plan(
         f"Delete group {group}?",

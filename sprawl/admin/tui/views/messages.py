@@ -229,7 +229,7 @@ class SeekPosition:
 
 
 def place_of(text: str) -> SeekPosition:
-    """Raises `ValueError`."""
+    """Parses `earliest`, `latest`, an offset, `+N`, `-N` or a time. Raises `ValueError`."""
     match text.strip().lower():
         case "earliest":
             return SeekPosition("--to-earliest", timestamp=EARLIEST)

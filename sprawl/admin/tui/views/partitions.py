@@ -182,7 +182,7 @@ def _part(row: Row | None) -> tuple[str, int]:
 
 
 async def _elect(access: ClusterAccess, row: Row, _: str) -> Plan:
-    """Raises `ClusterRefusedError` if there is nothing to elect."""
+    """Plans a preferred leader election. Raises `ClusterRefusedError` if there is nothing to elect."""
     topic, partition = _part(row)
     return Plan(
         f"Elect the preferred leader of {row.key}?",
@@ -194,7 +194,7 @@ async def _elect(access: ClusterAccess, row: Row, _: str) -> Plan:
 
 
 async def _move(access: ClusterAccess, row: Row, answer: str) -> Plan:
-    """Raises `ValueError` unless the answer is a list of distinct broker IDs."""
+    """Plans a reassignment. Raises `ValueError` unless the answer is a list of distinct broker IDs."""
     topic, partition = _part(row)
     brokers = [int(part) for part in answer.split(",") if part.strip()]
     if len(set(brokers)) < len(brokers):

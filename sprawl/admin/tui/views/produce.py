@@ -60,7 +60,10 @@ async def _newest_schemas(access: ClusterAccess, topic: str) -> dict[RecordPart,
 
 
 async def _plan(access: ClusterAccess, topic: str, answers: Mapping[str, str]) -> Plan:
-    """Raises `ValueError`, `ClusterRefusedError` if the record cannot be produced."""
+    """Plans to produce the form's record.
+
+    Raises `ValueError`, `ClusterRefusedError` if the record cannot be produced.
+    """
     key, value, partition = answers["key"], answers["value"], answers["partition"]
     if not key and not value:
         raise ValueError("Enter a key or a value.")
@@ -103,7 +106,10 @@ async def _plan(access: ClusterAccess, topic: str, answers: Mapping[str, str]) -
 
 
 async def writable_partitions(access: ClusterAccess, topic: str) -> list[int]:
-    """Raises `ClusterRefusedError` if there is no such topic, or if only the cluster writes to it."""
+    """Returns a topic's partitions.
+
+    Raises `ClusterRefusedError` if there is no such topic, or if only the cluster writes to it.
+    """
     placed = await layout(access.session, topic)
     if placed[0].internal:
         raise ClusterRefusedError(f"{topic} is an internal topic, which only brokers may write to.", DENIED)

@@ -151,7 +151,7 @@ async def _add_partitions(access: ClusterAccess, row: Row, answer: str) -> Plan:
 
 
 async def _set_replicas(access: ClusterAccess, row: Row, answer: str) -> Plan:
-    """Raises `ValueError`, `ClusterRefusedError`."""
+    """Plans to change the replication factor. Raises `ValueError`, `ClusterRefusedError`."""
     count = _count("replicas", answer)
     moving = await set_replicas(access.session, row.key, count, execute=False)
     if not moving:
@@ -166,7 +166,7 @@ async def _set_replicas(access: ClusterAccess, row: Row, answer: str) -> Plan:
 
 
 async def _delete(access: ClusterAccess, row: Row, answer: str) -> Plan:
-    """Raises `ValueError`, `ClusterRefusedError`."""
+    """Plans to delete a topic, if the user has typed its name. Raises `ValueError`, `ClusterRefusedError`."""
     if answer != row.key:
         raise ValueError(f"Nothing was deleted, because {answer} does not match {row.key}.")
     return Plan(
