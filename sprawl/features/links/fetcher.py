@@ -173,7 +173,7 @@ class MirrorFetcher:
                 await self._followed.back_off()
                 continue
             if not requests.places.keys().isdisjoint(self._left):
-                requests.forget()  # in the old session, the source would not report the end of an idle partition again
+                requests.forget()  # in the old session, the source would not tell the end of an idle partition again
             self._left.clear()
             request = self._with_names(requests.request(-1))
             try:
