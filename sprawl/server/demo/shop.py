@@ -33,7 +33,7 @@ _ARTICLES: Final = ("tea", "coffee", "cocoa", "honey", "bread", "olives", "chees
 
 
 def big_customer_records(minutes: float) -> float:
-    """Returns the big customer's records in a batch, so many minutes after the demo's start."""
+    """Returns the big customer's records in a batch, the given number of minutes after the demo's start."""
     return 3 * USUAL_RECORDS * min(max(1 + minutes / _GROWTH_MINUTES, 0), 2)
 
 
