@@ -65,6 +65,7 @@ MODULES: Final = """
     sprawl.broker.pending.produce_answer
     sprawl.broker.pending.read_scheduler
     sprawl.broker.pending.request_timeouts
+    sprawl.broker.pending.slow_reads
     sprawl.cluster.raft.idle_fetch
     sprawl.base.reporting.consumer_traffic
     sprawl.base.reporting.producer_traffic
@@ -77,6 +78,7 @@ MODULES: Final = """
     sprawl.storage.log.log
     sprawl.storage.files.producer_state
     sprawl.storage.files.producers
+    sprawl.storage.log.recent_places
     sprawl.storage.log.round
     sprawl.storage.files.segment
     sprawl.storage.files.segments
@@ -93,6 +95,7 @@ MODULES: Final = """
     sprawl.base.wire.pipeline
     sprawl.base.wire.produce_turns
     sprawl.base.wire.produce_window
+    sprawl.base.wire.tls_channel
     sprawl_protocol.asking
     sprawl_protocol.batches
     sprawl_protocol.buffers

@@ -27,6 +27,8 @@ LARGE_RUN: Final = 64 * 1024
 Smaller appends go to the WAL until they add up to this size.
 """
 _MAX_PENDING_CHANGES: Final = 64
+_MAX_UNINDEXED_BYTES: Final = 512 * 1024
+"""Limits what a lookup must scan because index updates are pending."""
 
 
 class LogWriter:
@@ -55,6 +57,7 @@ class LogWriter:
         """Bytes written since the last checkpoint."""
         self._changes: list[Change] = []
         """Index changes that have not been written yet."""
+        self._unindexed_bytes = 0
         self._index_is_due = False
 
     def new_entry(self, key: bytes, rules: AppendRules, end_offset: int) -> LoggedBatches | None:
@@ -94,7 +97,8 @@ class LogWriter:
 
         self._tail.mark_written(active.next_offset, written)
         self.bytes_since_checkpoint += written
-        self._index_is_due = self._index_is_due or written >= LARGE_RUN or bool(aborted)
+        self._unindexed_bytes += written
+        self._index_is_due = self._index_is_due or self._unindexed_bytes >= _MAX_UNINDEXED_BYTES or bool(aborted)
         self._sync.records += active.next_offset - run[0].base_offset
 
     def _batches_that_fit(self, rules: AppendRules) -> list[Stretch]:
@@ -139,13 +143,14 @@ class LogWriter:
         self._sync.rolled(old)
 
     def write_index_if_due(self) -> None:
-        """Batches the index updates for small batches, because each index write takes 20 µs."""
+        """Batches the index updates, because each index write takes 20 µs."""
         if self._index_is_due or len(self._changes) >= _MAX_PENDING_CHANGES:
             self.write_index()
 
     def write_index(self) -> None:
         """Writes the pending index updates."""
         self._index_is_due = False
+        self._unindexed_bytes = 0
         if self._changes:
             changes = self._changes
             self._changes = []
