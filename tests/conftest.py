@@ -40,7 +40,7 @@ def pytest_collection(session: pytest.Session) -> Iterator[None]:
     gc.disable()
     _compile_a_share(session.config)
     result = yield
-    collector.calm()
+    collector.freeze_and_tune()
     gc.enable()
     return result
 

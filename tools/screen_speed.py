@@ -78,7 +78,7 @@ def _commits(number: int) -> dict[tuple[str, int], int]:
 
 
 async def measure(bootstrap: str, broker: Sequence[psutil.Process], seconds: float) -> None:
-    collector.calm()  # as `sprawl-admin tui` does
+    collector.freeze_and_tune()  # as `sprawl-admin tui` does
     await asyncio.sleep(_SETTLE_SECONDS)
     idle = await _core_share(broker, seconds)
     print(f"The broker uses {idle:.1%} of a core without a TUI.")

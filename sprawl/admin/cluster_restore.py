@@ -22,7 +22,7 @@ from sprawl.base.objects.errors import Corrupt
 from sprawl.base.objects.marker import marker_etag
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.durations import moment_text
+from sprawl.base.runtime.durations import timestamp_text
 from sprawl.broker.registry.state import highest_schema_id
 from sprawl.broker.tiers.backup.backup import ClusterBody, FutureBackup
 from sprawl.broker.tiers.backup.backup_pages import Progress, list_backed
@@ -291,7 +291,7 @@ def _state_row(item: StateItem, plan: RestorePlan) -> RestoredStateRow:
 
 
 def _time_text(time_ms: int | None) -> str | None:
-    return None if time_ms is None else moment_text(time_ms)
+    return None if time_ms is None else timestamp_text(time_ms)
 
 
 def _row(

@@ -23,7 +23,7 @@ from sprawl.base.security.peers import PeerSession
 from sprawl.base.wire.admission import Admission, AdmissionRules, ConnectionLimits, Unlimited
 from sprawl.base.wire.dispatch import Dispatcher, Throttle
 from sprawl.base.wire.listener import KafkaListener
-from sprawl.base.wire.memory import AnswerMemory, RequestMemory
+from sprawl.base.wire.memory import RequestMemory, ResponseMemory
 from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl.cluster.metadata.addresses import HOST_LABEL, HTTP_LABEL, START_LABEL, WEIGHT_LABEL
 from sprawl.cluster.metadata.image import ListenerImage
@@ -68,7 +68,7 @@ class Listeners:
         self._listeners: list[KafkaListener] = []
         self._endpoints: list[ListenerEndpoint] = []
         """The endpoints of the open listeners."""
-        self.answers = AnswerMemory(config.answer_memory_bytes)
+        self.answers = ResponseMemory(config.answer_memory_bytes)
         self._admission_rules: AdmissionRules = Unlimited()
         self.admission = Admission(lambda: self._admission_rules)
         self.harm = ClientHarm()
@@ -96,7 +96,7 @@ class Listeners:
                 dispatcher=self._dispatcher,
                 limits=_connection_limits(self._config, endpoint),
                 memory=memory,
-                answers=self.answers,
+                response_memory=self.answers,
                 ids=ids,
                 admission=self.admission,
                 tls=self._tls_of(endpoint),

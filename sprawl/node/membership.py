@@ -29,7 +29,7 @@ from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.durations import duration_text
 from sprawl.base.runtime.own_past import MAX_CLOCK_SKEW_MS
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.wire.client import ClientError, NotListeningError
 from sprawl.base.wire.peers import PeerConnections
@@ -238,7 +238,7 @@ class Membership:
             urgent = self._report_due.is_set()
             self._report_due.clear()
             gossip.set_digest(replace(await self._load(), wall_ms=self._runtime.clock.wall_ms()), urgent)
-            await set_within(self._report_due, DIGEST_SECONDS)
+            await wait_for_event(self._report_due, DIGEST_SECONDS)
 
     # -- clocks -----------------------------------------------------------------------------------------------------
 
@@ -247,7 +247,7 @@ class Membership:
         clock = self._runtime.clock
         while not self._wanted.is_set():
             self._compare_clock(())
-            await set_within(self._wanted, _COMPARE_SECONDS)
+            await wait_for_event(self._wanted, _COMPARE_SECONDS)
         began = checked_at = clock.monotonic()
         offset = clock.offset_ms
         paused, pause = -math.inf, _FIRST_NEWS_PAUSE
@@ -282,12 +282,12 @@ class Membership:
         if self._was_in_doubt != before or clock.monotonic() >= self._remember_at:
             self._remember_at = clock.monotonic() + _REMEMBER_SECONDS
             self._remember_clock()
-            if not before and clock.past is not None and clock.past.doubted_ms:
+            if not before and clock.past is not None and clock.past.untrusted_jump_ms:
                 log.warning(
                     "the clock has advanced by %s since the broker last checked it. If the clock is wrong, correct "
                     "it within %s, or time-based retention may delete records early",
-                    duration_text(clock.past.doubted_ms / 1000),
-                    duration_text(clock.past.doubt_seconds),
+                    duration_text(clock.past.untrusted_jump_ms / 1000),
+                    duration_text(clock.past.distrust_seconds),
                 )
         return majority
 
@@ -319,7 +319,7 @@ class Membership:
                     if node_id not in self._asking:
                         self._asking.add(node_id)
                         group.create_task(self._ask(gossip, node_id), name=f"ask broker {node_id}")
-                await set_within(self._doubts, _ASK_AGAIN)
+                await wait_for_event(self._doubts, _ASK_AGAIN)
                 self._doubts.clear()
 
     def _doubted(self, gossip: Gossip) -> list[int]:

@@ -40,7 +40,7 @@ from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.security.logins import LoginDelays
 from sprawl.base.security.peers import STRANGER, PeerIdentity
 from sprawl.base.security.scram import TokenPasswords
-from sprawl.base.wire.dispatch import Dispatcher, Handler, Interceptor, RequestContext, answer_of
+from sprawl.base.wire.dispatch import Dispatcher, Handler, Interceptor, RequestContext, response_of
 from sprawl.base.wire.node_encryption import NodeEncryption
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.broker.handlers.api_versions import ApiVersionsHandlers
@@ -602,7 +602,7 @@ class BrokerNode:
             return not quorum.leading or len(quorum.voters) < 2
 
         replica = await logs.open(METADATA_TOPIC_ID, METADATA_TOPIC, 0, metadata_topic_config(config), may_use_reserve)
-        metadata_log = MetadataLog(replica, replica.directory, runtime, identity.cluster_id, logs.begin_anew)
+        metadata_log = MetadataLog(replica, replica.directory, runtime, identity.cluster_id, logs.quarantine)
         joining = False
         self._is_new = metadata_log.end_offset == 0 and not state_in(state).begun
         if addresses.seeds and self._is_new:
@@ -645,7 +645,7 @@ class BrokerNode:
             context = RequestContext(
                 type(message).MAX_VERSION, "sprawl", "", principal, self._listeners.name, 0, peer=me
             )
-            answer = await answer_of(self._routes[type(message).API_KEY](context, message))
+            answer = await response_of(self._routes[type(message).API_KEY](context, message))
             assert answer is not None, "a request between nodes got no response"
             return answer
 

@@ -25,7 +25,7 @@ from sprawl.base.contract.stamps import DirectoryPast, DirectoryStamp
 from sprawl.base.runtime import Clock
 from sprawl.base.security.peers import PeerIdentity, PeerRefused
 from sprawl.base.wire.client import ClientError
-from sprawl.base.wire.given_up import PeerGivenUp
+from sprawl.base.wire.given_up import PeerExcluded
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.cluster.controller.survivors import given_up_directories, went_on_without
 from sprawl.cluster.metadata.recoveries import ClusterRecovery, recoveries_of
@@ -67,7 +67,7 @@ def given_up_by(node_id: int) -> str:
 
 
 class RecoveryGuard:
-    """Implements `GivenUpNodes`."""
+    """Implements `ExcludedNodes`."""
 
     def __init__(
         self,
@@ -100,9 +100,9 @@ class RecoveryGuard:
     def check_client(self, peer: PeerIdentity) -> None:
         quorum = self._quorum()
         if quorum is not None and peer.directory_id in given_up_directories(quorum.image):
-            raise PeerGivenUp(peer)
+            raise PeerExcluded(peer)
 
-    def check_server(self, peer: PeerIdentity, history: bytes, *, gave_up_this_node: bool) -> None:
+    def check_server(self, peer: PeerIdentity, history: bytes, *, excludes_this_node: bool) -> None:
         try:
             other = msgspec.json.decode(history, type=RecoveryHistory) if history else RecoveryHistory()
         except msgspec.DecodeError as problem:
@@ -112,7 +112,7 @@ class RecoveryGuard:
             raise self._reject_rival(peer, own, other)
         self.check_client(peer)  # First, so that two hosts that have excluded each other do not both stop.
         missed = other.recoveries[len(own.recoveries) :]
-        if reason := given_up_by(peer.node_id) if gave_up_this_node else self._why_not_to_join(peer, missed):
+        if reason := given_up_by(peer.node_id) if excludes_this_node else self._why_not_to_join(peer, missed):
             self._stop_for_good(peer, reason)
             raise PeerRefused(reason)
         self._compare_stamps(peer, other)

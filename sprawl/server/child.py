@@ -20,7 +20,7 @@ _STDIN: Final = 0
 
 def main() -> int:
     """Runs the node and returns its exit code."""
-    collector.expect_growth()
+    collector.defer_collection()
     line = b""  # read without a buffer, because the end of the pipe is awaited on the descriptor itself
     while not line.endswith(b"\n") and (piece := os.read(_STDIN, 65536)):
         line += piece

@@ -12,7 +12,7 @@ from sprawl.server.commands import app
 def main() -> None:
     if sys.argv[1:2] == ["start"]:
         _exit_on_signals()
-        collector.expect_growth()
+        collector.defer_collection()
     app()
 
 

@@ -192,7 +192,7 @@ class _NodeProcess:
         self._started = True
         await self._http_server.start()
         self._telling.cancel()
-        collector.calm()
+        collector.freeze_and_tune()
         self._process_metrics.forget_start()
         where = ", ".join(f"{name}://{address(host, port)}" for name, host, port in self._node.addresses)
         log.info("ready in %.2f s: %s", seconds_since_start() or self._runtime.clock.monotonic() - self._began, where)
@@ -248,7 +248,7 @@ class _NodeProcess:
         code, directory = await self.stop(), self._config.data_dir
         if not isinstance(problem, OSError) or not is_full(problem):
             return 1
-        if DiskReserve(self._runtime.files, directory).give_up():
+        if DiskReserve(self._runtime.files, directory).release():
             log.error("disk of %s is full: starting with the reserved space", directory)
             return None
         log.error("disk of %s is full: the broker will start automatically once you free up space", directory)

@@ -16,11 +16,11 @@ from sprawl.base.objects.errors import StoreError
 from sprawl.base.objects.opening import OpenStore, open_store_here
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.durations import moment_text
+from sprawl.base.runtime.durations import timestamp_text
 from sprawl.base.runtime.real import RealRuntime, run
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.base.wire.client import ClientError
-from sprawl.base.wire.peers import CONNECT_SECONDS, REFUSED_COOL_DOWN
+from sprawl.base.wire.peers import AUTH_FAILURE_BACKOFF, CONNECT_SECONDS
 from sprawl.broker.tiers.bucket.former_objects import former_backup
 from sprawl.broker.tiers.restore.bucket_writers import find_writer
 from sprawl.cluster.controller.survivors import PartitionFate, SurvivingPartition
@@ -138,7 +138,7 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
         yield "Warning: new records reuse the offsets of lost ones. Groups and share groups that are past these offsets"
         yield "  would skip the new records: rewind such groups with `sprawl-admin group seek` before producers start."
     yield f"Partitions with a replica that was in sync: {len(plan.with_fate(PartitionFate.COMPLETE))}"
-    heard = moment_text(plan.caught_up_ms) if plan.caught_up_ms else "an unknown time"
+    heard = timestamp_text(plan.caught_up_ms) if plan.caught_up_ms else "an unknown time"
     yield f"  They have all records that were acknowledged with acks=all before {heard}."
     yield f"This host last had contact with a controller at {heard}. Later changes are unknown."
     yield "  If the other hosts kept running, their later records, offsets, schemas, topics and settings may be lost,"
@@ -200,7 +200,7 @@ async def _check_lost(config: BrokerConfig, runtime: Runtime, plan: RecoveryPlan
         for _ in range(2):  # the second attempt begins with TLS if the first did not
             with suppress(ClientError):
                 return (await peers.identity_at(*address)).directory_id == text_of(key.directory_id)
-            await sleep(REFUSED_COOL_DOWN)
+            await sleep(AUTH_FAILURE_BACKOFF)
         return None
 
     try:

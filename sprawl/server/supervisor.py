@@ -34,7 +34,7 @@ from sprawl.base.config.loading import Loaded
 from sprawl.base.config.members import directory_of, handover, member_id, members_of
 from sprawl.base.reporting import logs
 from sprawl.base.reporting.service_manager import ServiceManager, watchdog_seconds
-from sprawl.base.runtime.pauses import Backoff, set_within
+from sprawl.base.runtime.pauses import Backoff, wait_for_event
 from sprawl.base.runtime.real.network import notifier
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.node.collectors.cpu_limit import cpu_limit
@@ -185,7 +185,7 @@ class Supervisor:
                 return False
             delay = backoff.after(lived)
             log.error("%s %s after %.1f s; restarting it in %g s", name, _ending(code), lived, delay, extra=_LOUD)
-            if await set_within(self._stop, delay):
+            if await wait_for_event(self._stop, delay):
                 return False
 
     async def _once(self, member: BrokerConfig, status: NodeStatusPipe) -> int:

@@ -28,7 +28,7 @@ from sprawl.base.contract.deleted_topics import KeptLog
 from sprawl.base.runtime import FileSystem, KeyValueStore, Runtime
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.runtime.interface import is_full, is_out_of_files
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently, restarting
 from sprawl.storage.cleanup.log_retention import LogRetention, RetentionLimits
 from sprawl.storage.files.damage_markers import lost_records, was_damage_found
@@ -45,7 +45,7 @@ from sprawl.storage.files.directories import (
 )
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.index import IndexStore, LogIndex, log_id
-from sprawl.storage.files.kept_logs import KEPT, bring_back, find_kept_logs, is_whole, remove_kept, write_marker
+from sprawl.storage.files.kept_logs import KEPT, find_kept_logs, is_complete, remove_kept, restore_kept, write_marker
 from sprawl.storage.files.log_start_file import begin_reset, saved_start, saved_tier_start
 from sprawl.storage.files.reserve import DiskReserve
 from sprawl.storage.files.segments import Segments
@@ -193,7 +193,7 @@ class LogManager:
         self._files.sync_dir(self.directory)  # earlier releases claimed a directory before it was durable
 
         await self._write_ahead.start()
-        if not await self._hold_reserve() and self._reserve.given_up:
+        if not await self._hold_reserve() and self._reserve.is_released:
             self._reject_records()
         self._store = IndexStore(self._open_index, self._runtime.in_disk_thread)
         self._background = restarting(self._run_maintenance, "storage ticks")
@@ -237,7 +237,7 @@ class LogManager:
             return self._logs[key]
 
         path = f"{self.directory}/{directory_name(topic, partition)}"
-        if not self._files.may_open_many():
+        if not self._files.has_spare_descriptors():
             raise OSError(errno.EMFILE, _TOO_MANY_FILES, path)
 
         if partition in self._kept.get(topic_id, ()):
@@ -414,14 +414,14 @@ class LogManager:
     async def confirm_kept(self, topic_id: UUID) -> list[KeptLog]:
         """Returns a topic's retained logs that are still on disk, because an operator may have removed some."""
         logs = list(self._kept.get(topic_id, {}).values())
-        return await self._disk.run(lambda: [kept for path, kept in logs if is_whole(self._files, path)])
+        return await self._disk.run(lambda: [kept for path, kept in logs if is_complete(self._files, path)])
 
     async def _restore_kept(self, topic_id: UUID, partition: int, path: str) -> None:
         """Moves an undeleted topic's retained log back to `path`. Raises `OSError`."""
         kept_path, _ = self._kept[topic_id][partition]
         self._clean_ends.pop(posixpath.basename(path), None)  # both belong to a former log of this name
         self._write_ahead.replay.forget(path)
-        await self._disk.run(lambda: bring_back(self._files, kept_path, path, topic_id))
+        await self._disk.run(lambda: restore_kept(self._files, kept_path, path, topic_id))
         self._forget_retained_log(topic_id, partition)
 
     def _forget_retained_log(self, topic_id: UUID, partition: int) -> None:
@@ -446,14 +446,14 @@ class LogManager:
         if paths:
             await self._store.flush()  # the partition may return from other replicas, and must not find a checkpoint
 
-    def lacks_room(self) -> bool:
+    def is_low_on_space(self) -> bool:
         """Returns True if the disk is so full that retained logs must be deleted."""
         minimum = max(_LOW_SPACE_RATIO * self._files.total_bytes(self.directory), 2 * self._settings.disk_reserve_bytes)
         return self._files.free_bytes(self.directory) < minimum
 
     # -- other directories ----------------------------------------------------------------------------------
 
-    async def begin_anew(self, log: Log, reason: str = "is damaged") -> Log:
+    async def quarantine(self, log: Log, reason: str = "is damaged") -> Log:
         """Replaces a damaged log with an empty one, and keeps the damaged one for the operator. Raises `OSError`."""
         await self._close_log(log)
         stray_path = await self._disk.run(lambda: set_aside(self._files, log.directory, log.topic_id, STRAY))
@@ -493,7 +493,7 @@ class LogManager:
         """Schedules work, or runs it immediately if the disk is full or nearly full."""
 
         async def remove() -> None:
-            await set_within(self._low_space, delay_ms / 1000)
+            await wait_for_event(self._low_space, delay_ms / 1000)
             try:
                 async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=self._low_space.is_set()):
                     await self._runtime.in_disk_thread(work)
@@ -649,7 +649,7 @@ class LogManager:
 
     def _release_reserve(self) -> bool:
         """Releases the reserve for work that frees space, after which no log accepts records. Raises `OSError`."""
-        if not any([self._write_ahead.release_standby_file(), self._reserve.give_up()]):
+        if not any([self._write_ahead.release_standby_file(), self._reserve.release()]):
             return False
 
         minimum = self._settings.disk_reserve_bytes

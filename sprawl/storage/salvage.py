@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.base.runtime import Buffer, FileSystem, Runtime
-from sprawl.storage.files.damage_markers import forget_damage, lost_records, only_replicas_epoch
+from sprawl.storage.files.damage_markers import forget_damage, lost_records, sole_replica_epoch
 from sprawl.storage.files.directories import PartitionDirectory, partition_directories
 from sprawl.storage.files.index import IndexStore, LogIndex, log_id
 from sprawl.storage.files.log_start_file import saved_start
@@ -30,10 +30,10 @@ _MAGIC_POSITION: Final = 16
 class LogLoss:
     directory: PartitionDirectory
     lost: list[range]
-    """Offsets without an intact batch."""
+    """The offset ranges whose records are lost."""
     end_offset: int
     may_lack_end: bool
-    """True if records from `end_offset` on may be lost, too. New records get their offsets."""
+    """True if records from `end_offset` onward may also be lost, in which case new records reuse their offsets."""
 
 
 async def salvage_logs(runtime: Runtime, directory: str, *, dry_run: bool) -> list[LogLoss]:
@@ -42,7 +42,7 @@ async def salvage_logs(runtime: Runtime, directory: str, *, dry_run: bool) -> li
     epochs = {
         log: epoch
         for log in partition_directories(files, directory)
-        if (epoch := only_replicas_epoch(files, log.path)) is not None
+        if (epoch := sole_replica_epoch(files, log.path)) is not None
     }
     if not epochs:
         return []

@@ -16,7 +16,7 @@ from enum import Enum
 from typing import Any, Final, cast
 from uuid import UUID
 
-from sprawl.base.wire.dispatch import Hangup, Interceptor, Later, RequestContext, answer_of
+from sprawl.base.wire.dispatch import Hangup, Interceptor, Later, RequestContext, response_of
 from sprawl.broker.handlers.encoded_metadata import plain
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ErrorCode
@@ -171,7 +171,7 @@ class Faults:
         """Records the topic ids in Metadata responses, because newer clients use ids instead of names."""
 
         async def learn(result: Outcome) -> Response | None:
-            answer = await answer_of(result)
+            answer = await response_of(result)
             for topic in plain(answer).topics:
                 self._names[topic.topic_id] = topic.name or ""
             return answer
@@ -188,7 +188,7 @@ class Faults:
             return proceed
 
         async def note(result: Outcome) -> Response | None:
-            answer: Any = await answer_of(result)
+            answer: Any = await response_of(result)
             if session := getattr(answer, "session_id", 0):
                 self._fetched[node, session] = topics
             return cast("Response | None", answer)
@@ -277,19 +277,19 @@ def _apply(fault: Fault, context: RequestContext, request: Any, proceed: Proceed
 
 
 async def _delayed(seconds: float, result: Outcome) -> Response | None:
-    answer = await answer_of(result)
+    answer = await response_of(result)
     await sleep(seconds)
     return answer
 
 
 async def _dropped(request: Request, result: Outcome) -> Response | None:
-    await answer_of(result)
+    await response_of(result)
     raise Hangup(f"injected fault: response to {request.API_KEY.name} dropped")
 
 
 async def _with_topic_errors(code: int, result: Outcome) -> Response | None:
     """Sets the error code of each topic in a Metadata response."""
-    answer = plain(await answer_of(result))
+    answer = plain(await response_of(result))
     for topic in answer.topics:
         topic.error_code, topic.partitions = code, []
     return answer

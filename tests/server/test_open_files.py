@@ -41,6 +41,6 @@ def test_partitions_leave_an_eighth_of_the_open_files(monkeypatch: pytest.Monkey
     try:
         for limit, expected in ((lowest + 1, False), (2 * lowest + 2, True)):
             monkeypatch.setattr(resource, "getrlimit", lambda _, limit=limit: (limit, limit))
-            assert runtime.files.may_open_many() is expected, (lowest, limit)
+            assert runtime.files.has_spare_descriptors() is expected, (lowest, limit)
     finally:
         runtime.close()

@@ -34,7 +34,7 @@ async def test_logs_are_made_and_deleted_off_the_loop(disk: Disk) -> None:
         manager._files = watched = Watched(disk.runtime.files)  # type: ignore[assignment]
         logs = [await manager.open(UUID(int=7), "orders", index, config()) for index in range(3)]
         await manager.delete(logs[0])
-        await manager.begin_anew(logs[1])
+        await manager.quarantine(logs[1])
         stray = PartitionDirectory(UUID(int=7), "orders", 2, logs[2].directory)
         await manager.set_aside(stray)
         assert {"sync_dir", "write_atomic"} <= watched.waited.keys()

@@ -26,7 +26,7 @@ async def find_damage(disk, *, alone=True):
         if log.damaged is None:
             with pytest.raises(ApiError, match="damaged"):
                 await offsets(log)
-        log.damage.update_markers(only_replica_in=3 if alone else None)
+        log.damage.update_markers(sole_replica_epoch=3 if alone else None)
 
 
 async def salvage(disk, *, dry_run=False):

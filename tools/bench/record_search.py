@@ -133,7 +133,7 @@ def _run(*command: str) -> SearchRun:
 
 
 async def _search_in_tui(bootstrap: str, topic: str) -> None:
-    collector.calm()  # as `sprawl-admin tui` does
+    collector.freeze_and_tune()  # as `sprawl-admin tui` does
     app = AdminApp(Target((bootstrap,), 120.0), first="topics")
     async with app.run_test(size=(160, 45)):
         app.frame.show(MessagesView(topic, query=_FILTER))

@@ -413,7 +413,7 @@ class Invariants:
         for leader in leaders:
             assert leader.node is not None
             assert leader.node.services is not None
-            if (refusal := leader.node.services.quorum._proposals.refusal) is not None:
+            if (refusal := leader.node.services.quorum._proposals.rejection) is not None:
                 return f"the controller rejects changes: {refusal}"
             voters = leader.node.services.quorum.voters
             if len(voters) < wanted_size(len(self._cluster.members), _MOST_VOTERS):

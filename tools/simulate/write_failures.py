@@ -33,7 +33,7 @@ class WriteFailures:
     async def propose_unencodable(self, rng: random.Random, _length: float) -> bool:
         """Bypasses the validation of requests, as a field that it overlooks would. Raises `InvariantError`."""
         for member, services in self._running():
-            if services.quorum.in_charge:
+            if services.quorum.is_active_controller:
                 with suppress(NodeDownError):
                     await member.machine.run(_propose(services.quorum, rng.choice(_UNENCODABLE)))
                     return True

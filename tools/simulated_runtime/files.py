@@ -53,7 +53,7 @@ class SimulatedFile:
         if disk.within_quota(self._inode, self.size + len(data)) < self.size + len(data):
             raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT), self._path)
         disk.take_space(len(data), self._path)
-        if self.is_end_cold():
+        if self.may_append_block():
             disk.evicted.remove(self._path)
             self._process.loop.charge(disk.read_time(1))
         self._inode.data += data
@@ -62,7 +62,7 @@ class SimulatedFile:
         self._process.trace(Event.APPEND, len(data), zlib.crc32(data))
         return len(data)
 
-    def is_end_cold(self) -> bool:
+    def may_append_block(self) -> bool:
         return not self._closed and self._path in self._process.node.disk.evicted
 
     def load_end(self) -> asyncio.Future[object]:
@@ -239,7 +239,7 @@ class SimulatedFileSystem:
     def absolute(self, path: str) -> str:
         return posixpath.join("/", path)
 
-    def may_open_many(self) -> bool:
+    def has_spare_descriptors(self) -> bool:
         return True
 
     def free_bytes(self, path: str) -> int:

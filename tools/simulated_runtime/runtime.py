@@ -74,9 +74,9 @@ class SimulatedRuntime:
     async def in_long_request_thread(self, work: Callable[[], R]) -> R:
         return await self.in_thread(work)
 
-    async def run_command(self, arguments: Sequence[str], given: bytes, timeout: float) -> int:
+    async def run_command(self, arguments: Sequence[str], stdin: bytes, timeout: float) -> int:
         self._process.check()
-        return await self._process.later(self.rng.random(), lambda: self._process.node.commands(arguments, given))
+        return await self._process.later(self.rng.random(), lambda: self._process.node.commands(arguments, stdin))
 
     async def start_worker(self, function: str, memory_bytes: int, resident_bytes: int | None = None) -> Worker:
         self._process.check()

@@ -12,7 +12,7 @@ from typing import Any, Final, cast
 from sprawl.base.runtime import Runtime
 
 _READS: Final = frozenset(
-    {"absolute", "exists", "free_bytes", "identity", "list", "may_open_many", "modified_ms", "read_bytes"}
+    {"absolute", "exists", "free_bytes", "identity", "list", "has_spare_descriptors", "modified_ms", "read_bytes"}
     | {"total_bytes", "close", "part", "read", "read_now", "get", "scan", "scan_back"}
 )
 _SYNCS: Final = ("sync", "flush")

@@ -33,7 +33,7 @@ from sprawl.base.contract.buckets import BucketChange, BucketOrder, BucketStatus
 from sprawl.base.contract.diagnosis import some_names
 from sprawl.base.contract.tiers import BucketSummary, TierFinding, TrashReason, Trouble
 from sprawl.base.contract.topics import TopicTiers
-from sprawl.base.runtime.durations import moment_text
+from sprawl.base.runtime.durations import timestamp_text
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -358,7 +358,7 @@ def _summary(url: str, report: BucketReport) -> BucketSummary:
     return BucketSummary(
         url=url,
         cluster_id=backup.cluster_id,
-        backup_written=moment_text(backup.time_ms),
+        backup_written=timestamp_text(backup.time_ms),
         age_seconds=None if report.age_seconds is None else math.ceil(report.age_seconds),
         topics_without_backup=backup.left_out,
         segments=report.segments,

@@ -61,7 +61,7 @@ def tui(
         view_of(first)
         theme_name(theme, environ)
     name = cluster_name(bootstrap)
-    collector.calm()
+    collector.freeze_and_tune()
     schemas = registry_for(registry, bootstrap)
     AdminApp(where, where=name or "", registry=schemas, readonly=readonly, first=first, theme=theme).run()
 

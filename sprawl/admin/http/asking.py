@@ -40,7 +40,7 @@ from sprawl.base.runtime import Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.security.access import CLUSTER, Operation
 from sprawl.base.wire.client import ClientError
-from sprawl.base.wire.dispatch import Handler, RequestContext, answer_of
+from sprawl.base.wire.dispatch import Handler, RequestContext, response_of
 from sprawl.broker.any_node.tunnels import ABOUT_ONE_BROKER
 from sprawl.broker.coordinators.topic import CoordinatorKind
 from sprawl.broker.groups.records import TOPIC as OFFSETS_TOPIC
@@ -151,7 +151,7 @@ class ClusterClient:
             # of the maximum length.
             with naming_invalid_field(request):
                 request.build(context.api_version)
-        answer = await answer_of(self._routes[key](context, request))
+        answer = await response_of(self._routes[key](context, request))
         if key is ApiKey.METADATA:
             answer = plain(answer)
         assert isinstance(answer, expect), f"the response to {key.name} is no {expect.__name__}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Collection
 
-from sprawl.base.runtime.own_past import MAX_CLOCK_SKEW_MS, ClockHistory, ClockMemory
+from sprawl.base.runtime.own_past import MAX_CLOCK_SKEW_MS, ClockHistory, StoredClockState
 
 
 class Clock(ABC):
@@ -20,8 +20,8 @@ class Clock(ABC):
     _disputed = False
     """True if no majority agrees on an offset, or if this broker has not compared its clock yet."""
     past: ClockHistory | None = None
-    """Checks the clock against its own history while this broker has no peers."""
-    _memory: ClockMemory | None = None
+    """The clock's own history, which replaces the comparison while this broker has no peers."""
+    _memory: StoredClockState | None = None
 
     @abstractmethod
     def wall_ms(self) -> int:
@@ -31,7 +31,7 @@ class Clock(ABC):
     def monotonic(self) -> float:
         """Seconds from an arbitrary start; never goes back. The same clock as `loop.time()`."""
 
-    def asleep_ms(self) -> int:
+    def suspended_ms(self) -> int:
         """Returns the time for which the machine was suspended. The monotonic clock does not count it."""
         return 0
 
@@ -75,16 +75,16 @@ class Clock(ABC):
         return 0 if self._is_in_doubt(wall_ms) else wall_ms
 
     @property
-    def jumped_likely(self) -> bool:
+    def has_plausible_jump(self) -> bool:
         """True if this clock is in doubt because of a jump that downtime or a suspended host can explain."""
         return self.past is not None and self._disputed
 
     @property
-    def memory(self) -> ClockMemory | None:
+    def memory(self) -> StoredClockState | None:
         """The state to persist for the next start, or None if there are peers to compare with."""
         return None if self.past is None else self.past.memory(self.wall_ms())
 
-    def await_comparison(self, memory: ClockMemory | None = None) -> None:
+    def await_comparison(self, memory: StoredClockState | None = None) -> None:
         """Keeps the clock in doubt until `compare` is called.
 
         `memory` is the state that the previous process stored.
@@ -100,14 +100,14 @@ class Clock(ABC):
         A broker without peers compares its clock with its own history.
         """
         if not others:
-            asleep_ms = self.asleep_ms()
-            offset_ms = self.offset_ms - asleep_ms
+            suspended_ms = self.suspended_ms()
+            offset_ms = self.offset_ms - suspended_ms
             if self.past is None:
                 self.past = ClockHistory(offset_ms, self.wall_ms(), self._memory)
 
-            trusted_ms = self.past.judge(offset_ms, self.monotonic() + asleep_ms / 1000)
+            trusted_ms = self.past.trusted_offset(offset_ms, self.monotonic() + suspended_ms / 1000)
             self._disputed = trusted_ms != offset_ms and self.past.is_jump_plausible
-            self._majority_offset_ms = None if self._disputed else trusted_ms + asleep_ms
+            self._majority_offset_ms = None if self._disputed else trusted_ms + suspended_ms
             return None
 
         self.past = None

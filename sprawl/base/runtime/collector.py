@@ -14,12 +14,12 @@ second of CPU time.
 """
 
 
-def expect_growth() -> None:
-    """Defers garbage collection until `calm`, because a starting process keeps nearly all objects that it creates."""
+def defer_collection() -> None:
+    """Defers garbage collection until `freeze_and_tune`, because nearly all objects created at startup survive."""
     gc.set_threshold(_STARTUP_THRESHOLD)
 
 
-def calm() -> None:
+def freeze_and_tune() -> None:
     """Excludes all existing objects, such as modules and metadata, from garbage collection, and sets the thresholds.
 
     Requests and responses create no cycles, so collections find almost nothing. With Python's default thresholds, they

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 T = TypeVar("T")
 R = TypeVar("R")
 InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
-"""`Runtime.in_thread`, or `without_thread`."""
+"""The type of a function that runs blocking work: `Runtime.in_thread` or `without_thread`."""
 
 ITEMS_PER_ITERATION: Final = 256
 """Items per event loop iteration, which take a millisecond or two in most loops."""

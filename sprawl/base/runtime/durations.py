@@ -13,6 +13,6 @@ def duration_text(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-def moment_text(time_ms: int) -> str:
+def timestamp_text(time_ms: int) -> str:
     """Returns a time such as `2026-01-31T08:00:00+00:00`."""
     return datetime.fromtimestamp(time_ms // 1000, UTC).isoformat()

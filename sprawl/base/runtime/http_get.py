@@ -19,7 +19,7 @@ USER_AGENT: Final = f"sprawl/{__version__}"
 
 
 @dataclass(frozen=True, slots=True)
-class HttpAnswer:
+class HttpResult:
     status: int
     body: bytes
 
@@ -34,7 +34,7 @@ async def http_request(
     headers: Iterable[tuple[str, str]] = (),
     tls: ssl.SSLContext | None = None,
     content_type: str = "application/json",
-) -> HttpAnswer:
+) -> HttpResult:
     """Sends one HTTP request, and returns the response. The caller must set a timeout.
 
     Without `tls`, it trusts this host's certificate authorities. With `max_bytes=0`, it waits only for the status.
@@ -72,7 +72,7 @@ async def http_request(
 class _ResponseReader(asyncio.Protocol):
     def __init__(self, max_bytes: int) -> None:
         self.http = h11.Connection(h11.CLIENT)
-        self.response: asyncio.Future[HttpAnswer] = asyncio.get_running_loop().create_future()
+        self.response: asyncio.Future[HttpResult] = asyncio.get_running_loop().create_future()
         self._max_bytes = max_bytes
         self._status = 0
         self._body = bytearray()
@@ -96,14 +96,14 @@ class _ResponseReader(asyncio.Protocol):
                 if isinstance(event, h11.Response):
                     self._status = event.status_code
                     if not self._max_bytes:
-                        self.response.set_result(HttpAnswer(self._status, b""))
+                        self.response.set_result(HttpResult(self._status, b""))
                         return
                 if isinstance(event, h11.Data):
                     self._body += event.data
                     if len(self._body) > self._max_bytes:
                         raise ValueError(f"the response is larger than {self._max_bytes:,} bytes")
                 if isinstance(event, h11.EndOfMessage):
-                    self.response.set_result(HttpAnswer(self._status, bytes(self._body)))
+                    self.response.set_result(HttpResult(self._status, bytes(self._body)))
                 if isinstance(event, h11.ConnectionClosed):
                     return
         except (h11.RemoteProtocolError, ValueError) as error:

@@ -137,7 +137,7 @@ class File(Protocol):
         The append is atomic: on `OSError`, including ENOSPC, the file is truncated to its previous size.
         """
 
-    def is_end_cold(self) -> bool:
+    def may_append_block(self) -> bool:
         """Returns True if `append` may block, to read the partly filled last block back into the page cache."""
 
     def load_end(self) -> asyncio.Future[object]:
@@ -180,7 +180,7 @@ class File(Protocol):
 
 class FileSystem(Protocol):
     syncs: SyncMeter
-    """Times each `File.sync`."""
+    """The latency counters of all `File.sync` calls."""
 
     def open(self, path: str, *, create: bool = False) -> File:
         """Opens a file for appending and reading. A missing file raises `FileNotFoundError`, unless `create` is set."""
@@ -217,7 +217,7 @@ class FileSystem(Protocol):
     def absolute(self, path: str) -> str:
         """Returns the absolute path."""
 
-    def may_open_many(self) -> bool:
+    def has_spare_descriptors(self) -> bool:
         """Returns True if at least an eighth of the file descriptor limit is free."""
 
     def free_bytes(self, path: str) -> int: ...
@@ -292,7 +292,7 @@ class SmallState(MutableMapping[str, Any]):
 
 
 class Worker(Protocol):
-    """A function from bytes to bytes in a process of its own."""
+    """A worker process, which responds to requests. Both requests and responses are bytes."""
 
     async def ask(self, *message: Buffer) -> bytes:
         """Sends the buffers as one request, and returns the response.
@@ -354,8 +354,8 @@ class Runtime(Protocol):
         """Runs a step of a long request, on threads that Produce and Fetch never wait for. Only `LongRequestBudget`
         calls this, because it divides the threads among users."""
 
-    async def run_command(self, arguments: Sequence[str], given: bytes, timeout: float) -> int:
-        """Runs a program without a shell, with `given` as its standard input, and returns its exit code.
+    async def run_command(self, arguments: Sequence[str], stdin: bytes, timeout: float) -> int:
+        """Runs a program without a shell, with `stdin` as its standard input, and returns its exit code.
 
         Raises `OSError` if it cannot be started, or `TimeoutError` if it had to be killed.
         """

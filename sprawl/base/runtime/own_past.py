@@ -28,7 +28,7 @@ Virtual machines on laptops sleep over long weekends, which their clocks do not 
 _LONG_DOWNTIME_MS: Final = 86_400_000
 
 
-class ClockMemory(TypedDict):
+class StoredClockState(TypedDict):
     """The clock's state, which is persisted across restarts."""
 
     seen_ms: int
@@ -40,7 +40,7 @@ class ClockMemory(TypedDict):
 class ClockHistory:
     """Detects jumps in the wall clock's offset from a monotonic clock. Offsets are in milliseconds."""
 
-    def __init__(self, offset_ms: int, wall_ms: int, memory: ClockMemory | None = None) -> None:
+    def __init__(self, offset_ms: int, wall_ms: int, memory: StoredClockState | None = None) -> None:
         """Starts from the current clock, and the `memory` that a previous process stored."""
         self._trusted_offset_ms = offset_ms
         """The largest offset that has been trusted."""
@@ -60,32 +60,32 @@ class ClockHistory:
             self._max_doubt_seconds = _HOUR
 
     @property
-    def doubted_ms(self) -> int:
+    def untrusted_jump_ms(self) -> int:
         """The size of the untrusted jump, or 0 if the clock is trusted."""
         return 0 if self._jump is None else self._jump[0] - self._trusted_offset_ms
 
     @property
-    def doubt_seconds(self) -> float:
+    def distrust_seconds(self) -> float:
         """How long after the current jump the clock is trusted again."""
-        return min(self.doubted_ms / 1000, self._max_doubt_seconds)
+        return min(self.untrusted_jump_ms / 1000, self._max_doubt_seconds)
 
     @property
     def is_jump_plausible(self) -> bool:
         """True if downtime or a suspended host can explain the current jump."""
-        return self._max_doubt_seconds == _HOUR or self.doubted_ms <= _MAX_SUSPEND_MS
+        return self._max_doubt_seconds == _HOUR or self.untrusted_jump_ms <= _MAX_SUSPEND_MS
 
-    def memory(self, wall_ms: int) -> ClockMemory:
+    def memory(self, wall_ms: int) -> StoredClockState:
         if self._max_doubt_seconds == _HOUR:
-            return {"seen_ms": wall_ms - self.doubted_ms, "ahead_ms": 0}
-        return {"seen_ms": wall_ms, "ahead_ms": self.doubted_ms}
+            return {"seen_ms": wall_ms - self.untrusted_jump_ms, "ahead_ms": 0}
+        return {"seen_ms": wall_ms, "ahead_ms": self.untrusted_jump_ms}
 
-    def judge(self, offset_ms: int, now: float) -> int:
+    def trusted_offset(self, offset_ms: int, now: float) -> int:
         """Returns the offset to use: `offset_ms` if it is trusted, and otherwise the last trusted one."""
         ahead_ms = offset_ms - self._trusted_offset_ms
         if ahead_ms > MAX_CLOCK_SKEW_MS:
             if self._jump is None or abs(offset_ms - self._jump[0]) > MAX_CLOCK_SKEW_MS:
                 self._jump = offset_ms, now
-            if now - self._jump[1] < self.doubt_seconds:
+            if now - self._jump[1] < self.distrust_seconds:
                 return self._trusted_offset_ms
 
         self._jump = None

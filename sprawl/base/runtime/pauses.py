@@ -16,7 +16,7 @@ def backoff_delay(failures: int, minimum: float, maximum: float, rng: Random | N
     return delay if rng is None else delay * (0.5 + rng.random() / 2)
 
 
-async def set_within(event: asyncio.Event, seconds: float | None) -> bool:
+async def wait_for_event(event: asyncio.Event, seconds: float | None) -> bool:
     """Waits up to `seconds` for an event. Returns True if it is set."""
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):

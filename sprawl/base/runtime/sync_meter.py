@@ -30,7 +30,7 @@ class SyncMeter:
             self.seconds += self._monotonic() - started_at
 
     @property
-    def longest_open(self) -> float | None:
+    def oldest_in_flight(self) -> float | None:
         """The age of the oldest sync in flight, or None if there is none."""
         started_at = next(iter(self._started_at.values()), None)
         return None if started_at is None else self._monotonic() - started_at

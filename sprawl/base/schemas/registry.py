@@ -19,7 +19,7 @@ from uuid import UUID
 import h11
 
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.http_get import HttpAnswer, http_request
+from sprawl.base.runtime.http_get import HttpResult, http_request
 from sprawl.base.schemas.errors import RegistryError, UnknownSchema
 from sprawl.base.schemas.framing import SchemaId
 from sprawl.base.schemas.settings import RegistrySettings
@@ -84,7 +84,7 @@ class RegistryAddress(Protocol):
     def name(self) -> str:
         """Returns what errors call it, without a password."""
 
-    async def get(self, target: str) -> HttpAnswer:
+    async def get(self, target: str) -> HttpResult:
         """`target`: path and query of Confluent's REST API. Raises `OSError`, `h11.ProtocolError`, `ValueError`."""
 
 
@@ -98,7 +98,7 @@ class RegistryUrl:
         self._settings = settings
         self._network = runtime.network
 
-    async def get(self, target: str) -> HttpAnswer:
+    async def get(self, target: str) -> HttpResult:
         """Returns status 404 only if it is the registry's. A proxy sends it too, while the registry is away."""
         answer = await self.ask("GET", target)
         if answer.status != 404 or target.startswith(_ASSOCIATIONS):
@@ -113,7 +113,7 @@ class RegistryUrl:
             "of the registry"
         )
 
-    async def ask(self, method: str, target: str, body: bytes = b"") -> HttpAnswer:
+    async def ask(self, method: str, target: str, body: bytes = b"") -> HttpResult:
         path, _, query = target.partition("?")
         url = self._url._replace(path=self._url.path.rstrip("/") + path, query=query)
         headers, tls = self._settings.headers, self._settings.tls
@@ -125,7 +125,7 @@ def is_retriable(status: int) -> bool:
     return status == 429 or (status >= 500 and status != 501)
 
 
-def _error_code(answer: HttpAnswer) -> str:
+def _error_code(answer: HttpResult) -> str:
     """Returns an empty text if the body is no error of a registry."""
     try:
         return str(json.loads(answer.body)["error_code"])
@@ -135,14 +135,14 @@ def _error_code(answer: HttpAnswer) -> str:
 
 async def ask_first(
     addresses: Sequence[RegistryUrl], method: str, target: str, body: bytes = b"", seconds: float = 10.0
-) -> HttpAnswer:
+) -> HttpResult:
     """Returns the answer of the first address that has one. Raises `RegistryError`."""
     return await first_answer(addresses, lambda address: address.ask(method, target, body), seconds)
 
 
 async def first_answer(
-    addresses: Sequence[_Address], ask: Callable[[_Address], Awaitable[HttpAnswer]], seconds: float = 10.0
-) -> HttpAnswer:
+    addresses: Sequence[_Address], ask: Callable[[_Address], Awaitable[HttpResult]], seconds: float = 10.0
+) -> HttpResult:
     """Asks one address after the other until one answers. Raises `RegistryError`."""
     problems = []
     for address in addresses:
@@ -226,7 +226,7 @@ class SchemaRegistry:
         self._silent = _CachedAnswer(self._runtime.clock.monotonic() + again_after, {}, "; ".join(problems))
         return self._silent
 
-    def _read(self, answer: HttpAnswer, registry: str, what: str, kept: float, *, is_schema: bool) -> _CachedAnswer:
+    def _read(self, answer: HttpResult, registry: str, what: str, kept: float, *, is_schema: bool) -> _CachedAnswer:
         now = self._runtime.clock.monotonic()
         if answer.status != 200:
             reason = _REFUSED.get(answer.status, f"returned HTTP status {answer.status}")

@@ -59,34 +59,34 @@ class AdmissionRules(Protocol):
         """The setting or system limit that determines `total`."""
 
     @property
-    def pace(self) -> object:
-        """The connection rate limits, for detecting changes."""
+    def rate_limits(self) -> object:
+        """A snapshot of the connection rate limits, which is compared to detect changes."""
 
-    def of_listener(self, listener: str) -> float: ...
+    def max_per_listener(self, listener: str) -> float: ...
 
-    def of_address(self, address: str) -> float: ...
+    def max_per_address(self, address: str) -> float: ...
 
-    def excess_of_address(self, address: str) -> float: ...
+    def address_delay(self, address: str) -> float: ...
 
-    def excess_of_listener(self, listener: str) -> float:
+    def listener_delay(self, listener: str) -> float:
         """Returns the delay that the listener's and the broker's rate limits require."""
 
 
 class Unlimited:
     total = math.inf
     total_source = ""
-    pace: object = None
+    rate_limits: object = None
 
-    def of_listener(self, _: str) -> float:
+    def max_per_listener(self, _: str) -> float:
         return math.inf
 
-    def of_address(self, _: str) -> float:
+    def max_per_address(self, _: str) -> float:
         return math.inf
 
-    def excess_of_address(self, _: str) -> float:
+    def address_delay(self, _: str) -> float:
         return 0.0
 
-    def excess_of_listener(self, _: str) -> float:
+    def listener_delay(self, _: str) -> float:
         return 0.0
 
 
@@ -126,7 +126,7 @@ class Admission:
         """Counts a new connection. Returns False if it must be closed immediately."""
         rules = self._rules()
         address = connection.client_host
-        maximum = rules.of_address(address)
+        maximum = rules.max_per_address(address)
         if self._by_address[address] >= maximum:
             connection.refused = (
                 f"is rejected: the limit is {maximum:.0f} connections per host (max.connections.per.ip)"
@@ -168,7 +168,7 @@ class Admission:
 
     def admit_waiting(self) -> None:
         """Admits waiting connections, oldest first, up to the current limits."""
-        if self._throttled and self._rules().pace != self._rate_limits:
+        if self._throttled and self._rules().rate_limits != self._rate_limits:
             for connection in list(self._throttled):  # the next ones are measured by the new limits
                 self._throttled.pop(connection).cancel()
                 _admit(connection)
@@ -181,13 +181,13 @@ class Admission:
 
     def _has_slot(self, connection: Connection, rules: AdmissionRules) -> bool:
         listener = connection.listener
-        return self._admitted < rules.total and self._by_listener[listener] < rules.of_listener(listener)
+        return self._admitted < rules.total and self._by_listener[listener] < rules.max_per_listener(listener)
 
     def _mark_full(self, connection: Connection, rules: AdmissionRules) -> None:
         if self._admitted >= rules.total:
             limit = f"{self._admitted} connections are open, which is the broker's limit: {rules.total_source}"
         else:
-            maximum = rules.of_listener(connection.listener)
+            maximum = rules.max_per_listener(connection.listener)
             name = connection.listener
             limit = f"listener {name} has {maximum:.0f} connections: listener.name.{name.lower()}.max.connections"
 
@@ -210,15 +210,15 @@ class Admission:
 
     def _throttle(self, connection: Connection, rules: AdmissionRules) -> None:
         """Applies the rate limit, except to a connection that is already waiting for a slot."""
-        if excess := rules.excess_of_address(connection.client_host):
+        if excess := rules.address_delay(connection.client_host):
             end = _close_unless_broker
-        elif (excess := rules.excess_of_listener(connection.listener)) and not connection.queued:
+        elif (excess := rules.listener_delay(connection.listener)) and not connection.queued:
             end = _admit
         else:
             return
 
         connection.queued = True
-        self._rate_limits = rules.pace
+        self._rate_limits = rules.rate_limits
         self._throttled[connection] = asyncio.get_running_loop().call_later(
             excess, self._end_throttling, connection, end
         )
@@ -251,7 +251,7 @@ class ConnectionLimits:
     max_idle: float = 600.0
     """Time without requests after which a connection is closed (`connections.max.idle.ms`)."""
     max_stall: float = 30.0
-    """Time for which a stalled client may hold memory while the broker is short of it."""
+    """Time for which a stalled client may hold memory while the broker is under memory pressure."""
     backlog: int = 50
     """Length of the kernel's accept queue (`socket.listen.backlog.size`)."""
     write_high_water: int = 64 * 1024

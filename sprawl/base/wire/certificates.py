@@ -79,18 +79,18 @@ class Certificates:
                 if self._log_limiter.due((listener.name, str(problem)), self._runtime.clock.monotonic()):
                     log.error("new certificate rejected, still using the current one: %s", problem)
 
-    async def _rotate_stores(self, listener: ListenerTls, wanted: TlsStores) -> None:
-        """Applies as much of the new stores as the peers accept. Raises `ConfigError` unless that is everything.
+    async def _rotate_stores(self, listener: ListenerTls, new_stores: TlsStores) -> None:
+        """Applies the new keystore and truststore as far as peers accept them. Raises `ConfigError` if a part is left.
 
         Brokers that all get a new CA simultaneously therefore first trust both CAs, then present the new certificate,
         and finally drop the old CA.
         """
-        nodes = await self._try_stores(listener, wanted)
+        nodes = await self._try_stores(listener, new_stores)
         if not nodes:
             return
 
-        both = tuple(dict.fromkeys((*listener.stores.trusted, *wanted.trusted)))
-        for step in (TlsStores(wanted.key_store, both), TlsStores(listener.stores.key_store, both)):
+        both = tuple(dict.fromkeys((*listener.stores.trusted, *new_stores.trusted)))
+        for step in (TlsStores(new_stores.key_store, both), TlsStores(listener.stores.key_store, both)):
             if step == listener.stores or not await self._try_stores(listener, step):
                 break
         raise ConfigError(

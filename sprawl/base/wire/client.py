@@ -152,7 +152,7 @@ class KafkaClient:
         self._negotiated: dict[type[Request], int] = {}
         """Cache of the highest common version of each request type."""
         self._latest: tuple[Request, int] | None = None
-        """The latest request and its version, if its type is often sent repeatedly."""
+        """The latest request and its version, kept for request types that are often resent unchanged."""
         self._latest_frame = b""
         """The cached frame of `_latest`, once it has been prepared or sent twice."""
         self.versions: Mapping[int, VersionRange] = {}
@@ -301,7 +301,7 @@ class KafkaClient:
     async def until_writable(self) -> None:
         """Waits until the connection is writable or closed."""
         assert self._protocol is not None, "connect() comes first"
-        await self._protocol.room_to_write()
+        await self._protocol.until_writable()
 
     async def receive_frames(self, receive: Callable[[Buffer], None]) -> None:
         """Passes each response to `receive`, bypassing `request`, until the connection closes."""
@@ -335,7 +335,7 @@ class KafkaClient:
         try:
             asked = asked_version(type(message), version)
             pending = _PendingRequest(self._correlation_id(), asked, deadline, loop.create_future())
-            protocol.ask(pending, self._encode(pending.correlation_id, message, version))
+            protocol.send_request(pending, self._encode(pending.correlation_id, message, version))
             return await pending.answer
         except TimeoutError:
             name = type(message).__name__
@@ -374,7 +374,7 @@ class KafkaClient:
         protocol = self._protocol
         if protocol is None or not protocol.open:
             raise NotConnectedError(f"not connected to {self._peer or 'anything'}")
-        await protocol.room_to_write()
+        await protocol.until_writable()
         if not protocol.open:
             raise NotConnectedError(f"{self._peer}: the connection was closed")
         return protocol
@@ -412,7 +412,10 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         self.closed = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
         self._timer_deadline = inf
-        """A lower bound on all request deadlines. They share one timer, because a follower fetches for each batch."""
+        """The deadline of the one timer that all requests share, no later than any request's own deadline.
+
+        A timer per request would be costly, because a follower fetches for each batch.
+        """
         self.answered = False
         self.received_bytes = 0
         self.receive: Callable[[Buffer], None] | None = None
@@ -484,14 +487,14 @@ class _ClientProtocol(asyncio.BufferedProtocol):
     def resume_writing(self) -> None:
         self._may_write.set()
 
-    async def room_to_write(self) -> None:
+    async def until_writable(self) -> None:
         await self._may_write.wait()
 
     def write(self, buffers: list[Buffer]) -> None:
         assert self._transport is not None
         self._transport.writelines(buffers)
 
-    def ask(self, pending: _PendingRequest, buffers: list[Buffer]) -> None:
+    def send_request(self, pending: _PendingRequest, buffers: list[Buffer]) -> None:
         self._pending.append(pending)
         if pending.deadline < self._timer_deadline:
             self._set_timer(pending.deadline)

@@ -22,7 +22,7 @@ from sprawl.base.security.logins import ConnectionLogin, LoginPhase
 from sprawl.base.wire.admission import ConnectionLimits
 from sprawl.base.wire.dispatch import Dispatcher, Hangup, Pending, dispatch_token
 from sprawl.base.wire.idle_close import close_between_requests
-from sprawl.base.wire.memory import AnswerMemory, ArrivingRequest, Progress, RequestMemory, UnreadAnswers
+from sprawl.base.wire.memory import ArrivingRequest, Progress, RequestMemory, ResponseMemory, UnreadResponses
 from sprawl.base.wire.pipeline import Pipeline
 from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
@@ -100,7 +100,7 @@ class Connection(asyncio.BufferedProtocol):
         dispatcher: Dispatcher,
         limits: ConnectionLimits,
         memory: RequestMemory,
-        answers: AnswerMemory,
+        response_memory: ResponseMemory,
         listener: str,
         now: Callable[[], float],
         on_made: Callable[[Connection], bool],
@@ -145,7 +145,7 @@ class Connection(asyncio.BufferedProtocol):
         self._pipeline = Pipeline(self, memory, turns or ProduceTurns(), now)
         self.reading_paused = False
         self._writing_paused = False
-        self._unread = UnreadAnswers(answers)
+        self._unread = UnreadResponses(response_memory)
         self._receiving = Progress()
 
         self._draining = False
@@ -209,7 +209,7 @@ class Connection(asyncio.BufferedProtocol):
         has_envelopes = self.is_node and self.state.relay_resolver is None
         transport = None if has_envelopes else self._with_files(self._transport, self)
         if transport is None:
-            self.state.takes_files = None
+            self.state.supports_file_regions = None
             return False
 
         self._transport = cast("asyncio.Transport", transport)
@@ -246,9 +246,9 @@ class Connection(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport = cast(asyncio.Transport, transport)  # uvloop's is no subclass
-        self._arriving.granted = self.pace_reading
+        self._arriving.granted = self.update_backpressure
         self.state.start_tls = self._start_tls
-        self.state.takes_files = self._enable_file_regions
+        self.state.supports_file_regions = self._enable_file_regions
         self.state.close_when_idle = self.close_when_idle
 
         peer = transport.get_extra_info("peername")
@@ -274,7 +274,7 @@ class Connection(asyncio.BufferedProtocol):
             if self._last_activity - self._sent_at > _RELAY_RECEIPT_SECONDS:
                 self.send([_RELAY_RECEIPT])
 
-        partial_bytes = self._arriving.wanted
+        partial_bytes = self._arriving.requested
         try:
             frames = self._reader.advance(nbytes)
         except ProtocolError as error:
@@ -308,7 +308,7 @@ class Connection(asyncio.BufferedProtocol):
         self.state.relay_resolver = None
         self._arriving.granted = None
         self.state.start_tls = None
-        self.state.takes_files = None
+        self.state.supports_file_regions = None
         self.state.close_when_idle = None
         if self._idle_close is not None:
             self._idle_close.cancel()
@@ -341,11 +341,11 @@ class Connection(asyncio.BufferedProtocol):
     def hold(self) -> None:
         """Stops reading from the socket until `release`."""
         self._held = True
-        self.pace_reading()
+        self.update_backpressure()
 
     def release(self) -> None:
         self._held = False
-        self.pace_reading()
+        self.update_backpressure()
 
     def admit(self) -> None:
         """Processes the waiting requests, and starts the authentication timeout."""
@@ -369,7 +369,7 @@ class Connection(asyncio.BufferedProtocol):
                 self._muted.cancel()
             self._muted_until = until
             self._muted = loop.call_at(until, self._unmute)
-        self.pace_reading()
+        self.update_backpressure()
 
     def end_throttling(self) -> None:
         """Resumes reading, because the quota that throttled the client has changed."""
@@ -388,21 +388,24 @@ class Connection(asyncio.BufferedProtocol):
         self._draining = True
         self._pipeline.drop_received()
         if self._pipeline.in_flight:
-            self.pace_reading()
+            self.update_backpressure()
         else:
             self._close_drained()
 
     def _close_drained(self) -> None:
-        """Closes after the last response. Unread requests make that a reset, which can discard the response."""
+        """Closes after the last response.
+
+        With unread requests, closing sends a TCP reset, which can discard that response.
+        """
         if self._draining and self.may_lose_batches and self.idle_seconds() < _LAST_RESPONSE_SECONDS:
-            self.pace_reading()
+            self.update_backpressure()
             asyncio.get_running_loop().call_later(_LAST_RESPONSE_SECONDS, self.close)
         else:
             self.close()
 
     @property
     def may_lose_batches(self) -> bool:
-        """True for a non-idempotent producer, and for a relay that may carry the batches of one."""
+        """True if a disconnect could lose batches, as for a non-idempotent producer or a relay for one."""
         return self.state.is_idempotent is False or (
             self.state.relay_resolver is not None and self._pipeline.has_produced
         )
@@ -420,7 +423,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def close_idle(self) -> None:
         """Closes an idle connection. An acks=0 client gets a reset, because a write would succeed after a FIN."""
-        if self._transport is not None and self.state.sends_unacknowledged:
+        if self._transport is not None and self.state.uses_acks_zero:
             reset_connection(self._transport)
         else:
             self.close()
@@ -456,7 +459,7 @@ class Connection(asyncio.BufferedProtocol):
             return  # the common case: no deadline can have passed
 
         transport = self._transport
-        if unread.size and transport is not None and unread.record_left(transport.get_write_buffer_size(), now):
+        if unread.size and transport is not None and unread.record_unread(transport.get_write_buffer_size(), now):
             self._last_activity = now
         if arriving.waits or self._muted:
             self._receiving.end()
@@ -577,14 +580,14 @@ class Connection(asyncio.BufferedProtocol):
         if (self._draining or self._at_eof) and not self._pipeline.in_flight and not self._pipeline.received:
             self._close_drained()
 
-    def pace_reading(self) -> None:
+    def update_backpressure(self) -> None:
         """Pauses or resumes reading, depending on whether there is room for more requests."""
         transport = self._transport
         if transport is None or self._at_eof:
             return
 
         waiting = len(self._pipeline.received) + len(self._pipeline.in_flight)
-        wanted = (
+        should_pause = (
             self._held
             or self._muted is not None
             or self._draining
@@ -594,18 +597,18 @@ class Connection(asyncio.BufferedProtocol):
             or self._is_full(waiting)
             or (waiting > 0 and self._memory.exhausted and self.state.peer is None)
         )
-        if wanted == self.reading_paused:
+        if should_pause == self.reading_paused:
             return
 
-        self.reading_paused = wanted
-        if wanted:
+        self.reading_paused = should_pause
+        if should_pause:
             transport.pause_reading()
         else:
             transport.resume_reading()
 
     # -- closing --------------------------------------------------------------------------------------------
 
-    def close_after_answer(self) -> None:
+    def close_after_response(self) -> None:
         """Closes after a short delay, because some clients drop a response that arrives together with the EOF."""
         self._pipeline.drop_received()
         self.hold()
@@ -643,7 +646,7 @@ class Connection(asyncio.BufferedProtocol):
         self._log_disconnect(reason)
         self._draining = True
         self._pipeline.drop_received()
-        self.pace_reading()
+        self.update_backpressure()
         asyncio.get_running_loop().call_later(self._limits.linger, self.abort)
 
     def hang_up(self, reason: str) -> None:

@@ -78,8 +78,8 @@ class ConnectionState:
     """Hash of the certificate that this broker presented, or empty without TLS."""
     start_tls: Callable[[ServerContext], None] | None = None
     """Upgrades a plaintext connection to TLS after the response to the current request."""
-    takes_files: Callable[[], bool] | None = None
-    """Returns True if a response may contain file regions instead of records. None if it never may."""
+    supports_file_regions: Callable[[], bool] | None = None
+    """A callback that returns True if responses may use zero-copy file regions, or None if they are unsupported."""
     close_when_idle: Callable[[], object] | None = None
     """Closes the connection between two requests (`idle_close.py`)."""
     at_close: list[Callable[[], None]] | None = None
@@ -96,7 +96,7 @@ class ConnectionState:
     """The implicit fetch session of a client that does not use sessions."""
     is_idempotent: bool | None = None
     """Whether the producer's batches have sequence numbers, or None until it has sent one."""
-    sends_unacknowledged: bool = False
+    uses_acks_zero: bool = False
     """True once the client has produced with acks=0."""
     waits_for_store: bool = False
     """True if the latest produce request is committed by an object store or another cluster."""
@@ -114,7 +114,7 @@ class ConnectionState:
     """True if the client's socket is on another broker, which relays its requests."""
     tunnel: Mapping[ApiKey, Handler] | None = None
     """Routes that override the broker's own, and lead to another broker (`broker/any_node/tunnels.py`)."""
-    named_broker: int = -1
+    target_broker_id: int = -1
     """The ID of the broker that the client intends to reach (KIP-1242), or -1."""
     sees_all_brokers: bool = False
     """True if Metadata lists the real brokers even behind a single address, as for the HTTP API and for tunnels."""
@@ -192,10 +192,10 @@ class RequestContext:
     connection: ConnectionState = field(default_factory=internal_connection)
     is_forwarded: bool = False
     """True if another broker forwarded this request, so that it must not be forwarded again."""
-    relayed_as: str = ""
+    relay_client_id: str = ""
     """The client ID that identifies this context on a relay, cached on first use."""
     has_window: bool = False
-    """True if a relayed fetch must not get more than it asks for (`broker/any_node/pieces.py`)."""
+    """True if a relayed fetch has a strict size limit, even for its first batch (`broker/any_node/pieces.py`)."""
 
     @property
     def is_from_a_node(self) -> bool:
@@ -254,7 +254,7 @@ class Later:
         """Abandons the response, because the client has disconnected."""
 
     def waits_for(self) -> WaitCause | None:
-        """Returns what delays the response, or None if the type of the request implies it."""
+        """Returns the reason why the response is delayed, or None to use the default reason for its API."""
         return None
 
 
@@ -422,7 +422,7 @@ class Dispatcher:
         return Pending(request, served, correlation_id, result)
 
     def _served_version(self, api_key: int, version: int, client_id: str | None) -> ServedVersion:
-        """Returns the version of the response. Raises `ProtocolError`."""
+        """Returns the API version to use for the response. Raises `ProtocolError`."""
         versions = self._served.get(api_key)
         if versions is not None and (served := versions.get(version)) is not None:
             return served
@@ -463,17 +463,17 @@ class Dispatcher:
         api_key = request.API_KEY
         if api_key not in self._routes:
             raise Hangup(f"API key {api_key} is not supported")
-        return await answer_of(self._routes[api_key](context, request))
+        return await response_of(self._routes[api_key](context, request))
 
 
 def _observe_software(connection: ConnectionState, request: ApiVersionsRequest) -> None:
     connection.software_name = request.client_software_name[:128]
     connection.software_version = request.client_software_version[:128]
-    connection.named_broker = request.node_id
+    connection.target_broker_id = request.node_id
     connection.latest = None
 
 
-async def answer_of(result: Outcome) -> Response | None:
+async def response_of(result: Outcome) -> Response | None:
     """Awaits a handler's result, whatever its type."""
     if isinstance(result, Later):
         later = result
@@ -558,7 +558,7 @@ class Pending:
 def _rejected_for_text(
     body: bytes, served: ServedVersion, correlation_id: int, overflow: ReplacementOverflowError
 ) -> Pending:
-    """Responds with INVALID_REQUEST, because a client would retry after a disconnect.
+    """Rejects a request with an oversized string as INVALID_REQUEST, because a client would retry after a disconnect.
 
     The response may echo the string, so it is replaced with question marks. Raises `ProtocolError` if another string
     also overflows.

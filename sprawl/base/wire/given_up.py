@@ -17,7 +17,7 @@ GIVEN_UP: Final = ErrorCode.INVALID_REGISTRATION
 """The SaslAuthenticate error code for a broker that a quorum recovery has excluded."""
 
 
-class PeerGivenUp(PeerRefused):
+class PeerExcluded(PeerRefused):
     def __init__(self, peer: PeerIdentity) -> None:
         super().__init__(
             f"{peer} with directory {peer.directory_id} was removed by `sprawl recover-quorum`: stop it, and rejoin "
@@ -25,16 +25,16 @@ class PeerGivenUp(PeerRefused):
         )
 
 
-class GivenUpNodes(Protocol):
+class ExcludedNodes(Protocol):
     known: asyncio.Event
     """Set once this broker has loaded its metadata, or found none. Incoming handshakes wait for it."""
 
     def history(self) -> bytes: ...
 
     def check_client(self, peer: PeerIdentity) -> None:
-        """Checks that a connecting broker has not been excluded. Raises `PeerGivenUp`."""
+        """Checks that a connecting broker has not been excluded. Raises `PeerExcluded`."""
 
-    def check_server(self, peer: PeerIdentity, history: bytes, *, gave_up_this_node: bool) -> None:
+    def check_server(self, peer: PeerIdentity, history: bytes, *, excludes_this_node: bool) -> None:
         """Compares a server's history with the local one.
 
         Raises `PeerRefused`, and may stop this broker permanently.

@@ -14,8 +14,8 @@ from typing import Final, Protocol
 _POLL_SECONDS: Final = 0.005
 _INACTIVE_SECONDS: Final = 0.25
 """Idle time after which a connection is closed without waiting for another response."""
-_PAUSES: Final = (0.025, 0.005)
-"""Idle times after a response. The shorter one applies to a producer that never pauses for the longer one."""
+_IDLE_THRESHOLDS: Final = (0.025, 0.005)
+"""Idle times after a response at which to close. The shorter one is the fallback for a producer that is rarely idle."""
 _ATTEMPT_SECONDS: Final = 0.5
 
 
@@ -30,7 +30,7 @@ async def close_between_requests(connection: ClosableConnection) -> None:
     loop = asyncio.get_running_loop()
     began = loop.time()
 
-    for attempt, pause in enumerate(_PAUSES, 1):
+    for attempt, pause in enumerate(_IDLE_THRESHOLDS, 1):
         while (elapsed := loop.time() - began) < attempt * _ATTEMPT_SECONDS:
             idle = connection.idle_seconds()
             if idle >= _INACTIVE_SECONDS or pause <= idle <= min(elapsed, 2 * pause) + _POLL_SECONDS:

@@ -21,13 +21,13 @@ from sprawl.base.reporting.request_waits import RequestWaits
 from sprawl.base.runtime import Clock, ListeningSocket, Network
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.interface import AcceptedSocket, ProtocolFactory
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, restarting
 from sprawl.base.security.peers import PeerSession
 from sprawl.base.wire.admission import Admission, ConnectionLimits
 from sprawl.base.wire.connection import Connection
 from sprawl.base.wire.dispatch import Dispatcher
-from sprawl.base.wire.memory import AnswerMemory, RequestMemory
+from sprawl.base.wire.memory import RequestMemory, ResponseMemory
 from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl.base.wire.proxy_protocol import ProxyGate, reject_header_before_tls
 from sprawl_protocol.errors import ProtocolError
@@ -61,7 +61,7 @@ class KafkaListener:
         dispatcher: Dispatcher,
         limits: ConnectionLimits,
         memory: RequestMemory,
-        answers: AnswerMemory,
+        response_memory: ResponseMemory,
         ids: itertools.count[int],
         admission: Admission | None = None,
         tls: ListenerTls | None = None,
@@ -83,7 +83,7 @@ class KafkaListener:
         self._dispatcher = dispatcher
         self._limits = limits
         self._memory = memory
-        self._answers = answers
+        self._response_memory = response_memory
         self._ids = ids
         self._admission = admission or Admission()
         self.tls = tls
@@ -146,7 +146,7 @@ class KafkaListener:
     def has_unacknowledged_producers(self, within_seconds: float) -> bool:
         """Returns True if a client that produces with acks=0 was active within the given time."""
         return any(
-            connection.state.sends_unacknowledged and connection.idle_seconds() < within_seconds
+            connection.state.uses_acks_zero and connection.idle_seconds() < within_seconds
             for connection in self._connections
         )
 
@@ -167,7 +167,7 @@ class KafkaListener:
 
     async def drained(self, timeout: float) -> None:
         """Waits up to `timeout` seconds for the last connection to close."""
-        if not await set_within(self._empty, timeout):
+        if not await wait_for_event(self._empty, timeout):
             log.info("%s: closing %d connections that did not finish in %.1f s", self.name, self.connections, timeout)
 
     async def stop(self) -> None:
@@ -207,7 +207,7 @@ class KafkaListener:
             self._dispatcher,
             self._limits,
             self._memory,
-            self._answers,
+            self._response_memory,
             self.name,
             self._clock.monotonic,
             self._register,

@@ -14,7 +14,7 @@ from typing import Final
 from sprawl.base.wire.dispatch import ConnectionState
 from sprawl_protocol.primitives import Buffer
 
-MEMORY_SECONDS: Final = 10.0
+MEMORY_WAIT_SECONDS: Final = 10.0
 """Time for which a fetch waits for memory, regardless of its `max_wait_ms`.
 
 After an empty response, the client would fetch again immediately. Clients time out after 30 s.
@@ -26,13 +26,13 @@ INITIAL_WINDOW: Final = 48 * 1024
 class ArrivingRequest:
     """The memory that one connection holds for a partially received request."""
 
-    __slots__ = ("_connection", "_memory", "granted", "held", "waits", "wanted")
+    __slots__ = ("_connection", "_memory", "granted", "held", "requested", "waits")
 
     def __init__(self, memory: RequestMemory, connection: ConnectionState) -> None:
         self._memory = memory
         self._connection = connection
         self.held = 0
-        self.wanted = 0
+        self.requested = 0
         self.waits = False
         """True while the request waits for memory."""
         self.granted: Callable[[], None] | None = None
@@ -48,7 +48,7 @@ class ArrivingRequest:
 
     def release(self) -> None:
         """Releases the memory once the complete request has been accounted for, or its connection has closed."""
-        self._memory.release(self)
+        self._memory.release_partial(self)
 
 
 class RequestMemory:
@@ -99,14 +99,14 @@ class RequestMemory:
     def take(self, size: int) -> None:
         self._complete_bytes += size
 
-    def give_back(self, size: int) -> None:
+    def release(self, size: int) -> None:
         self._complete_bytes -= size
         assert self._complete_bytes >= 0, "more request memory given back than taken"
         if self._waiting:
             self._grant()
 
     def grow(self, request: ArrivingRequest, size: int) -> bool:
-        request.wanted = size
+        request.requested = size
         if self._may_grow(request):
             self._waiting.pop(request, None)
             request.waits = False
@@ -116,14 +116,14 @@ class RequestMemory:
         self._waiting[request] = None
         return False
 
-    def release(self, request: ArrivingRequest) -> None:
+    def release_partial(self, request: ArrivingRequest) -> None:
         self._waiting.pop(request, None)
         if request is self._unbounded:
             self._unbounded = None
         else:
             self._partial_bytes -= request.held
         request.held = 0
-        request.wanted = 0
+        request.requested = 0
         request.waits = False
 
         if self._waiting:
@@ -140,7 +140,7 @@ class RequestMemory:
                 request.granted()
 
     def _may_grow(self, request: ArrivingRequest) -> bool:
-        more = request.wanted - request.held
+        more = request.requested - request.held
         if request is not self._unbounded:
             arriving = self._partial_bytes + more
             fits = arriving <= self._budget // 2 and self._complete_bytes + arriving <= self._budget
@@ -152,11 +152,11 @@ class RequestMemory:
             else:
                 return False
 
-        request.held = request.wanted
+        request.held = request.requested
         return True
 
 
-class AnswerMemory:
+class ResponseMemory:
     """The memory budget for responses: records read for fetches, and data that clients have not read yet.
 
     Fetches get less as usage grows. Above half the budget, large responses are sent directly from their files, which
@@ -176,7 +176,7 @@ class AnswerMemory:
         return not (self.taken or self._waiting)
 
     @property
-    def short(self) -> bool:
+    def is_low(self) -> bool:
         return self.taken > self.budget // 2
 
     @property
@@ -196,7 +196,7 @@ class AnswerMemory:
     def take(self, size: int) -> None:
         self.taken += size
 
-    def give_back(self, size: int) -> None:
+    def release(self, size: int) -> None:
         self.taken -= size
         assert self.taken >= 0, "more answer memory given back than taken"
         if self._waiting:
@@ -220,7 +220,7 @@ class AnswerMemory:
             await asyncio.wait([waiter], timeout=seconds)
         except asyncio.CancelledError:
             if waiter.done():
-                self.give_back(size)
+                self.release(size)
             raise
         finally:
             self._waiting.pop(waiter, None)
@@ -237,7 +237,7 @@ class AnswerMemory:
             waiter.set_result(None)
 
 
-class AnswerRecords:
+class FetchedRecordsMemory:
     """The memory for the records that one fetch has read, until its response is handed to the connection.
 
     It is released together with this object, because a fetch can end at any point.
@@ -245,7 +245,7 @@ class AnswerRecords:
 
     __slots__ = ("_memory", "_reserved", "size")
 
-    def __init__(self, memory: AnswerMemory) -> None:
+    def __init__(self, memory: ResponseMemory) -> None:
         self._memory = memory
         self.size = 0
         self._reserved = 0
@@ -269,21 +269,21 @@ class AnswerRecords:
         reserved = self._reserved
         self._reserved = 0
         if reserved:
-            self._memory.give_back(reserved)
+            self._memory.release(reserved)
 
     def clear(self) -> None:
         self.end_reservation()
         size = self.size
         self.size = 0
         if size:
-            self._memory.give_back(size)
+            self._memory.release(size)
 
     def __del__(self) -> None:
         self.clear()
 
 
 class Progress:
-    """Measures how long a transfer has advanced by less than 10% of its size."""
+    """Detects a stalled transfer, by timing how long it takes to advance by 10% of its size."""
 
     __slots__ = ("_size", "since")
 
@@ -302,21 +302,21 @@ class Progress:
         self._size = 0
 
 
-class UnreadAnswers:
-    """Holds the memory of all responses until the client has read the last one, because none is freed earlier.
+class UnreadResponses:
+    """Accounts for one connection's buffered responses, whose memory is freed only once the client has read them all.
 
     File regions take no memory. Under memory pressure, the connection is closed if a transfer that holds memory stalls.
     """
 
     __slots__ = ("_held", "_memory", "_progress", "left", "size")
 
-    def __init__(self, memory: AnswerMemory) -> None:
+    def __init__(self, memory: ResponseMemory) -> None:
         self._memory = memory
         self._progress = Progress()
         self.size = 0
         """Total size of the buffered responses, or 0 if the client has read everything."""
         self.left = 0
-        """Bytes that the client had not read at the last call of `record_left`."""
+        """Bytes that the client had not read at the last call of `record_unread`."""
         self._held = 0
         """The part of `size` that is in memory rather than in files."""
 
@@ -327,12 +327,12 @@ class UnreadAnswers:
         self._memory.take(held)
 
     def all_read(self) -> None:
-        self._memory.give_back(self._held)
+        self._memory.release(self._held)
         self.size = 0
         self._held = 0
         self._progress.end()
 
-    def record_left(self, left: int, now: float) -> bool:
+    def record_unread(self, left: int, now: float) -> bool:
         """Records the number of unread bytes. Returns True if it has decreased since the last call."""
         has_read = left < self.left
         self.left = left
@@ -341,4 +341,4 @@ class UnreadAnswers:
 
     def stalled(self, seconds: float, now: float) -> bool:
         """Returns True if memory is low and the client has read almost nothing for the given time."""
-        return self._held > 0 and self._memory.short and now - self._progress.since > seconds
+        return self._held > 0 and self._memory.is_low and now - self._progress.since > seconds

@@ -28,14 +28,14 @@ RELEASE_SECONDS: Final = 2.0
 """Time without requests, or without a backlog, after which pacing ends."""
 _FIRST_ROUND_PER_WAIT: Final = 4.0
 _ROUND_PER_WAIT: Final = 25.0
-"""Ratio of the round to the mean wait, below which the round grows."""
+"""Target ratio of the pacing round to the mean queue time. The round grows while the ratio is lower."""
 _TOLERATED_WAIT: Final = 0.002
 _GROWTH: Final = 1.2
 _DECAY: Final = 0.93
 """Factor by which the round shrinks per interval without a queue. The decay accelerates over time."""
 LONGEST_ROUND: Final = 1.0
 _MIN_SAVING: Final = 0.2
-"""Fraction of the broker's time that paced producers must use for the round to grow."""
+"""Minimum fraction of the broker's time spent on paced producers. Below it, the pacing round does not grow."""
 _QUIET_FRACTION: Final = 1 / 8
 """Fraction of the typical producer's cost below which a producer is not paced."""
 _MIN_RATE: Final = 8 * 1024
@@ -61,7 +61,7 @@ class ProducerPace:
         """Starts tracking a producer. `is_silent` is the result of `pauses_silently` for the client."""
         self.is_relay = is_relay
         """True for a relay, whose clients are paced by the broker at the other end."""
-        self.takes_pauses = is_relay or (is_silent and not is_transactional)
+        self.can_be_paced = is_relay or (is_silent and not is_transactional)
         """True if the producer can be paced. Transactional ones cannot, because a pause would delay their commits."""
         self.requests = 0
         self.backlogged = 0
@@ -151,7 +151,7 @@ class Pacer:
         A round starts at the request's arrival, so a response that takes longer than a round has no pause.
         """
         length = max(self.round, leaders_round)
-        if not (length and pace.should_batch and pace.takes_pauses):
+        if not (length and pace.should_batch and pace.can_be_paced):
             return 0.0
 
         if pace.next_slot_at <= arrival:
@@ -191,10 +191,10 @@ class Pacer:
             has_small_batches = pace.size < FULL_BATCH_BYTES * pace.batches
             is_busy = pace.overlapping > 0 and pace.cost > _QUIET_FRACTION * typical
             pace.should_batch = is_enabled and has_small_batches and is_busy
-            if pace.should_batch and pace.takes_pauses:
+            if pace.should_batch and pace.can_be_paced:
                 slots += not pace.is_relay
                 paced_cost += pace.cost
-            if pace.batches <= pace.requests and not pace.takes_pauses:
+            if pace.batches <= pace.requests and not pace.can_be_paced:
                 self._sums.lone_batch_seconds += pace.cost
             self._count_backlog(pace, seconds)
             paced += pace.next_slot_at > self._interval_start

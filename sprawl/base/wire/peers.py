@@ -33,7 +33,7 @@ from sprawl.base.security.peers import (
     PeerSession,
 )
 from sprawl.base.wire.client import ClientError, KafkaClient, NotConnectedError, NotListeningError, TimedOutError
-from sprawl.base.wire.given_up import GIVEN_UP, GivenUpNodes
+from sprawl.base.wire.given_up import GIVEN_UP, ExcludedNodes
 from sprawl.base.wire.node_encryption import NodeEncryption
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
@@ -47,9 +47,9 @@ R = TypeVar("R", bound=Response)
 Address = tuple[str, int]
 CONNECT_SECONDS: Final = 2.0
 """Timeout for connecting, including authentication and version negotiation."""
-COOL_DOWN: Final = 0.05
+RECONNECT_BACKOFF: Final = 0.05
 """Backoff in seconds after a failed connection attempt."""
-REFUSED_COOL_DOWN: Final = 1.0
+AUTH_FAILURE_BACKOFF: Final = 1.0
 """Backoff in seconds after a failed peer authentication, which only an operator can fix."""
 _HANDSHAKE_VERSION: Final = 1
 _AUTHENTICATE_VERSION: Final = 2
@@ -78,7 +78,7 @@ class PeerConnections:
         secrets: ClusterSecrets,
         address_of: Callable[[int], Address | None],
         encryption: NodeEncryption | None = None,
-        given_up: GivenUpNodes | None = None,
+        given_up: ExcludedNodes | None = None,
     ) -> None:
         """Creates an empty pool.
 
@@ -135,7 +135,7 @@ class PeerConnections:
         self.drop_channel(name)
 
     async def client_of(self, node_id: int, channel: str) -> KafkaClient:
-        """Returns the connection of a channel that has a single user. Raises `ClientError`."""
+        """Returns a channel's connection, for a caller that uses the channel exclusively. Raises `ClientError`."""
         address = self._address_of(node_id)
         if address is None:
             raise NotConnectedError(f"the address of broker {node_id} is unknown")
@@ -166,10 +166,10 @@ class PeerConnections:
             return None
         return await self._runtime.in_thread(encryption.client_context)
 
-    def drop(self, node_id: int, but: Container[str] = ()) -> None:
-        """Closes the connections to a broker, except the channels in `but`. Their in-flight requests fail."""
+    def drop(self, node_id: int, keep_channels: Container[str] = ()) -> None:
+        """Closes the connections to a broker, except the channels in `keep_channels`. Their in-flight requests fail."""
         for (to, name), channel in self._channels.items():
-            if to == node_id and name not in but:
+            if to == node_id and name not in keep_channels:
                 channel.abort()
 
     def sessions(self) -> list[PeerSession]:
@@ -275,7 +275,7 @@ class PeerConnections:
         peer = handshake.server()
         if self._given_up is not None:
             is_excluded = final.error_code == GIVEN_UP
-            self._given_up.check_server(peer, bytes(final.auth_bytes), gave_up_this_node=is_excluded)
+            self._given_up.check_server(peer, bytes(final.auth_bytes), excludes_this_node=is_excluded)
         if final.error_code:
             raise PeerRefused(_sanitized(final.error_message))
         if node_id is not None and peer.node_id != node_id:
@@ -385,12 +385,12 @@ class _Channel:
         failure = self._last_failure()
         if failure is None:
             return
-        pause = REFUSED_COOL_DOWN if isinstance(failure, PeerRefusedError) else COOL_DOWN
+        pause = AUTH_FAILURE_BACKOFF if isinstance(failure, PeerRefusedError) else RECONNECT_BACKOFF
         if self._clock.monotonic() - self._failed_at < pause:
             raise failure
 
     def _last_failure(self) -> ClientError | None:
-        """Returns the last failure for another caller to raise, whose request was not sent."""
+        """Returns the last connection failure, as an error for a caller whose request was never sent."""
         failure = self._failure
         if failure is None:
             return None

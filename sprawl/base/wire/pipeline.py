@@ -108,7 +108,7 @@ class Pipeline:
         return self._writer is not None
 
     def oldest_unanswered(self, now: float) -> tuple[Pending | None, float]:
-        """Returns the started request that is furthest past its intended wait, and by how many seconds."""
+        """Returns the most overdue in-flight request, and the seconds by which it exceeds its intended wait."""
         oldest = None
         longest = 0.0
         for pending in self.in_flight:
@@ -131,7 +131,7 @@ class Pipeline:
 
     def drop_received(self) -> None:
         for frame in self.received:
-            self._memory.give_back(len(frame))
+            self._memory.release(len(frame))
         self.received.clear()
         if self._writer is not None:
             self._turns.window.cancel_wait(self._writer)
@@ -142,7 +142,7 @@ class Pipeline:
         self._connection = None
         self.drop_received()
         for pending in self.in_flight:
-            self._memory.give_back(pending.size)
+            self._memory.release(pending.size)
             self._leave_window(pending, is_sample=False)
             if pending.work is not None:
                 # Deferred, because a task that is cancelled before it starts never awaits its coroutine.
@@ -175,7 +175,7 @@ class Pipeline:
                 self._mark_queued(WaitCause.PRODUCE_TURN)
                 self._turns.wait(self._take_turn)
 
-        connection.pace_reading()
+        connection.update_backpressure()
 
     def restart_wait(self, now: float) -> None:
         """Resets the measured wait, because a quota, a limit or the client caused it, rather than broker load."""
@@ -252,7 +252,7 @@ class Pipeline:
             connection.mute()
             return None
         except Exception as problem:  # noqa: BLE001 - all are logged
-            self._memory.give_back(len(frame))
+            self._memory.release(len(frame))
             if connection.state.relay_resolver is None:
                 self._fail(connection, problem)
             else:
@@ -313,7 +313,7 @@ class Pipeline:
             if reason.answer is None:
                 self._connection.hang_up(str(reason))
                 return
-            self._connection.close_after_answer()
+            self._connection.close_after_response()
             response = reason.answer
         self._resume(pending, response)
 
@@ -347,7 +347,7 @@ class Pipeline:
         else:
             is_last = len(self.in_flight) == 1 and not self.received
         if is_last:
-            self._send_answers(connection)
+            self._send_responses(connection)
         elif not self._flush_scheduled:
             self._flush_scheduled = True
             asyncio.get_running_loop().call_soon(self._flush)
@@ -371,21 +371,21 @@ class Pipeline:
     def _flush(self) -> None:
         self._flush_scheduled = False
         if self._connection is not None:
-            self._send_answers(self._connection)
+            self._send_responses(self._connection)
             self.start_ready_requests()
 
-    def _send_answers(self, connection: Connection) -> None:
+    def _send_responses(self, connection: Connection) -> None:
         """Sends the completed responses at the head of the queue or, on a relay, all completed responses."""
         in_flight = self.in_flight
         buffers: list[Buffer] = []
         while in_flight and (answer := in_flight[0].answer) is not None:
-            self._memory.give_back(in_flight.pop(0).size)
+            self._memory.release(in_flight.pop(0).size)
             buffers += answer
 
         if in_flight and connection.state.relay_resolver is not None:
             for pending in in_flight:
                 if pending.answer is not None:
-                    self._memory.give_back(pending.size)
+                    self._memory.release(pending.size)
                     buffers += pending.answer
             in_flight[:] = [pending for pending in in_flight if pending.answer is None]
         connection.send(buffers)

@@ -24,10 +24,10 @@ from typing import Final
 
 HEAVY_BYTES: Final = 256 * 1024
 """Unacknowledged bytes at which a connection becomes a heavy writer. It is also the minimum window size."""
-MEMORY_SECONDS: Final = 10.0
+ACTIVITY_SECONDS: Final = 10.0
 """Time for which a connection stays heavy, and for which a light producer is protected after its last request."""
 BURST_BYTES: Final = 4 * 1024 * 1024
-"""The largest credit, with which each writer also starts."""
+"""The maximum credit of a writer in bytes, which is also its initial credit."""
 MAX_WAIT_SECONDS: Final = 2.0
 NO_LIGHT_PRODUCERS: Final = 0
 LIGHT_ON_TIME: Final = 1
@@ -44,7 +44,7 @@ _DELAY_FACTOR: Final = 3.0
 _TOLERATED_SECONDS: Final = 0.005
 """Latency that never counts as a delay for light producers, even above `_DELAY_FACTOR` times their baseline."""
 _REPORT_SECONDS: Final = 0.25
-"""Time for which a leader's report of a delay counts."""
+"""Time after which a leader's report of delayed producers expires."""
 _OVERDUE_SECONDS: Final = 0.5
 _OVERDUE_FACTOR: Final = 4.0
 
@@ -56,7 +56,7 @@ class WindowSize:
         self.limit = HEAVY_BYTES
         self.was_full = False
         self.has_overlapped = False
-        """True if a request started in this interval that the smallest window would have queued."""
+        """True if the minimum window size would have queued one of this interval's requests."""
         self._changed_at = -inf
         self._heavy_byte_seconds = 0.0
         self._heavy_bytes = 0
@@ -82,23 +82,23 @@ class WindowSize:
         self.limit = HEAVY_BYTES
         self._unqueued = inf
 
-    def record_light(self, seconds: float, *, beside_heavy: bool) -> None:
+    def record_light(self, seconds: float, *, with_heavy_writers: bool) -> None:
         self._light_recent += (seconds - self._light_recent) / 4
-        if not beside_heavy:  # follows a decrease quickly, so that an outlier does not raise the tolerance
+        if not with_heavy_writers:  # follows a decrease quickly, so that an outlier does not raise the tolerance
             self._light_idle += (seconds - self._light_idle) / (4 if seconds < self._light_idle else 32)
 
-    def record_heavy(self, size: int, began: float, now: float, *, is_delaying: bool) -> None:
+    def record_heavy(self, size: int, started_at: float, now: float, *, is_delaying: bool) -> None:
         """Records a commit time, weighted by bytes so that small requests do not set the baseline for large ones."""
-        if began < self._changed_at:
+        if started_at < self._changed_at:
             return  # it reflects the previous size
-        self._heavy_byte_seconds += size * (now - began)
+        self._heavy_byte_seconds += size * (now - started_at)
         self._heavy_bytes += size
         if now - self._changed_at < _INTERVAL_SECONDS or self._heavy_bytes < HEAVY_BYTES:
             return
 
         mean = self._heavy_byte_seconds / self._heavy_bytes
         # Even a lone request can queue behind the imports of other leaders, so a recent minimum is kept.
-        is_outdated = now - self._unqueued_at >= MEMORY_SECONDS
+        is_outdated = now - self._unqueued_at >= ACTIVITY_SECONDS
         if mean < self._unqueued or (is_outdated and (self.limit == HEAVY_BYTES or not self.has_overlapped)):
             self._unqueued = mean
             self._unqueued_at = now
@@ -116,7 +116,7 @@ class WindowSize:
 
 
 class WindowWriter:
-    """One producing connection."""
+    """One producer connection's state in the produce window."""
 
     __slots__ = ("expects_responses", "heavy_until", "overdue", "spent", "unacknowledged")
 
@@ -132,14 +132,14 @@ class WindowWriter:
 
 
 class WindowShare:
-    """One request, from its admission to its response."""
+    """The bytes that one request occupies in the produce window, from its admission to its response."""
 
-    __slots__ = ("began", "is_overdue", "size", "writer")
+    __slots__ = ("is_overdue", "size", "started_at", "writer")
 
-    def __init__(self, writer: WindowWriter, size: int, began: float) -> None:
+    def __init__(self, writer: WindowWriter, size: int, started_at: float) -> None:
         self.writer = writer
         self.size = size
-        self.began = began
+        self.started_at = started_at
         self.is_overdue = False
 
 
@@ -174,7 +174,7 @@ class ProduceWindow:
         self._accrued_at = 0.0
         self._committed_at = -inf
         """The time of the last response to a heavy writer."""
-        self._committed_began = -inf
+        self._committed_started_at = -inf
         """The start time of the newest heavy request that has a response."""
         self._waiting: dict[WindowWriter, _WindowWaiter] = {}
         """The queued writers, in arrival order."""
@@ -191,7 +191,7 @@ class ProduceWindow:
         light = self._light
         while light:
             oldest = next(iter(light))
-            if now - light[oldest] < MEMORY_SECONDS:
+            if now - light[oldest] < ACTIVITY_SECONDS:
                 return LIGHT_DELAYED if self.size.delays_light_producers else LIGHT_ON_TIME
             del light[oldest]
         return NO_LIGHT_PRODUCERS
@@ -215,7 +215,7 @@ class ProduceWindow:
     def try_acquire(self, writer: WindowWriter, size: int, now: float) -> WindowShare | None:
         """Admits a request, or returns None if the connection must `wait`."""
         if writer.unacknowledged + size >= HEAVY_BYTES:
-            writer.heavy_until = now + MEMORY_SECONDS
+            writer.heavy_until = now + ACTIVITY_SECONDS
             self._heavy_at = now
             self._light.pop(writer, None)
 
@@ -256,21 +256,24 @@ class ProduceWindow:
             if self._light.pop(share.writer, None) is None:
                 self.light_state(now)  # drops the entries of closed connections
             self._light[share.writer] = now
-            self.size.record_light(now - share.began, beside_heavy=now - self._heavy_at < 1.0)
+            self.size.record_light(now - share.started_at, with_heavy_writers=now - self._heavy_at < 1.0)
             return
 
         self._committed_at = now
-        self._committed_began = max(self._committed_began, share.began)
+        self._committed_started_at = max(self._committed_started_at, share.started_at)
         if share in self._admitted:
             is_delaying = now < self._leaders_delayed_until or self.light_state(now) == LIGHT_DELAYED
             self.size.was_full = self.size.was_full or self._is_full
-            self.size.record_heavy(share.size, share.began, now, is_delaying=is_delaying)
+            self.size.record_heavy(share.size, share.started_at, now, is_delaying=is_delaying)
 
     # -- sharing --------------------------------------------------------------------------------------------
 
     @property
     def _is_full(self) -> bool:
-        """True at the limit. The last request may exceed it, or small requests would starve a large one."""
+        """True if the window is full.
+
+        The last admitted request may overshoot, so that small ones cannot starve a large one.
+        """
         return self._used >= self.size.limit
 
     def _is_limited(self, writer: WindowWriter, now: float) -> bool:
@@ -339,14 +342,14 @@ class ProduceWindow:
             self._start_timer(clock)
 
     def _overdue_shares(self, now: float) -> list[WindowShare]:
-        """Returns the requests that much later ones have overtaken, or all old ones if nothing is being committed.
+        """Returns the stuck requests: those overtaken by much later ones, or all old ones if nothing commits.
 
         A request in a long queue that is draining is not overdue, because its writer would fill the queue again.
         """
         seconds = self.size.overdue_seconds
         is_draining = now - self._committed_at < seconds
-        cutoff = (self._committed_began if is_draining else now) - seconds
-        return [share for share in self._admitted if share.began < cutoff]
+        cutoff = (self._committed_started_at if is_draining else now) - seconds
+        return [share for share in self._admitted if share.started_at < cutoff]
 
 
 def _unacknowledged_bytes(writer: WindowWriter) -> int:

@@ -16,9 +16,9 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.wire.dispatch import Later, RequestContext
-from sprawl.base.wire.memory import INITIAL_WINDOW, MEMORY_SECONDS
+from sprawl.base.wire.memory import INITIAL_WINDOW, MEMORY_WAIT_SECONDS
 from sprawl.broker.any_node.leader_sessions import (
     FetchRelays,
     LeaderSession,
@@ -139,7 +139,7 @@ class AnyNodeFetch(ConsumerFetch):
             wanted, size = remote.wanted, self._relayed.get(remote.wanted, 0)
             end = remote.last_stable_offset if self.with_aborted else remote.high_watermark
             has_caught_up = 0 < size < INITIAL_WINDOW and not has_more(wanted, self.rows[wanted])
-            if wanted.place.fetch_offset < end and not has_caught_up:
+            if wanted.position.fetch_offset < end and not has_caught_up:
                 sizes[wanted] = size
         return _mean_turns(sizes) if sizes else 1.0
 
@@ -147,9 +147,9 @@ class AnyNodeFetch(ConsumerFetch):
 
     def examine(self, wanted: SessionPartition) -> Work | None:
         routing, sessions = self._routing, self._sessions()
-        node: int = routing.forwarder.leader_of(wanted.topic.name, wanted.topic.id, wanted.place.partition)
+        node: int = routing.forwarder.leader_of(wanted.topic.name, wanted.topic.id, wanted.position.partition)
         remote = None if sessions is None else sessions.partitions.get(wanted)
-        if remote is not None and remote.leader.node == node and remote.place == wanted.place:
+        if remote is not None and remote.leader.node == node and remote.place == wanted.position:
             self._relay(remote)
             return None
         is_here = node == routing.node_id or (node != NOBODY and self._follower_has(wanted))
@@ -197,7 +197,7 @@ class AnyNodeFetch(ConsumerFetch):
 
     def _follower_has(self, wanted: SessionPartition) -> bool:
         """Returns True if this node is an in-sync follower with committed records at the consumer's position."""
-        place = wanted.place
+        place = wanted.position
         partition = self.node.router.local(wanted.topic.name, wanted.topic.id, place.partition)
         return (
             partition is not None
@@ -229,13 +229,13 @@ class AnyNodeFetch(ConsumerFetch):
             self.is_urgent = True
         if wanted in self._relayed:
             return
-        is_known = remote.high_watermark >= wanted.place.fetch_offset
+        is_known = remote.high_watermark >= wanted.position.fetch_offset
         is_told = (
             remote.high_watermark == wanted.sent_high_watermark and remote.log_start_offset == wanted.sent_log_start
         )
         if not self._is_full and (is_told or not is_known):
             return
-        state = PartitionData(partition_index=wanted.place.partition, high_watermark=NOT_SENT)
+        state = PartitionData(partition_index=wanted.position.partition, high_watermark=NOT_SENT)
         if is_known:
             state.high_watermark = wanted.sent_high_watermark = remote.high_watermark
             state.log_start_offset = wanted.sent_log_start = remote.log_start_offset
@@ -248,7 +248,9 @@ class AnyNodeFetch(ConsumerFetch):
     def _has_room_for(self, wanted: SessionPartition, row: PartitionData) -> bool:
         """Checks the size limits, which only the first batch of the whole response may exceed (KIP-74)."""
         size, others = len(row.records or b""), self.size - self._relayed.get(wanted, 0)
-        return not (size and others) or (others + size <= self.max_bytes and size <= wanted.place.partition_max_bytes)
+        return not (size and others) or (
+            others + size <= self.max_bytes and size <= wanted.position.partition_max_bytes
+        )
 
     def _put_relayed(self, remote: RemotePartition, row: PartitionData) -> None:
         wanted, size = remote.wanted, len(row.records or b"")
@@ -298,7 +300,7 @@ class AnyNodeFetch(ConsumerFetch):
             if leader.is_served or leader.held or not leader.partitions:
                 continue
             if leader.needs_prompt or leader.prompt_since < inf or self.request.max_wait_ms > 0:
-                leader.ask(self.context, self.request, max_bytes, self.session.is_kept)
+                leader.ask(self.context, self.request, max_bytes, self.session.is_cached)
             if leader.prompt_since < inf:
                 prompt_since = max(prompt_since, leader.prompt_since)
             is_loading = is_loading or leader.is_loading
@@ -314,18 +316,18 @@ class AnyNodeFetch(ConsumerFetch):
             return 0.0
         if is_loading and (allowance := self._allowance(sessions)) > 0:
             return allowance
-        if (self.size or self.is_urgent) and (self.session.is_kept or not is_loading):
+        if (self.size or self.is_urgent) and (self.session.is_cached or not is_loading):
             return prompt_since + _GATHER_SECONDS - asyncio.get_running_loop().time()
-        left: float = self.session.latest_fetch.at + MEMORY_SECONDS - self.node.clock.monotonic()
+        left: float = self.session.latest_fetch.at + MEMORY_WAIT_SECONDS - self.node.clock.monotonic()
         return min(left, _LONGEST_GATHER)
 
     async def _gather(self, due: list[SessionPartition], seconds: float) -> None:
         """Waits for updates, and adds their partitions to the current scan."""
         session = self.session
-        if session.sent_until is self.sent_until and not session.has_news:
+        if session.sent_until is self.sent_until and not session.has_changes:
             news = asyncio.Event()
             session.resume = news.set
-            await set_within(news, seconds)
+            await wait_for_event(news, seconds)
         if session.sent_until is self.sent_until:
             self.begin_scan()
             due += session.take_due()
@@ -358,5 +360,5 @@ class AnyNodeFetch(ConsumerFetch):
 
 def _mean_turns(sizes: dict[SessionPartition, int]) -> float:
     """Returns the mean fraction of their limit that partitions received. An oversized batch counts as one turn."""
-    turns = [min(size / max(wanted.place.partition_max_bytes, 1), 1.0) for wanted, size in sizes.items()]
+    turns = [min(size / max(wanted.position.partition_max_bytes, 1), 1.0) for wanted, size in sizes.items()]
     return sum(turns) / len(turns) if turns else 0.0

@@ -15,7 +15,7 @@ from math import inf
 from typing import Any, Final
 
 from sprawl.base.wire.dispatch import RequestContext
-from sprawl.base.wire.memory import INITIAL_WINDOW, AnswerRecords
+from sprawl.base.wire.memory import INITIAL_WINDOW, FetchedRecordsMemory
 from sprawl.broker.any_node.fetch_turns import FetchTurns
 from sprawl.broker.any_node.pieces import FIRST_PIECE, PieceReservation, PieceWindows, next_piece
 from sprawl.broker.any_node.relay import NodeRelays
@@ -73,16 +73,18 @@ class FetchRelays:
 def has_more(wanted: SessionPartition, row: PartitionData) -> bool:
     """Returns True if the leader has committed more records, which did not fit."""
     records = memoryview(row.records or b"")
-    _, _, next_offset = select(records, wanted.place.fetch_offset, row.high_watermark, len(records), minimum_one=True)
+    _, _, next_offset = select(
+        records, wanted.position.fetch_offset, row.high_watermark, len(records), minimum_one=True
+    )
     return next_offset < row.high_watermark
 
 
 def make_due(wanted: SessionPartition) -> None:
     """Makes a waiting fetch check the partition, after all responses of this event loop iteration."""
     session = wanted.session
-    if session.resume is not None and not session.has_news:
+    if session.resume is not None and not session.has_changes:
         asyncio.get_running_loop().call_soon(session.resume)
-    session.has_news = session.due[wanted] = True
+    session.has_changes = session.due[wanted] = True
 
 
 class RemotePartition:
@@ -92,7 +94,7 @@ class RemotePartition:
         self.wanted = wanted
         self.leader = leader
         self.key = key
-        self.place: FetchPartition = wanted.place
+        self.place: FetchPartition = wanted.position
         self.named_in = 0
         """Number of the first request that specified `place`. Earlier responses are for another position."""
         self.held: PartitionData | None = None
@@ -111,7 +113,7 @@ class RemotePartition:
     def move(self) -> None:
         """Updates the fetch position to the consumer's."""
         self.hold(None)
-        self.place = self.wanted.place
+        self.place = self.wanted.position
         self.named_in = self.leader.requests + 1
         self.leader.moved[self] = None
 
@@ -153,7 +155,7 @@ class LeaderSession:
         """True while a piece waits for memory, or is on its way."""
         self.asked_for_piece = False
         """True if the latest request was for a piece."""
-        self.memory = AnswerRecords(relays.windows.memory)
+        self.memory = FetchedRecordsMemory(relays.windows.memory)
         """Accounts for the memory of the buffered response."""
         self._piece = FIRST_PIECE
         self._next_batch = 0
@@ -350,7 +352,7 @@ class LeaderSessions:
         leader = self.leaders.get(node)
         if leader is None:
             leader = self.leaders[node] = LeaderSession(node, self._relays)
-        key: object = (wanted.topic.name or wanted.topic.id.int, wanted.place.partition)
+        key: object = (wanted.topic.name or wanted.topic.id.int, wanted.position.partition)
         remote = leader.forgotten.pop(key, None) or RemotePartition(wanted, leader, key)
         remote.wanted = wanted
         self.partitions[wanted] = leader.partitions[key] = remote
@@ -376,7 +378,7 @@ class LeaderSessions:
         if image is not self._image:
             self._image = image
             for wanted, remote in self.partitions.items():
-                node = self._forwarder.leader_of(wanted.topic.name, wanted.topic.id, wanted.place.partition)
+                node = self._forwarder.leader_of(wanted.topic.name, wanted.topic.id, wanted.position.partition)
                 if node != remote.leader.node:
                     make_due(wanted)
 
@@ -387,8 +389,11 @@ class LeaderSessions:
     def _close_if_away(self) -> None:
         is_connected = not self.context.connection.is_closed
         has_backlog = is_connected and any(leader.is_behind for leader in self.leaders.values())
-        seconds = _BUSY_SECONDS if has_backlog and not self._relays.windows.memory.short else _AWAY_SECONDS
-        if not self._session.is_answering and self._forwarder.clock.monotonic() - self._session.answered_at >= seconds:
+        seconds = _BUSY_SECONDS if has_backlog and not self._relays.windows.memory.is_low else _AWAY_SECONDS
+        if (
+            not self._session.has_pending_fetch
+            and self._forwarder.clock.monotonic() - self._session.answered_at >= seconds
+        ):
             if not has_backlog:
                 self.close()
                 return

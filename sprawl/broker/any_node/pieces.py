@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from sprawl.base.wire.memory import INITIAL_WINDOW, MEMORY_SECONDS, AnswerMemory, AnswerRecords
+from sprawl.base.wire.memory import INITIAL_WINDOW, MEMORY_WAIT_SECONDS, FetchedRecordsMemory, ResponseMemory
 
 FIRST_PIECE: Final = 1024 * 1024
 _SMALLEST_PIECE: Final = 128 * 1024
@@ -27,17 +27,17 @@ def next_piece(size: int, seconds: float) -> int:
 class PieceWindows:
     """Limits the pieces in flight from one leader to a quarter of the memory, because that leader may be slow."""
 
-    def __init__(self, memory: AnswerMemory) -> None:
+    def __init__(self, memory: ResponseMemory) -> None:
         self.memory = memory
-        self._windows: dict[int, AnswerMemory] = {}
+        self._windows: dict[int, ResponseMemory] = {}
 
     @property
     def is_idle(self) -> bool:
         """True if no piece holds or waits for a part of any leader's window."""
         return all(window.is_idle for window in self._windows.values())
 
-    def of(self, leader: int) -> AnswerMemory:
-        return self._windows.setdefault(leader, AnswerMemory(self.memory.budget // 4))
+    def of(self, leader: int) -> ResponseMemory:
+        return self._windows.setdefault(leader, ResponseMemory(self.memory.budget // 4))
 
 
 class PieceReservation:
@@ -45,8 +45,8 @@ class PieceReservation:
 
     def __init__(self, windows: PieceWindows, leader: int) -> None:
         self._memory = windows.memory
-        self._turn = AnswerRecords(windows.of(leader))
-        self._records = AnswerRecords(windows.memory)
+        self._turn = FetchedRecordsMemory(windows.of(leader))
+        self._records = FetchedRecordsMemory(windows.memory)
 
     async def reserve(self, wanted: int, batch: int) -> int:
         """Returns the bytes to ask for; 0 if they were not free in time. `batch` is the least useful size.
@@ -55,7 +55,7 @@ class PieceReservation:
         size = wanted
         for budget in (self._turn, self._records):
             size = max(min(size, max(self._memory.spare, INITIAL_WINDOW)), batch)
-            if size > INITIAL_WINDOW and not await budget.reserve(size, MEMORY_SECONDS):
+            if size > INITIAL_WINDOW and not await budget.reserve(size, MEMORY_WAIT_SECONDS):
                 return 0
         return size
 

@@ -21,7 +21,7 @@ from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.dispatch import Hangup, Later, Outcome, RequestContext, logged_failure
 from sprawl.broker.any_node.relay import NodeRelays
 from sprawl.broker.handlers.forwarder import LEADER_SECONDS, MOVED, NOBODY, RETRY_PAUSE, Forwarder
-from sprawl.broker.handlers.produce import is_repeatable
+from sprawl.broker.handlers.produce import is_safe_to_retry
 from sprawl.broker.partitions.leader_moves import LeaderMoves, RecentPartitions, partition_key
 from sprawl.broker.pending.produce_answer import NOT_APPENDED
 from sprawl.broker.routing.leader_hints import LeaderHints
@@ -93,12 +93,12 @@ class _PartitionLine:
 
     def was_overtaken(self, batch: _RoutedBatch) -> bool:
         """Returns True if a retry would silently reorder the batch. With acks=0, that is better than losing it."""
-        return batch.number < self.last_appended and batch.answer.request.acks != 0 and not is_repeatable(batch.data)
+        return batch.number < self.last_appended and batch.answer.request.acks != 0 and not is_safe_to_retry(batch.data)
 
     def would_overtake(self, batch: _RoutedBatch) -> bool:
         """Returns True if the client has yet to repeat an earlier batch, and no sequence number keeps the order."""
         is_in_flight = batch.answer.arrival < min(self.refused_at + _IN_FLIGHT_SECONDS, self.follows_until)
-        return is_in_flight and batch.answer.request.acks != 0 and not is_repeatable(batch.data)
+        return is_in_flight and batch.answer.request.acks != 0 and not is_safe_to_retry(batch.data)
 
 
 class _RoutedBatch:
@@ -305,7 +305,7 @@ class AnyNodeProduce:
                 if not row.error_code:
                     line.last_appended = max(line.last_appended, batch.number)
                     self.forwarded_batches += line.node != self._node_id
-            elif self._may_wait(batch) and (is_not_appended or is_repeatable(batch.data)):
+            elif self._may_wait(batch) and (is_not_appended or is_safe_to_retry(batch.data)):
                 if not is_not_appended:
                     batch.refusal = _TIMED_OUT
                 line.waiting.append(batch)
@@ -374,9 +374,9 @@ def _record_producer(context: RequestContext, request: ProduceRequest) -> None:
     """Records on the connection how its producer copes with a redirection or a disconnect."""
     connection = context.connection
     if request.acks == 0:
-        connection.sends_unacknowledged = True
+        connection.uses_acks_zero = True
     if connection.is_idempotent is None and request.topic_data and request.topic_data[0].partition_data:
-        connection.is_idempotent = is_repeatable(request.topic_data[0].partition_data[0])
+        connection.is_idempotent = is_safe_to_retry(request.topic_data[0].partition_data[0])
 
 
 def includes_any(request: ProduceRequest, partitions: RecentPartitions) -> bool:

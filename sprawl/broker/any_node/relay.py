@@ -339,11 +339,11 @@ def _invalid_request() -> ApiError:
 
 
 def _name_of(context: RequestContext) -> str:
-    if not context.relayed_as:
+    if not context.relay_client_id:
         principal = b64encode(packed_principal(context.principal)).decode()
         host = b64encode(context.client_host.encode()).decode()
-        context.relayed_as = f"{context.connection_id} {host} {principal} {context.client_id}"
-    return context.relayed_as
+        context.relay_client_id = f"{context.connection_id} {host} {principal} {context.client_id}"
+    return context.relay_client_id
 
 
 def _farewell(connection_id: int) -> list[Buffer]:
@@ -365,7 +365,7 @@ class _RelayedClients:
         )
         self._client_template = ConnectionState(own.client_host, ANONYMOUS, own.listener, 0, is_behind_relay=True)
         if has_window:
-            self._client_template.takes_files = own.connection.takes_files
+            self._client_template.supports_file_regions = own.connection.supports_file_regions
             self._client_template.certificate_hash = own.connection.certificate_hash
         self._connection_id = -(own.connection_id + 1) * _CLIENTS_OF_RELAY
         self._latest: dict[str, RequestContext] = {}
@@ -375,7 +375,7 @@ class _RelayedClients:
         """Returns the request context of the relayed client that `name` identifies. Raises `ProtocolError`."""
         number, _, client = name.partition(" ")
         latest = self._latest.get(number)
-        if latest is not None and latest.relayed_as == name and latest.api_version == version:
+        if latest is not None and latest.relay_client_id == name and latest.api_version == version:
             return latest
         if not client:
             self._latest.pop(number, None)
@@ -397,7 +397,7 @@ class _RelayedClients:
             principal=opened_principal(packed),
             connection_id=connection.connection_id,
             connection=connection,
-            relayed_as=name,
+            relay_client_id=name,
         )
         return latest
 

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.dispatch import Handler, RequestContext
-from sprawl.base.wire.memory import INITIAL_WINDOW, AnswerMemory, AnswerRecords
+from sprawl.base.wire.memory import INITIAL_WINDOW, FetchedRecordsMemory, ResponseMemory
 from sprawl.broker.handlers.forwarder import NOBODY, Forwarder
 from sprawl.broker.handlers.share_fetch import ShareFetchHandlers, acknowledged_as, acknowledged_in, by_topic
 from sprawl.broker.share.share_sessions import CLOSING, OPENING, ShareSession
@@ -64,7 +64,7 @@ class _LeaderFetch:
 
 
 class AnyNodeShares:
-    def __init__(self, own: ShareFetchHandlers, forwarder: Forwarder, memory: AnswerMemory) -> None:
+    def __init__(self, own: ShareFetchHandlers, forwarder: Forwarder, memory: ResponseMemory) -> None:
         """Wraps `own`, which serves the partitions that this broker leads."""
         self._own = own
         self._forwarder = forwarder
@@ -123,7 +123,7 @@ class AnyNodeShares:
         closing = request.share_session_epoch == CLOSING
         leaders = self._by_leader([*session.partitions, *acknowledged], closing=closing)
         without = leaders.pop(NOBODY, [])
-        reservation, size = AnswerRecords(self._memory), self._memory.spare // (_WAITING_SHARE if wait_ms else 1)
+        reservation, size = FetchedRecordsMemory(self._memory), self._memory.spare // (_WAITING_SHARE if wait_ms else 1)
         has_room = await reservation.reserve(max(min(size, request.max_bytes), 1), wait_ms / 1000)
         max_bytes = min(request.max_bytes, max(size, INITIAL_WINDOW))
         parts = self._parts(request.max_records if has_room else 0, max_bytes, leaders)

@@ -21,7 +21,7 @@ from typing import Final
 
 from sprawl.base.security.logins import LoginPhase
 from sprawl.base.wire.client import ClientError
-from sprawl.base.wire.dispatch import ConnectionState, Handler, Hangup, Outcome, RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, Handler, Hangup, Outcome, RequestContext, response_of
 from sprawl.base.wire.tunnels import TUNNEL_FEATURE, TUNNEL_SOFTWARE
 from sprawl.broker.handlers.forwarder import Forwarder
 from sprawl_protocol.api import ApiKey
@@ -84,7 +84,7 @@ class Tunnels:
         If the broker is unreachable, the client is disconnected, as it would be from a direct connection.
         """
         if broker == self._forwarder.node_id:
-            return await answer_of(self._routes_with(False)[request.API_KEY](context, request))
+            return await response_of(self._routes_with(False)[request.API_KEY](context, request))
         waits = max(request.max_wait_ms, 0) / 1000 if isinstance(request, FetchRequest) else 0.0
         try:
             answer: Response = await self._forwarder.ask_other(broker, context, request, _SECONDS + waits)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Protocol
 
-from sprawl.broker.partitions.unified_log import Beginning
+from sprawl.broker.partitions.unified_log import ResumePoint
 from sprawl.cluster.metadata.image import TopicIdPartition
 
 
@@ -24,7 +24,7 @@ class PartitionStanding:
 
     section: str
     """The section with all records past the tier's end, or empty if no leader has accepted records yet."""
-    beginning: Beginning
+    beginning: ResumePoint
     """The end of the tier's records."""
     log_start: int
     deleted_until: int

@@ -141,7 +141,7 @@ class DisklessPartitions:
         store: ObjectStore,
         catalog: PartitionCatalog,
         image: Callable[[], MetadataImage],
-        cold: Callable[[UUID, int], RemoteLog],
+        remote_log: Callable[[UUID, int], RemoteLog],
         limits: JournalLimits,
         delete_seconds: float,
         sweep_seconds: float,
@@ -163,7 +163,7 @@ class DisklessPartitions:
         self._store = store
         self._catalog = catalog
         self._image = image
-        self._cold = cold
+        self._remote_log = remote_log
         self._limits = limits
         self._delete_seconds = delete_seconds
         self._sweep_seconds = sweep_seconds
@@ -376,7 +376,7 @@ class DisklessPartitions:
             remaining = assigned.began + _AWAITED_SECONDS - self._runtime.clock.monotonic()
             await asyncio.wait({assigned.takeover}, timeout=min(seconds, remaining))
 
-    async def until_led(self) -> None:
+    async def until_all_open(self) -> None:
         takeovers = {assigned.takeover for assigned in self._assigned.values() if assigned.takeover is not None}
         if takeovers:
             await asyncio.wait(takeovers, timeout=_LED_SECONDS)
@@ -508,7 +508,7 @@ class DisklessPartitions:
             replica.close(ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{log}: the takeover was abandoned"))
             self._mark_leaving(key, self._spawn(self._discard(log), f"discard {log}"))
             raise
-        partition = Partition(replica, self._runtime.clock, self._cold(*key))
+        partition = Partition(replica, self._runtime.clock, self._remote_log(*key))
         assigned.partition, assigned.section, assigned.writer, assigned.takeover = partition, section, writer, None
         if log.config != assigned.config:
             self._logs.apply_config(log, assigned.config)

@@ -68,7 +68,7 @@ class DisklessReplica(Replica):
     def has_silent_candidate(self, since: float) -> bool:
         return self.insync is not None and not self.has_leader_lease
 
-    def takes_records(self, *, all_replicas: bool) -> bool:
+    def accepts_records(self, *, all_replicas: bool) -> bool:
         return self.accepting is not None and not self._writer.full
 
     def reject_if_under_min_isr(self) -> None:

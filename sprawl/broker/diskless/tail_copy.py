@@ -37,7 +37,7 @@ def write_now(log: Log, held: memoryview, batches: list[tuple[int, BatchHeader]]
         [(at - begin, header) for at, header in batches],
         after_gap=True,
     )
-    log.flusher.end_turn()
+    log.flusher.write_scheduled()
     if log.failed is not None or log.log_end_offset != last[1].next_offset:
         reason = log.failed or "it is full: add space"
         raise ApiError(
@@ -98,7 +98,7 @@ class TailCopy:
     async def _begin(self, offset: int) -> None:
         """Lets the log begin at `offset`."""
         beginning = replace(self._standing.beginning, offset=offset)
-        await self._replica.begin_behind_tier(beginning, min(self._standing.log_start, offset))
+        await self._replica.reset_to_tier_end(beginning, min(self._standing.log_start, offset))
         self._replica.section = self._new_section(self._replica.log)
 
     async def finish(self) -> JournalSection:

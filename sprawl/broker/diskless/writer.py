@@ -33,7 +33,7 @@ from sprawl.base.objects.errors import Corrupt, NotFound, PreconditionFailed, St
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.runtime.pauses import backoff_delay, set_within
+from sprawl.base.runtime.pauses import backoff_delay, wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, until_first_ends
 from sprawl.broker.diskless.objects import JournalHeader, JournalPart, key_of, start_key
 from sprawl.broker.diskless.sections import JournalSection
@@ -242,7 +242,7 @@ class JournalWriter:
         """Waits until the next object is due, or until there is enough data to fill it."""
         left = due - self._runtime.clock.monotonic()
         if left > 0 and not self._full.is_set():
-            await set_within(self._full, left)
+            await wait_for_event(self._full, left)
 
     async def _close(self) -> _Object | None:
         """Takes as many waiting batches as fit into one object. Returns None if there are none."""

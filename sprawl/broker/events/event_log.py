@@ -27,7 +27,7 @@ from typing import Any, Final
 from sprawl.base.client.topic_client import EARLIEST, LATEST
 from sprawl.base.reporting.logs import LogLimiter
 from sprawl.base.runtime import Clock, Runtime
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.security.access import Operation, Requester, Resource, word
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.events.metadata_events import FORMING, events_of
@@ -197,7 +197,7 @@ class EventLog:
     async def _until_news(self) -> None:
         self._forget_old()
         self._wake.clear()
-        await set_within(self._wake, _POLL_SECONDS if self._waiting else None)
+        await wait_for_event(self._wake, _POLL_SECONDS if self._waiting else None)
 
     async def _write(self, due: list[_Event]) -> None:
         """Writes events to the topic, skipping those that an earlier attempt already wrote.

@@ -14,7 +14,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.broker.coordinators.led_partitions import Sweep
 from sprawl.broker.coordinators.topic import CoordinatorNode, CoordinatorTopic
 from sprawl.broker.coordinators.writer import CoordinatorWriter
@@ -67,7 +67,7 @@ class GroupService:
         """Writes the positions of groups in added partitions, until it is cancelled."""
         while True:
             if self._additions.at(self._clock.monotonic() * 1000):
-                await set_within(self._added, _AGAIN_SECONDS)
+                await wait_for_event(self._added, _AGAIN_SECONDS)
             else:
                 await self._added.wait()
             self._added.clear()

@@ -19,7 +19,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from sprawl.base.security.access import CLUSTER, NODE, Authorizer, Operation, check_access
-from sprawl.base.wire.dispatch import Handler, RequestContext, answer_of
+from sprawl.base.wire.dispatch import Handler, RequestContext, response_of
 from sprawl.broker.events.event_log import Audit
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -200,7 +200,7 @@ def audited(declared: Api, handler: Handler, audit: Audit) -> Handler:
         return handler
 
     async def handle(context: RequestContext, request: Any) -> Response | None:
-        answer = await answer_of(handler(context, request))
+        answer = await response_of(handler(context, request))
         if context.principal.kind != NODE and not getattr(request, "validate_only", False):
             names = list(act.names(request, answer))
             if names:

@@ -20,7 +20,7 @@ from sprawl.base.contract.client_facts import ClientName
 from sprawl.base.runtime import Clock
 from sprawl.base.security.access import NODE, Authorizer, Operation, topic
 from sprawl.base.wire.dispatch import Later, RequestContext
-from sprawl.base.wire.memory import INITIAL_WINDOW, AnswerMemory
+from sprawl.base.wire.memory import INITIAL_WINDOW, ResponseMemory
 from sprawl.base.wire.produce_window import ProduceWindow
 from sprawl.broker.handlers.api import Access, ApiHandlers, api
 from sprawl.broker.partitions.fetch_sessions import (
@@ -73,7 +73,7 @@ class FetchHandlers(ApiHandlers):
         hints: LeaderHints | None = None,
         throttle: LeaderThrottle | None = None,
         read_scheduler: ReadScheduler | None = None,
-        memory: AnswerMemory | None = None,
+        memory: ResponseMemory | None = None,
         traffic: TrafficByTopic | None = None,
         window: ProduceWindow | None = None,
     ) -> None:
@@ -91,7 +91,7 @@ class FetchHandlers(ApiHandlers):
             old_rights,
             clock,
             max_response_bytes,
-            memory or AnswerMemory(4 * max_response_bytes),
+            memory or ResponseMemory(4 * max_response_bytes),
             read_scheduler or ReadScheduler(),
             traffic or TrafficByTopic(partial(MetadataImage, "")),
             nearest,
@@ -192,65 +192,65 @@ class ConsumerFetch(PendingFetch):
             self._revalidate_session()
         self.max_from_memory = min(LARGE_READ_BYTES, node.memory.room)
 
-    def examine(self, wanted: SessionPartition) -> Work | None:
-        partition = wanted.partition
-        if partition is None or wanted.leadership is not partition.replica.insync:
-            partition = self._admit(wanted)
+    def examine(self, entry: SessionPartition) -> Work | None:
+        partition = entry.partition
+        if partition is None or entry.leadership is not partition.replica.insync:
+            partition = self._admit(entry)
             if partition is None:
                 return None
 
         replica = partition.replica
-        offset = wanted.place.fetch_offset
+        offset = entry.position.fetch_offset
         until = partition.last_stable_offset if self.with_aborted else replica.high_watermark
         if offset < until or offset > partition.log.log_end_offset:
             if self.node.old_rights.ends is not None:
                 until = self.node.old_rights.readable_until(self.context, partition, offset, until)
-                self.session.due[wanted] = False
-            return self.read(wanted, partition, until)
+                self.session.due[entry] = False
+            return self.read(entry, partition, until)
 
-        knows_end = self.session.id != NO_SESSION and wanted.sent_high_watermark == replica.high_watermark == offset
+        knows_end = self.session.id != NO_SESSION and entry.sent_high_watermark == replica.high_watermark == offset
         if replica.insync is None or replica.established or (knows_end and not replica.in_doubt):
-            self.put_changed_offsets(wanted, partition)
+            self.put_changed_offsets(entry, partition)
         else:  # later records may be committed: the consumer must retry, not take this offset for the end
-            self.put_status_row(wanted, ErrorCode.NOT_LEADER_OR_FOLLOWER).last_stable_offset = -1
+            self.put_status_row(entry, ErrorCode.NOT_LEADER_OR_FOLLOWER).last_stable_offset = -1
         return None
 
-    def _admit(self, wanted: SessionPartition) -> Partition | None:
+    def _admit(self, entry: SessionPartition) -> Partition | None:
         """Authorizes the consumer and selects its replica. Returns None if it is redirected. Raises `ApiError`."""
         context = self.context
-        place = wanted.place
-        partition = wanted.partition
-        wanted.leadership = UNCHECKED
+        position = entry.position
+        partition = entry.partition
+        entry.leadership = UNCHECKED
         if partition is None or not partition.leading:
-            partition = self._look_up(wanted)
-        wanted.watch(partition, commits=True, appends=False)
+            partition = self._look_up(entry)
+        entry.watch(partition, commits=True, appends=False)
 
-        partition.check_epoch(place.current_leader_epoch)
-        if place.last_fetched_epoch >= 0 and _diverged(self, wanted, partition):
+        partition.check_epoch(position.current_leader_epoch)
+        if position.last_fetched_epoch >= 0 and _diverged(self, entry, partition):
             return None
 
         if self._nearest is not None and partition.leading and context.api_version >= ANY_REPLICA_SINCE:
-            chosen = self._nearest.of(partition, self.request.rack_id, place.fetch_offset)
+            chosen = self._nearest.of(partition, self.request.rack_id, position.fetch_offset)
             if chosen is not None:
-                self.put_status_row(wanted).preferred_read_replica = chosen
+                self.put_status_row(entry).preferred_read_replica = chosen
                 self.is_urgent = True
                 return None
 
         if self._nearest is None and partition.replica.established:
-            if place.last_fetched_epoch < 0:
-                wanted.leadership = partition.replica.insync
-        elif place.fetch_offset < partition.high_watermark:
+            if position.last_fetched_epoch < 0:
+                entry.leadership = partition.replica.insync
+        elif position.fetch_offset < partition.high_watermark:
             # After these records, the consumer may be redirected to its rack, or retry until the end is known.
-            self.session.due[wanted] = False
+            self.session.due[entry] = False
         return partition
 
-    def _look_up(self, wanted: SessionPartition) -> Partition:
+    def _look_up(self, entry: SessionPartition) -> Partition:
         """Authorizes the consumer, and resolves the partition. Raises `ApiError`."""
         node = self.node
         context = self.context
-        named = wanted.topic
-        wanted.partition = None
-        wanted.idle_row = None  # an error must not reveal the partition's state
+        named = entry.topic
+        entry.partition = None
+        entry.idle_row = None  # an error must not reveal the partition's state
         named.traffic = node.traffic.of(named.name, named.id) if context.peer is None else node.traffic.to_nodes
 
         name = node.router.topic_name(named.name, named.id)
@@ -259,22 +259,22 @@ class ConsumerFetch(PendingFetch):
                 ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} is not authorized to read {name}"
             )
 
-        partition = wanted.partition = _readable(node.router, context, wanted)
-        partition.readers.began(context.connection_id, wanted.place.fetch_offset)
+        partition = entry.partition = _readable(node.router, context, entry)
+        partition.readers.record_start(context.connection_id, entry.position.fetch_offset)
         return partition
 
-    def reject(self, wanted: SessionPartition, error: ErrorCode) -> None:
-        partition = wanted.partition
-        offset = wanted.place.fetch_offset
+    def reject(self, entry: SessionPartition, error: ErrorCode) -> None:
+        partition = entry.partition
+        offset = entry.position.fetch_offset
         if error is ErrorCode.OFFSET_OUT_OF_RANGE and partition is not None:
             if offset < partition.log.log_start_offset or partition.replica.has_leader_lease:
-                partition.readers.refused(self.context.client_id, self.context.client_host, offset)
+                partition.readers.record_out_of_range(self.context.client_id, self.context.client_host, offset)
             else:  # a former leader may lack the newest offsets, and the consumer would reset its position
                 error = ErrorCode.NOT_LEADER_OR_FOLLOWER
-        super().reject(wanted, error)
+        super().reject(entry, error)
 
     def count_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
-        """Excludes internal reads from the partition's traffic, so that a query does not create a hotspot."""
+        """Counts a read in the partition's traffic, unless it is internal, so that queries create no hotspots."""
         if self._is_client:
             partition.bytes_out += size
             partition.reads += is_first
@@ -285,12 +285,12 @@ class ConsumerFetch(PendingFetch):
     def new_slow_reads(self) -> SlowReads:
         node = self.node
         context = self.context
-        expect_cold = partial(_expect_cold, node.router, context, self.session)
+        prefetch_remote = partial(_prefetch_remote, node.router, context, self.session)
         return SlowReads(
             node.memory,
             node.read_scheduler,
             context.connection,
-            expect_cold,
+            prefetch_remote,
             with_aborted=self.with_aborted,
             is_piece=context.has_window and self.request.max_bytes > INITIAL_WINDOW,
         )
@@ -313,17 +313,17 @@ class FollowerFetch(PendingFetch):
         self._scans += 1
 
     def throttle_time_ms(self) -> int:
-        """Returns the negated state of the leader's light producers, which older followers ignore."""
+        """Returns the produce window's state, encoded as a negative throttle time that older followers ignore."""
         return -self.node.window.light_state(self.node.clock.monotonic())
 
-    def examine(self, wanted: SessionPartition) -> Work | None:
-        partition = wanted.partition
-        if partition is None or wanted.leadership is not partition.replica.insync:
-            partition = self._admit(wanted)
+    def examine(self, entry: SessionPartition) -> Work | None:
+        partition = entry.partition
+        if partition is None or entry.leadership is not partition.replica.insync:
+            partition = self._admit(entry)
 
         replica = partition.replica
         log = partition.log
-        offset = wanted.place.fetch_offset
+        offset = entry.position.fetch_offset
         if log.damaged is not None:
             replica.reject_if_damaged()
         until = log.servable_offset
@@ -335,95 +335,95 @@ class FollowerFetch(PendingFetch):
             )
 
         if self._scans == 1:
-            if wanted.place.last_fetched_epoch >= 0 and _diverged(self, wanted, partition):
+            if entry.position.last_fetched_epoch >= 0 and _diverged(self, entry, partition):
                 return None
             if log.log_start_offset <= offset <= log.log_end_offset:
-                replica.fetched_by(self._follower, self._broker_epoch, offset, wanted.place.log_start_offset)
+                replica.fetched_by(self._follower, self._broker_epoch, offset, entry.position.log_start_offset)
 
         if replica.waiting.proofs and not replica.followed_by(self._follower, self.session.latest_fetch):
             self.is_urgent = self.is_urgent or self.session.id != NO_SESSION  # its next fetch is the proof
-        start_changed = log.log_start_offset != wanted.sent_log_start  # DeleteRecords waits for the followers
-        if start_changed or (self.node.nearest is not None and replica.high_watermark != wanted.sent_high_watermark):
+        start_changed = log.log_start_offset != entry.sent_log_start  # DeleteRecords waits for the followers
+        if start_changed or (self.node.nearest is not None and replica.high_watermark != entry.sent_high_watermark):
             self.is_urgent = self.is_urgent or self.session.id != NO_SESSION
 
         if offset == until:
-            wanted.follower = replica.mark_caught_up(self._follower, self.session.latest_fetch)
-            if wanted.follower is None:
-                self.session.due[wanted] = False  # each fetch must record that the follower is caught up
+            entry.follower = replica.mark_caught_up(self._follower, self.session.latest_fetch)
+            if entry.follower is None:
+                self.session.due[entry] = False  # each fetch must record that the follower is caught up
         else:
-            self.session.due[wanted] = False
+            self.session.due[entry] = False
             if replica.insync is not None and self._follower in replica.insync.isr:
-                return self.read(wanted, partition, until)
+                return self.read(entry, partition, until)
             room = UNLIMITED if self.node.throttle is None else self.node.throttle.room(partition, self._follower)
             if room:
-                return partial(self.read_slowly, wanted, partition, until, room)
-        self.put_changed_offsets(wanted, partition)
+                return partial(self.read_slowly, entry, partition, until, room)
+        self.put_changed_offsets(entry, partition)
         return None
 
-    def _admit(self, wanted: SessionPartition) -> Partition:
+    def _admit(self, entry: SessionPartition) -> Partition:
         """Resolves and watches the partition, and checks the follower's leader epoch. Raises `ApiError`."""
         node = self.node
-        named = wanted.topic
-        partition = wanted.partition
+        named = entry.topic
+        partition = entry.partition
         if partition is None or not partition.leading:
             named.traffic = node.traffic.to_nodes
-            wanted.partition = None
-            partition = wanted.partition = node.router.find(named.name, named.id, wanted.place.partition)
+            entry.partition = None
+            partition = entry.partition = node.router.find(named.name, named.id, entry.position.partition)
 
-        wanted.watch(partition, commits=node.nearest is not None, appends=True)
-        partition.check_epoch(wanted.place.current_leader_epoch)
-        wanted.leadership = partition.replica.insync or UNCHECKED
+        entry.watch(partition, commits=node.nearest is not None, appends=True)
+        partition.check_epoch(entry.position.current_leader_epoch)
+        entry.leadership = partition.replica.insync or UNCHECKED
         return partition
 
     def count_slow_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
-        """Excludes catch-up reads by replicas outside the ISR from the partition's load, because they are temporary."""
+        """Counts a slow read in the partition's load, except for a temporary catch-up from outside the ISR."""
         insync = partition.replica.insync
         if insync is not None and self._follower in insync.isr:
             super().count_slow_read(partition, size, is_first=is_first)
         elif self.node.throttle is not None:
-            self.node.throttle.gave(partition, self._follower, size)
+            self.node.throttle.record_sent(partition, self._follower, size)
 
     def new_slow_reads(self) -> SlowReads:
         return SlowReads(self.node.memory, self.node.read_scheduler, by_follower=True)
 
 
-def _diverged(fetch: PendingFetch, wanted: SessionPartition, partition: Partition) -> bool:
+def _diverged(fetch: PendingFetch, entry: SessionPartition, partition: Partition) -> bool:
     """Adds the diverging epoch and returns True if the reader's last epoch ends earlier in this log (KIP-595).
 
     Raises `ApiError` if the reader's epoch is newer than all epochs in this log, because its offset does not exist
     here. That happens when a follower lags the leader from which the consumer last read.
     """
-    place = wanted.place
-    epoch, end_offset = partition.whole_log.epoch_end(place.last_fetched_epoch)
+    position = entry.position
+    epoch, end_offset = partition.unified_log.epoch_end(position.last_fetched_epoch)
     if epoch < 0:
         raise ApiError(
             ErrorCode.OFFSET_OUT_OF_RANGE if partition.leading else ErrorCode.OFFSET_NOT_AVAILABLE,
-            f"{partition}: the request's last fetched epoch {place.last_fetched_epoch} is unknown to the leader",
+            f"{partition}: the request's last fetched epoch {position.last_fetched_epoch} is unknown to the leader",
         )
-    if epoch == place.last_fetched_epoch and end_offset >= place.fetch_offset:
+    if epoch == position.last_fetched_epoch and end_offset >= position.fetch_offset:
         return False
 
-    fetch.put_status_row(wanted).diverging_epoch = EpochEndOffset(epoch=epoch, end_offset=end_offset)
+    fetch.put_status_row(entry).diverging_epoch = EpochEndOffset(epoch=epoch, end_offset=end_offset)
     fetch.is_urgent = True
     return True
 
 
-def _readable(router: Router, context: RequestContext, wanted: SessionPartition) -> Partition:
+def _readable(router: Router, context: RequestContext, entry: SessionPartition) -> Partition:
     """Returns the local replica that a consumer may read. Raises `ApiError`."""
-    named = wanted.topic
-    index = wanted.place.partition
+    named = entry.topic
+    index = entry.position.partition
     if context.api_version < ANY_REPLICA_SINCE:
         return router.find(named.name, named.id, index)
     is_repair = context.peer is not None and not context.is_forwarded  # another broker's own fetch
     return router.replica(named.name, named.id, index, whole=not is_repair)
 
 
-def _expect_cold(router: Router, context: RequestContext, session: FetchSession) -> None:
+def _prefetch_remote(router: Router, context: RequestContext, session: FetchSession) -> None:
     """Makes the cloud tier prefetch the records of all partitions in parallel."""
-    for wanted in session.partitions:
+    for entry in session.partitions:
         with suppress(ApiError):  # the scan reports the error later
-            whole_log = _readable(router, context, wanted).whole_log
-            whole_log.expect(wanted.place.fetch_offset, wanted.place.partition_max_bytes)
+            unified_log = _readable(router, context, entry).unified_log
+            unified_log.expect(entry.position.fetch_offset, entry.position.partition_max_bytes)
 
 
 def _session_of_connection(
@@ -441,7 +441,7 @@ def _session_of_connection(
         session = connection.consumer = sessions.open_for_connection(now)
         session.consumer = ClientName.of(context.client_id, context.client_host)
         connection.when_closed(partial(sessions.close_for_connection, session))
-    elif session.is_answering or not session.is_kept:
+    elif session.has_pending_fetch or not session.is_cached:
         return None
 
     session.latest_fetch.at = now

@@ -15,7 +15,7 @@ from uuid import UUID
 
 from sprawl.base.runtime import Clock
 from sprawl.base.wire.client import ClientError
-from sprawl.base.wire.dispatch import Handler, RequestContext, answer_of
+from sprawl.base.wire.dispatch import Handler, RequestContext, response_of
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.broker.coordinators.topic import CoordinatorKind
 from sprawl.broker.handlers.api import ApiHandlers, Callers, api, refused
@@ -106,7 +106,7 @@ class Forwarder:
     async def ask(self, node: int, handler: Handler, context: RequestContext, request: Request, timeout: float) -> Any:
         """Returns the response of `node`, or None if none is expected. Raises `ClientError`, `ApiError`."""
         if node == self.node_id:
-            return await answer_of(handler(context, request))
+            return await response_of(handler(context, request))
         return await self.ask_other(node, context, request, timeout)
 
     async def ask_other(self, node: int, context: RequestContext, request: Request, timeout: float) -> Any:
@@ -209,7 +209,7 @@ class EnvelopeHandlers(ApiHandlers):
         if self._quorum is not None and self._quorum.image.offset < 0:
             await self._quorum.until(lambda image: image.offset >= 0)
         try:
-            answer = await answer_of(handler(self._within(context, request, header), inner))
+            answer = await response_of(handler(self._within(context, request, header), inner))
         except ApiError as refusal:
             return EnvelopeResponse(error_code=int(refusal.code))
         if answer is None:

@@ -61,7 +61,7 @@ class AllLogDirs:
             return answer
 
         async def gather(context: RequestContext, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse:
-            named, alive = context.connection.named_broker, set(forwarder.alive())
+            named, alive = context.connection.target_broker_id, set(forwarder.alive())
             nodes = [named] if named in alive else [forwarder.node_id, *sorted(alive - {forwarder.node_id})]
             answers = await asyncio.gather(*(of_node(node, context, request) for node in nodes))
             refused = next((answer.error_code for answer in answers if answer.error_code), 0)

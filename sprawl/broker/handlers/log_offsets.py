@@ -99,7 +99,7 @@ class LogOffsetHandlers(ApiHandlers):
                         )
                     if not proof.holds:
                         unproven[proof] = answer
-                    partition.readers.listed(context.client_id, context.client_host, answer.offset)
+                    partition.readers.record_offset_lookup(context.client_id, context.client_host, answer.offset)
                 except ApiError as error:
                     answer.error_code = int(error.code)
                 if (
@@ -181,7 +181,7 @@ class LogOffsetHandlers(ApiHandlers):
             partition = self._router.find(name, NO_ID, wanted.partition)
             partition.check_epoch(wanted.current_leader_epoch)
             partition.replica.reject_unless_leading()
-            result.leader_epoch, result.end_offset = partition.whole_log.epoch_end(wanted.leader_epoch)
+            result.leader_epoch, result.end_offset = partition.unified_log.epoch_end(wanted.leader_epoch)
         except ApiError as error:
             result.error_code = int(error.code)
         return result
@@ -221,12 +221,12 @@ async def _find_offset(
             answer.offset = log.local_start_offset
             answer.leader_epoch = partition.epoch_at(log.local_start_offset)
         case -3:  # the record with the largest timestamp
-            answer_with(await partition.whole_log.max_timestamp_offset())
+            answer_with(await partition.unified_log.max_timestamp_offset())
         case -5 | -6:  # the last one in the cloud tier, and the first one that is not there yet
             answer.offset = _seam(partition, after=wanted.timestamp == -6)
             answer.leader_epoch = partition.epoch_at(answer.offset) if answer.offset >= 0 else -1
         case timestamp if timestamp >= 0:
-            answer_with(await partition.whole_log.offset_for_timestamp(timestamp))
+            answer_with(await partition.unified_log.offset_for_timestamp(timestamp))
         case timestamp:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"timestamp {timestamp} is invalid")
 
@@ -235,7 +235,7 @@ async def _lower_to(starts: list[StartOffset], partition: Partition, answer: Lis
     """Lowers `latest` to a resumed group's start offset, but not below the log start offset."""
     for start in starts:
         offset = start.offset
-        if offset is None and (record := await partition.whole_log.offset_for_timestamp(start.timestamp_ms)):
+        if offset is None and (record := await partition.unified_log.offset_for_timestamp(start.timestamp_ms)):
             offset = record[0]
         if offset is not None and offset < answer.offset:
             answer.offset = max(offset, partition.log.log_start_offset)
@@ -244,9 +244,9 @@ async def _lower_to(starts: list[StartOffset], partition: Partition, answer: Lis
 
 def _seam(partition: Partition, *, after: bool) -> int:
     """Returns the last offset in the cloud tier, or the one `after` it, or -1 if the partition is not tiered."""
-    if partition.whole_log.cold is None or not partition.config.remote_storage_enable:
+    if partition.unified_log.remote_log is None or not partition.config.remote_storage_enable:
         return -1
-    end = partition.whole_log.cold.end_offset
+    end = partition.unified_log.remote_log.end_offset
     return max(end, partition.log.log_start_offset) if after else max(end - 1, -1)
 
 

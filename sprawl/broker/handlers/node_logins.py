@@ -24,7 +24,7 @@ from sprawl.base.security.peers import (
     PeerSession,
 )
 from sprawl.base.wire.dispatch import ConnectionState
-from sprawl.base.wire.given_up import GIVEN_UP, GivenUpNodes, PeerGivenUp
+from sprawl.base.wire.given_up import GIVEN_UP, ExcludedNodes, PeerExcluded
 from sprawl.base.wire.node_encryption import NodeEncryption
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class NodeLogins:
         listener: str,
         encryption: NodeEncryption | None = None,
         push_pull: Callable[[str], IncomingPushPull | None] = lambda _: None,
-        given_up: GivenUpNodes | None = None,
+        given_up: ExcludedNodes | None = None,
     ) -> None:
         """Sets up the SASL mechanisms for other brokers.
 
@@ -89,7 +89,7 @@ class NodeLogins:
             await self._given_up.known.wait()
             try:
                 self._given_up.check_client(session.peer)
-            except PeerGivenUp as refused:
+            except PeerExcluded as refused:
                 raise LoginRefused(str(refused), GIVEN_UP, self._given_up.history()) from refused
         return AuthenticatedClient(
             Principal("Node", str(session.peer.node_id)),

@@ -25,15 +25,15 @@ from sprawl.base.reporting.client_harm import ClientHarm
 from sprawl.base.reporting.producer_traffic import ProducerTraffic
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, InThread, without_thread
 from sprawl.base.security.access import CLUSTER, AllowAll, Authorizer, Operation, topic
-from sprawl.base.wire.dispatch import ConnectionState, Outcome, RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, Outcome, RequestContext, response_of
 from sprawl.broker.handlers.api import Access, ApiHandlers, api
 from sprawl.broker.handlers.served_by import PartitionLeaders
-from sprawl.broker.partitions.append import ProducerChecks, TopicSettings, check_import, check_produce
+from sprawl.broker.partitions.append import TopicSettings, ValidationBudget, check_import, check_produce
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.transaction_verification import TransactionGuard
 from sprawl.broker.partitions.waiting import Appended
 from sprawl.broker.pending.append_queue import AppendQueue, Step, Wait, Work
-from sprawl.broker.pending.produce_answer import ProduceAnswer
+from sprawl.broker.pending.produce_answer import PendingProduce
 from sprawl.broker.pending.read_scheduler import ReadScheduler
 from sprawl.broker.pending.request_timeouts import RequestTimeouts
 from sprawl.broker.pending.transactional_produce import TransactionalProduce
@@ -70,7 +70,9 @@ _LEADER_ONLY_ERRORS: Final = frozenset(
 
 After one from a former leader, a producer would duplicate records, or fail on a mirror that has since been promoted.
 """
-PassOn = Callable[[Partition, memoryview, BatchHeader, Callable[[], Appended], float, RequestContext], Appended | None]
+ForwardToSource = Callable[
+    [Partition, memoryview, BatchHeader, Callable[[], Appended], float, RequestContext], Appended | None
+]
 """Forwards a batch for a mirror to the other cluster.
 
 The callback appends it locally, which is correct only after a promotion, and the float is the request's timeout in
@@ -85,9 +87,9 @@ Returns None if it is valid, and otherwise the remaining check, which raises `Ap
 
 @dataclass(slots=True)
 class _Producer:
-    """One connection that sends records."""
+    """The Produce handler's state for one connection."""
 
-    checks: ProducerChecks = field(default_factory=ProducerChecks)
+    budget: ValidationBudget = field(default_factory=ValidationBudget)
     queue: AppendQueue | None = None
     """The queue of requests that could not be appended immediately, created on demand."""
 
@@ -111,7 +113,7 @@ def _producer_of(connection: ConnectionState) -> _Producer:
     return producer
 
 
-def is_repeatable(data: PartitionProduceData) -> bool:
+def is_safe_to_retry(data: PartitionProduceData) -> bool:
     """Returns whether every batch has a producer ID and sequence number, so that a retry is safe.
 
     A batch that this broker has stamped with its log append time is not retriable, because every leader would reject
@@ -138,7 +140,7 @@ class ProduceHandlers(ApiHandlers):
         guard: TransactionGuard | None,
         settings_of: TopicSettings,
         check_schemas: CheckSchemas,
-        pass_on: PassOn = lambda *_: None,
+        pass_on: ForwardToSource = lambda *_: None,
         traffic: ProducerTraffic | None = None,
         harm: ClientHarm | None = None,
         queued_appends: set[asyncio.Future[None]] | None = None,
@@ -170,7 +172,12 @@ class ProduceHandlers(ApiHandlers):
         self._harm = harm or ClientHarm()
 
     # librdkafka requires Produce to be advertised from version 0, but never sends the old versions (KAFKA-18659).
-    @api(ApiKey.PRODUCE, served_by=PartitionLeaders(repeatable=is_repeatable), announced_from=0, access=Access.PER_ITEM)
+    @api(
+        ApiKey.PRODUCE,
+        served_by=PartitionLeaders(repeatable=is_safe_to_retry),
+        announced_from=0,
+        access=Access.PER_ITEM,
+    )
     def produce(self, context: RequestContext, request: ProduceRequest) -> Outcome:
         return self.produce_locally(context, request, is_routed=context.is_forwarded)
 
@@ -184,13 +191,13 @@ class ProduceHandlers(ApiHandlers):
     def _append_request(self, context: RequestContext, request: ProduceRequest, is_routed: bool) -> Outcome:
         connection = context.connection
         producer = _producer_of(connection)
-        answer = ProduceAnswer(context, request, self._request_timeouts, self._read_scheduler, self._hints, is_routed)
-        appending = self._append_all(context, request, producer.checks, answer, self._request_timeouts.now())
+        answer = PendingProduce(context, request, self._request_timeouts, self._read_scheduler, self._hints, is_routed)
+        appending = self._append_all(context, request, producer.budget, answer, self._request_timeouts.now())
 
         queue = producer.queue
         step = None
         if queue is None or not queue.busy:
-            producer.checks.begin_turn()
+            producer.budget.reset()
             step = next(appending, None)
             if step is None:
                 return answer.outcome()
@@ -200,7 +207,7 @@ class ProduceHandlers(ApiHandlers):
         appended = queue.add(appending, step)
         self._queued_appends.add(appended)
         appended.add_done_callback(self._queued_appends.discard)
-        return self._answer_later(appended, answer, request)
+        return self._respond_later(appended, answer, request)
 
     async def _validate_in_thread(self, connection: ConnectionState, work: Work) -> Any:
         """Validates records in a thread."""
@@ -211,22 +218,25 @@ class ProduceHandlers(ApiHandlers):
                 connection.mute_seconds = max(connection.mute_seconds, _MUTE_SECONDS)
             raise
 
-    async def _answer_later(
-        self, appending: asyncio.Future[None], answer: ProduceAnswer, request: ProduceRequest
+    async def _respond_later(
+        self, appending: asyncio.Future[None], answer: PendingProduce, request: ProduceRequest
     ) -> Response | None:
         """Responds once the records are appended. If the client disconnects, they are dropped, except with acks=0."""
         await (asyncio.shield(appending) if request.acks == 0 else appending)
-        return await answer_of(answer.outcome())
+        return await response_of(answer.outcome())
 
     def _append_all(
         self,
         context: RequestContext,
         request: ProduceRequest,
-        checks: ProducerChecks,
-        answer: ProduceAnswer,
-        began: float,
+        budget: ValidationBudget,
+        answer: PendingProduce,
+        started_at: float,
     ) -> Generator[Step, Any, None]:
-        """Appends all batches, yielding thread work and anything to wait for. `began` is the request's arrival time."""
+        """Appends all batches, yielding thread work and anything to wait for.
+
+        `started_at` is the request's arrival time.
+        """
         version = context.api_version
         last_seen_ms = self._expiry_ms()
         now_ms = last_seen_ms or self._now_ms()
@@ -241,8 +251,8 @@ class ProduceHandlers(ApiHandlers):
             local = self._open_partitions.of_topic(topic_data.name, topic_data.topic_id)
             for data in topic_data.partition_data:
                 batches += 1
-                if batches % ITEMS_PER_ITERATION == 0 or checks.is_turn_over:
-                    checks.begin_turn()
+                if batches % ITEMS_PER_ITERATION == 0 or budget.is_exhausted:
+                    budget.reset()
                     yield Wait(partial(sleep, 0))
 
                 try:
@@ -250,7 +260,7 @@ class ProduceHandlers(ApiHandlers):
                     if known is not None and known.leading:
                         partition = known
                     else:
-                        partition = yield from self._find(context, params, topic_data, data.index, began)
+                        partition = yield from self._find(context, params, topic_data, data.index, started_at)
                     if not is_allowed:
                         self._check_topic(context, params, partition.topic)
                         is_allowed = True
@@ -262,7 +272,7 @@ class ProduceHandlers(ApiHandlers):
                             yield from _await_handover(partition)
                         appended = partition.append_imported(buffer, positions)
                     else:
-                        checked = check_produce(data.records, partition, version, now_ms, checks, self._settings_of)
+                        checked = check_produce(data.records, partition, version, now_ms, budget, self._settings_of)
                         batch, header = checked if isinstance(checked, tuple) else (yield checked)
                         if partition.log.rules.may_validate_schemas:
                             remaining_check = self._check_schemas(context, partition, memoryview(batch), header)
@@ -311,7 +321,12 @@ class ProduceHandlers(ApiHandlers):
             )
 
     def _find(
-        self, context: RequestContext, params: _AppendParams, topic_data: TopicProduceData, index: int, began: float
+        self,
+        context: RequestContext,
+        params: _AppendParams,
+        topic_data: TopicProduceData,
+        index: int,
+        started_at: float,
     ) -> Generator[Step, Any, Partition]:
         """Waits for a partition that this broker is about to lead. Raises `ApiError`, authorization errors first."""
         name = topic_data.name
@@ -325,7 +340,7 @@ class ProduceHandlers(ApiHandlers):
             find = self._router.find_once_open if isinstance(error, NotYetServed) else self._router.find_once_elected
 
         seconds = params.timeout_ms / 2000
-        partition: Partition = yield Wait(partial(find, name, topic_id, index, began, seconds))
+        partition: Partition = yield Wait(partial(find, name, topic_id, index, started_at, seconds))
         return partition
 
     def _append(
@@ -371,7 +386,10 @@ def _await_handover(partition: Partition) -> Generator[Step, Any, None]:
 
 
 def _write_if_lone_producer(partition: Partition, connection_id: int) -> None:
-    """Runs after a single-batch request. A partition with several producers batches their writes instead."""
+    """Writes a single-batch request immediately if the partition has only one producer.
+
+    Otherwise writes are batched.
+    """
     if partition.latest_producer == connection_id:
         partition.replica.write_if_alone()
     partition.latest_producer = connection_id

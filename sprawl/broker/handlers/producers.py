@@ -149,5 +149,5 @@ async def _described(producers: ProducerStates, expired_before_ms: int) -> list[
             current_txn_start_offset=producer.transaction_start,
         )
         async for producer_id, producer in cooperatively(producers.items())
-        if not producer.is_silent_since(expired_before_ms)
+        if not producer.is_idle_since(expired_before_ms)
     ]

@@ -28,7 +28,7 @@ from functools import lru_cache
 from typing import Any, Final, TypeVar, cast
 
 from sprawl.base.wire.client import ClientError
-from sprawl.base.wire.dispatch import Handler, RequestContext, answer_of
+from sprawl.base.wire.dispatch import Handler, RequestContext, response_of
 from sprawl.broker.coordinators.topic import CoordinatorKind
 from sprawl.broker.handlers.api import refused
 from sprawl.broker.handlers.forwarder import LEADER_SECONDS, NOBODY, Forwarder, SplitRequest
@@ -59,7 +59,7 @@ class ActiveController:
 
         async def decide(context: RequestContext, request: Any) -> Any:
             try:
-                answer = await answer_of(handler(context, request))
+                answer = await response_of(handler(context, request))
             except ApiError as refusal:
                 if refusal.code is not ErrorCode.NOT_CONTROLLER:
                     raise
@@ -260,7 +260,7 @@ class CommittedOffsets(CoordinatorsOfGroups):
         routed = CoordinatorsOfGroups(always=True).route(handler, forwarder)
 
         async def fetch(context: RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse:
-            response = cast(OffsetFetchResponse, await answer_of(routed(context, request)))
+            response = cast(OffsetFetchResponse, await response_of(routed(context, request)))
             if not context.is_forwarded:
                 response.error_code = _or_ask_again(response.error_code)
                 for group_entry in response.groups:
@@ -432,7 +432,7 @@ class NamedBrokers:
 
         def handle(context: RequestContext, request: Any) -> Any:
             async def ask(here: bool, share: Any) -> list[Any]:
-                answer = await answer_of((handler if here else to_controller)(context, share))
+                answer = await response_of((handler if here else to_controller)(context, share))
                 return list(getattr(answer, type(request).ITEMS[0].answered))
 
             here = [resource.resource_type in self.kinds for resource in request.resources]
@@ -536,7 +536,7 @@ class EveryCoordinator(EveryNode, Coordinated):
         of_all = EveryNode.route(self, handler, forwarder)
 
         def handle(context: RequestContext, request: Any) -> Any:
-            named = context.connection.named_broker
+            named = context.connection.target_broker_id
             is_further_broker = named >= 0 and named != min(forwarder.image.brokers)
             return type(request).RESPONSE() if is_further_broker else of_all(context, request)
 

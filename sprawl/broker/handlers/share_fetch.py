@@ -16,7 +16,7 @@ from sprawl.base.reporting.consumer_traffic import ConsumerTraffic
 from sprawl.base.runtime import Clock
 from sprawl.base.security.access import Authorizer, Operation, check_access, group, topic
 from sprawl.base.wire.dispatch import RequestContext
-from sprawl.base.wire.memory import MEMORY_SECONDS, AnswerMemory, AnswerRecords
+from sprawl.base.wire.memory import MEMORY_WAIT_SECONDS, FetchedRecordsMemory, ResponseMemory
 from sprawl.broker.handlers.api import Access, ApiHandlers, api
 from sprawl.broker.partitions.watchers import FetchWait
 from sprawl.broker.pending.read_scheduler import ReadScheduler
@@ -85,7 +85,7 @@ class ShareFetchHandlers(ApiHandlers):
         clock: Clock,
         max_response_bytes: int,
         hints: LeaderHints,
-        memory: AnswerMemory,
+        memory: ResponseMemory,
         read_scheduler: ReadScheduler,
         in_thread: InThread,
         old_rights: OldRights,
@@ -111,7 +111,7 @@ class ShareFetchHandlers(ApiHandlers):
 
     @api(ApiKey.SHARE_FETCH, access=Access.PER_ITEM)
     async def share_fetch(self, context: RequestContext, request: ShareFetchRequest) -> ShareFetchResponse:
-        records = AnswerRecords(self._memory)
+        records = FetchedRecordsMemory(self._memory)
         try:
             member, session = await self.begin_fetch(context, request)
             outcomes, fetched = await asyncio.gather(
@@ -198,7 +198,7 @@ class ShareFetchHandlers(ApiHandlers):
         request: ShareFetchRequest,
         member: ShareMember,
         session: ShareSession,
-        records: AnswerRecords,
+        records: FetchedRecordsMemory,
     ) -> dict[TopicIdPartition, Delivered | ApiError]:
         """Waits for records until the request's timeout. Returns the partitions with records or errors."""
         if request.share_session_epoch == CLOSING or request.max_records <= 0 or request.max_bytes <= 0:
@@ -261,7 +261,7 @@ class ShareFetchHandlers(ApiHandlers):
         member: ShareMember,
         shares: dict[TopicIdPartition, LedSharePartition],
         fetched: dict[TopicIdPartition, Delivered | ApiError],
-        records: AnswerRecords,
+        records: FetchedRecordsMemory,
     ) -> None:
         """Acquires the available records of each loaded partition, up to the request's limits.
 
@@ -287,7 +287,7 @@ class ShareFetchHandlers(ApiHandlers):
             )
             try:
                 await share.loaded()
-                if not await records.reserve(share.partition.log.config.max_message_bytes, MEMORY_SECONDS):
+                if not await records.reserve(share.partition.log.config.max_message_bytes, MEMORY_WAIT_SECONDS):
                     return
                 # rechecked after the wait
                 check_access(self._authorizer, context, Operation.READ, topic(share.partition.topic))
@@ -314,7 +314,7 @@ class ShareFetchHandlers(ApiHandlers):
             if delivered.acquired:
                 fetched[partition] = delivered
                 records.add(delivered.size)
-                share.partition.gave(delivered.size)
+                share.partition.count_fetch(delivered.size)
                 self._traffic.fetched(context, share.partition.topic, share.partition.index, delivered.size, True)
                 if share.partition.tally is not None:
                     share.partition.tally.add(context, delivered.size, writes=False)

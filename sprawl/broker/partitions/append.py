@@ -25,8 +25,8 @@ from sprawl_protocol.produced import check_records, read_produced
 from sprawl_protocol.records import BatchHeader, check_crc, headers, newest_timestamp, stamp_max_timestamp
 from sprawl_protocol.work_limit import WorkLimit
 
-Checked = tuple[Buffer, BatchHeader]
-Imported = tuple[memoryview, list[tuple[int, BatchHeader]]]
+ValidatedBatch = tuple[Buffer, BatchHeader]
+ImportedBatches = tuple[memoryview, list[tuple[int, BatchHeader]]]
 TopicSettings = Callable[[str], TopicConfig | None]
 """Returns the settings of a topic; None if it does not exist."""
 
@@ -46,7 +46,7 @@ _YIELD_AFTER_NS: Final = 1_000_000
 """Validation time after which a connection yields to other tasks."""
 
 
-class ProducerChecks:
+class ValidationBudget:
     """Tracks the validation work that one connection has caused in this event loop iteration."""
 
     __slots__ = ("spent_ns",)
@@ -54,11 +54,11 @@ class ProducerChecks:
     def __init__(self) -> None:
         self.spent_ns = 0
 
-    def begin_turn(self) -> None:
+    def reset(self) -> None:
         self.spent_ns = 0
 
     @property
-    def is_turn_over(self) -> bool:
+    def is_exhausted(self) -> bool:
         return self.spent_ns >= _YIELD_AFTER_NS
 
 
@@ -67,12 +67,12 @@ def check_produce(
     partition: Partition,
     produce_version: int,
     now_ms: int,
-    checks: ProducerChecks,
+    budget: ValidationBudget,
     settings_of: TopicSettings,
-) -> Checked | Callable[[], Checked]:
+) -> ValidatedBatch | Callable[[], ValidatedBatch]:
     """Returns the validated batch, or the remaining work for a thread.
 
-    `checks` belongs to the producer's connection.
+    `budget` belongs to the producer's connection.
     """
     if not records:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{partition}: the request holds no records for this partition")
@@ -95,9 +95,9 @@ def check_produce(
     except TooMuchWorkError:
         return partial(_check_records, records, header, partition, now_ms, target, WorkLimit())
     except ApiError:
-        checks.spent_ns += _BATCH_NS  # the work spent on a corrupt batch is unknown
+        budget.spent_ns += _BATCH_NS  # the work spent on a corrupt batch is unknown
         raise
-    checks.spent_ns += _BATCH_NS - limit.left
+    budget.spent_ns += _BATCH_NS - limit.left
     return checked
 
 
@@ -108,7 +108,7 @@ def _check_records(
     now_ms: int,
     target: TopicConfig | None,
     limit: WorkLimit,
-) -> Checked:
+) -> ValidatedBatch:
     """Returns the batch to store. `target` is a delay topic's target, or None while that is deleted.
 
     Raises `ApiError`, `TooMuchWorkError`.
@@ -147,7 +147,7 @@ def _reject_as_large(header: BatchHeader, partition: Partition) -> NoReturn:
     )
 
 
-def check_import(records: Buffer | None, partition: Partition) -> Imported | Callable[[], Imported]:
+def check_import(records: Buffer | None, partition: Partition) -> ImportedBatches | Callable[[], ImportedBatches]:
     """Validates batches that keep their offsets, as `sprawl-admin topic import` sends them.
 
     The batches must start exactly at the log end offset, and have valid checksums. The leader epoch, which the checksum
@@ -171,17 +171,18 @@ def check_import(records: Buffer | None, partition: Partition) -> Imported | Cal
         )
 
     for position, header in batches:
-        place = f"{partition}: the batch at offset {header.base_offset}"
+        location = f"{partition}: the batch at offset {header.base_offset}"
         if header.base_offset != expected:
             raise ApiError(
-                ErrorCode.INVALID_RECORD, f"{place} does not follow the previous batch, which ends at offset {expected}"
+                ErrorCode.INVALID_RECORD,
+                f"{location} does not follow the previous batch, which ends at offset {expected}",
             )
         if header.producer_id >= 0 or header.attributes & (CONTROL | TRANSACTIONAL):
-            raise ApiError(ErrorCode.INVALID_RECORD, f"{place} has a producer ID or belongs to a transaction")
+            raise ApiError(ErrorCode.INVALID_RECORD, f"{location} has a producer ID or belongs to a transaction")
         if not 0 <= header.record_count <= header.last_offset_delta + 1:
-            raise ApiError(ErrorCode.INVALID_RECORD, f"{place} has an invalid record count: {header.record_count}")
+            raise ApiError(ErrorCode.INVALID_RECORD, f"{location} has an invalid record count: {header.record_count}")
         if not check_crc(records, position, header):
-            raise ApiError(ErrorCode.CORRUPT_MESSAGE, f"{place} has a wrong checksum")
+            raise ApiError(ErrorCode.CORRUPT_MESSAGE, f"{location} has a wrong checksum")
         expected = header.next_offset
 
     view = writable(records)
@@ -190,7 +191,7 @@ def check_import(records: Buffer | None, partition: Partition) -> Imported | Cal
     return view, batches
 
 
-def _correct_times(view: memoryview, batches: list[tuple[int, BatchHeader]]) -> Imported:
+def _correct_times(view: memoryview, batches: list[tuple[int, BatchHeader]]) -> ImportedBatches:
     for position, header in batches:
         newest = newest_timestamp(view, position, header)
         if newest != header.max_timestamp:

@@ -48,26 +48,26 @@ POSTPONEMENT_BYTES: Final = len(_REFUSED_HEADER_PREFIX) + len(_RETRY_HEADER_PREF
 _DELAY_NAMES: Final = (AT.encode(), AFTER.encode())
 
 
-class WrongDelayError(ValueError):
+class InvalidDelayError(ValueError):
     """A delay header is invalid."""
 
 
 def due_time(headers: Sequence[tuple[str, Buffer | None]], timestamp: int, after_ms: int) -> int:
-    """Returns the due time in milliseconds since the epoch. Raises `WrongDelayError`."""
+    """Returns the due time in milliseconds since the epoch. Raises `InvalidDelayError`."""
     for name, value in reversed(headers):
         if name == AT:
             due_ms = _number(name, value)
             if due_ms and not _EARLIEST_MS <= due_ms <= _LATEST_MS:
-                raise WrongDelayError(f"{name}={due_ms} is not in milliseconds since 1970")
+                raise InvalidDelayError(f"{name}={due_ms} is not in milliseconds since 1970")
             return due_ms or max(timestamp, 0)  # a copy with the time 0 would be too old for the target's retention
         if name == AFTER:
             after_ms = _number(name, value)
             if after_ms > LONGEST_DELAY_MS:
-                raise WrongDelayError(f"{name}={after_ms} exceeds the maximum delay of {LONGEST_DELAY_MS} ms")
+                raise InvalidDelayError(f"{name}={after_ms} exceeds the maximum delay of {LONGEST_DELAY_MS} ms")
             break
 
     if timestamp < 0 and after_ms:
-        raise WrongDelayError("the record has no timestamp to measure its delay from")
+        raise InvalidDelayError("the record has no timestamp to measure its delay from")
     return max(timestamp, 0) + after_ms
 
 
@@ -87,7 +87,7 @@ def without_delay_headers(record: bytes) -> bytes:
 
 
 def _require_delay_header(content: bytes, headers_at: int, end: int) -> None:
-    """Checks that a record has a delay header. Raises `WrongDelayError`.
+    """Checks that a record has a delay header. Raises `InvalidDelayError`.
 
     Records that the copier moves are exempt, because an older release may have accepted them.
     """
@@ -96,7 +96,7 @@ def _require_delay_header(content: bytes, headers_at: int, end: int) -> None:
     names = [name for name, _ in read_record_headers(memoryview(content), headers_at, end)[0]]
     if not {AT, AFTER, MOVED}.intersection(names):
         others = f" (headers found: {', '.join(names)[:200]!r})" if names else ""
-        raise WrongDelayError(
+        raise InvalidDelayError(
             f"it has no header with its due time{others}: add {AT} with milliseconds since 1970, or {AFTER} with "
             f"milliseconds from now. The header is optional only if the topic's {DELIVER_AFTER} is above 0"
         )
@@ -135,7 +135,7 @@ def _number(name: str, value: Buffer | None) -> int:
     text = bytes(value or b"")
     if not text.isdigit() or len(text) > _MAX_DIGITS:
         shown = text[:40].decode(errors="replace")
-        raise WrongDelayError(f"{name} must be a number of milliseconds in decimal digits, not {shown!r}")
+        raise InvalidDelayError(f"{name} must be a number of milliseconds in decimal digits, not {shown!r}")
     return int(text)
 
 
@@ -147,7 +147,7 @@ def delayed_records(content: bytes, header: BatchHeader, after_ms: int) -> Itera
     for offset, timestamp, at, headers_at, end in _record_positions(content, header):
         try:
             due_ms = _due_time(content, headers_at, end, timestamp, after_ms)
-        except WrongDelayError:
+        except InvalidDelayError:
             due_ms = max(timestamp, 0)
         yield offset, due_ms, content[at:end]
 
@@ -162,7 +162,7 @@ def check_delays(content: Buffer, header: BatchHeader, config: TopicConfig) -> N
             _due_time(content, headers_at, end, timestamp, config.sprawl_deliver_after_ms)
             if not config.sprawl_deliver_after_ms and (not config.compacts or _has_value(content, key_at)):
                 _require_delay_header(content, headers_at, end)
-        except WrongDelayError as problem:
+        except InvalidDelayError as problem:
             reason = reason or f"record {index} of the batch: {problem}"
             wrong.append(index)
 
@@ -229,7 +229,7 @@ def _fits(record: bytes, codec: Codec, target: TopicConfig) -> bool:
 
 
 def _due_time(content: bytes, headers_at: int, end: int, timestamp: int, after_ms: int) -> int:
-    """Returns a record's due time from its encoded headers. Raises `WrongDelayError`."""
+    """Returns a record's due time from its encoded headers. Raises `InvalidDelayError`."""
     if not content[headers_at]:
         return due_time((), timestamp, after_ms)
     value_at = headers_at + len(_DELIVER_AT_PREFIX)

@@ -9,7 +9,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.cluster.metadata.deleted_topics import deleted_topics, find_kept
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.storage.manager import LogManager
@@ -52,7 +52,7 @@ class DeletedLogs:
             await self._settled(self._image().offset)
             async for topic_id in cooperatively(self._logs.kept_topics()):
                 await self._logs.free_kept(topic_id, self._unneeded(topic_id))
-            while not await set_within(self._changed, _POLL_SECONDS if self._logs.kept_topics() else None):
+            while not await wait_for_event(self._changed, _POLL_SECONDS if self._logs.kept_topics() else None):
                 await self._make_room()
             await self._make_room()
 
@@ -69,12 +69,12 @@ class DeletedLogs:
 
     async def _make_room(self) -> None:
         """Frees topics one at a time, oldest first, until the disk has enough space."""
-        if not self._logs.kept_topics() or not (self._logs.full or self._logs.lacks_room()):
+        if not self._logs.kept_topics() or not (self._logs.full or self._logs.is_low_on_space()):
             return
         async for candidate in cooperatively(deleted_topics(self._image())):
             deleted = find_kept(self._image(), candidate.id)  # the image may have changed meanwhile
             if deleted is not None and not deleted.returning and self._logs.kept(deleted.id):
                 log.warning("the disk is nearly full: freeing the records of the deleted topic %s", deleted.name)
                 await self._logs.free_kept(deleted.id, list(self._logs.kept(deleted.id)))
-                if not self._logs.lacks_room():
+                if not self._logs.is_low_on_space():
                     return

@@ -32,7 +32,7 @@ def topic_id_of(key: FetchKey) -> UUID:
 
 
 @dataclass(frozen=True, slots=True)
-class FetchPace:
+class ReplicaFetchSettings:
     """Kafka's `replica.fetch.*` settings."""
 
     max_wait_ms: int = 500
@@ -44,7 +44,7 @@ class FetchPace:
 
 
 class FetchRequests:
-    def __init__(self, replica_id: int, pace: FetchPace) -> None:
+    def __init__(self, replica_id: int, pace: ReplicaFetchSettings) -> None:
         self._replica_id = replica_id
         self._pace = pace
         self._session_id = 0
@@ -52,7 +52,7 @@ class FetchRequests:
         self._is_incremental = True
         """False if the leader does not keep a session, so that each request must list all partitions."""
         self.positions: dict[FetchKey, FetchPartition] = {}
-        """The fetch position of each partition. Only `fetch_from` and `leave_out` change it."""
+        """The fetch position of each partition. Only `fetch_from` and `remove` change it."""
         self._changed: dict[FetchKey, FetchPartition] = {}
         """Changed positions. The next request must list them all, or the leader would resend their records."""
         self._new: dict[FetchKey, FetchPartition] = {}
@@ -82,13 +82,13 @@ class FetchRequests:
             is_new = bool(self._new) and key in self._new
         (self._new if is_new else self._changed)[key] = position
 
-    def leave_out(self, key: FetchKey) -> None:
+    def remove(self, key: FetchKey) -> None:
         if self.positions.pop(key, None) is not None and self._new.pop(key, None) is None:
             self._changed.pop(key, None)
             self._forgotten[key] = None
 
-    def asked(self, key: FetchKey) -> FetchPartition | None:
-        """Returns the position that a response refers to, or None if the partition was not requested."""
+    def requested_position(self, key: FetchKey) -> FetchPartition | None:
+        """Returns the fetch position that was sent for a partition, or None if the partition was not requested."""
         return None if self._new and key in self._new else self.positions.get(key)
 
     def forget(self) -> None:

@@ -73,10 +73,10 @@ class FetchRestarts:
 class SessionPartition(Watcher):
     """One partition that a client fetches, and the state last sent to the client."""
 
-    def __init__(self, session: FetchSession, topic: SessionTopic, place: FetchPartition) -> None:
+    def __init__(self, session: FetchSession, topic: SessionTopic, position: FetchPartition) -> None:
         self.session = session
         self.topic = topic
-        self.place = place
+        self.position = position
         """The fetch offset and size limit that the client last requested."""
         self.sent_high_watermark = NOT_SENT
         self.sent_log_start = NOT_SENT
@@ -85,7 +85,7 @@ class SessionPartition(Watcher):
         self.partition: Partition | None = None
         """The resolved partition, once the client has been authorized to read it."""
         self.leadership: object = UNCHECKED
-        """The leader's `InSync` for the epoch in which `place` was validated, or `UNCHECKED`."""
+        """The leader's `InSync` at the time when `position` was validated, or `UNCHECKED`."""
         self.watched: Partition | None = None
         self.follower: FollowerState | None = None
         """The state of a caught-up follower, while every fetch in its session implicitly covers this partition."""
@@ -98,7 +98,7 @@ class SessionPartition(Watcher):
             partition.watchers.add(self, commits=commits, appends=appends)
 
     def leave(self) -> None:
-        """Unsubscribes until the next scan."""
+        """Unsubscribes from the partition's changes until the next scan."""
         self._end_implicit_fetches()
         self.leadership = UNCHECKED
         if self.watched is not None:
@@ -113,18 +113,18 @@ class SessionPartition(Watcher):
         if session.resume is None:
             if session.due.get(self):
                 self.leave()  # the client may have disconnected, and its next fetch scans the partition anyway
-        elif not session.has_news and self.watched is not None:
+        elif not session.has_changes and self.watched is not None:
             self.watched.log.round.add(session.resume)
-        session.has_news = True
+        session.has_changes = True
         session.due[self] = True
 
     def new_idle_row(self, version: int) -> PartitionData:
-        """Returns the partition's state, which all responses reuse until the next change."""
+        """Builds a response row without records, which is reused until the partition changes."""
         assert self.partition is not None, "a partition that was not found has a row with an error"
         log = self.partition.log
         high_watermark = self.partition.replica.high_watermark
         row = self.idle_row = PartitionData(
-            partition_index=self.place.partition,
+            partition_index=self.position.partition,
             high_watermark=high_watermark,
             last_stable_offset=log.last_stable_offset(high_watermark),
             log_start_offset=log.log_start_offset,
@@ -148,14 +148,14 @@ class FetchSession:
         self.latest_fetch = LatestFetch(now)
         self.answered_at = -inf
         """Time of the latest response."""
-        self.is_kept = session_id != NO_SESSION
+        self.is_cached = session_id != NO_SESSION
         """False if the session ends with its request."""
-        self.is_answering = False
+        self.has_pending_fetch = False
         self.partitions: dict[SessionPartition, None] = {}
         """All partitions, in the order in which the client listed them."""
         self.due: dict[SessionPartition, bool] = {}
         """Partitions to scan next, in order, with True if they reported a change. All others are being watched."""
-        self.has_news = False
+        self.has_changes = False
         """True if a partition has reported a change since the last scan began."""
         self.resume: Callable[[], None] | None = None
         """Callback that resumes the waiting fetch, if there is one."""
@@ -172,10 +172,10 @@ class FetchSession:
 
     def take(self, topics: list[FetchTopic], *, is_full: bool) -> None:
         """Starts a request. If it `is_full`, the session drops the partitions that it does not list."""
-        if self.is_answering:
+        if self.has_pending_fetch:
             self.withdraw()
-        self.is_answering = True
-        self.has_news = False  # this request scans all due partitions
+        self.has_pending_fetch = True
+        self.has_changes = False  # this request scans all due partitions
 
         before = self.partitions
         due = self.due
@@ -189,44 +189,44 @@ class FetchSession:
             if topic is None:
                 topic = self._topics[key] = SessionTopic(listed.topic, listed.topic_id)
             known = topic.partitions
-            for place in listed.partitions:
-                wanted = known.get(place.partition)
-                if wanted is None:
-                    wanted = known[place.partition] = SessionPartition(self, topic, place)
+            for position in listed.partitions:
+                entry = known.get(position.partition)
+                if entry is None:
+                    entry = known[position.partition] = SessionPartition(self, topic, position)
                     added += 1
-                    due[wanted] = False
-                elif not is_full or place != wanted.place:
-                    earlier = wanted.place
-                    wanted.place = place
+                    due[entry] = False
+                elif not is_full or position != entry.position:
+                    earlier = entry.position
+                    entry.position = position
                     if (
-                        place.fetch_offset != sent_until.pop(wanted, None)
-                        or place.current_leader_epoch != earlier.current_leader_epoch
-                        or place.last_fetched_epoch != earlier.last_fetched_epoch
+                        position.fetch_offset != sent_until.pop(entry, None)
+                        or position.current_leader_epoch != earlier.current_leader_epoch
+                        or position.last_fetched_epoch != earlier.last_fetched_epoch
                     ):
-                        due[wanted] = False
-                        wanted.leadership = UNCHECKED
-                        if place.fetch_offset <= earlier.fetch_offset:
-                            wanted.sent_high_watermark = NOT_SENT  # a follower discards responses when epochs change
-                            if place.fetch_offset < earlier.fetch_offset:
-                                self._record_restart(wanted)
-                requested[wanted] = None
+                        due[entry] = False
+                        entry.leadership = UNCHECKED
+                        if position.fetch_offset <= earlier.fetch_offset:
+                            entry.sent_high_watermark = NOT_SENT  # a follower discards responses when epochs change
+                            if position.fetch_offset < earlier.fetch_offset:
+                                self._record_restart(entry)
+                requested[entry] = None
             if not known:
                 del self._topics[key]
 
-        for wanted in sent_until:  # the client has not advanced past these records
-            due[wanted] = False
+        for entry in sent_until:  # the client has not advanced past these records
+            due[entry] = False
         if is_full:
             if len(requested) - added < len(before):
-                for wanted in before.keys() - requested.keys():
-                    self._drop(wanted)
+                for entry in before.keys() - requested.keys():
+                    self._drop(entry)
             if due:
-                self.due = {wanted: False for wanted in requested if wanted in due}
+                self.due = {entry: False for entry in requested if entry in due}
 
-    def _record_restart(self, wanted: SessionPartition) -> None:
-        key = wanted.topic.name, wanted.topic.id, wanted.place.partition
+    def _record_restart(self, entry: SessionPartition) -> None:
+        key = entry.topic.name, entry.topic.id, entry.position.partition
         restarts = self.restarts.pop(key, None)
-        if restarts is None or restarts.offset != wanted.place.fetch_offset:
-            restarts = FetchRestarts(wanted.place.fetch_offset)
+        if restarts is None or restarts.offset != entry.position.fetch_offset:
+            restarts = FetchRestarts(entry.position.fetch_offset)
         restarts.count += 1
         restarts.at = self.latest_fetch.at
         self.restarts[key] = restarts
@@ -238,12 +238,12 @@ class FetchSession:
         if topic is not None and index in topic.partitions:
             self._drop(topic.partitions[index])
 
-    def _drop(self, wanted: SessionPartition) -> None:
-        wanted.leave()
-        self.partitions.pop(wanted, None)
-        self.due.pop(wanted, None)
-        topic = wanted.topic
-        del topic.partitions[wanted.place.partition]
+    def _drop(self, entry: SessionPartition) -> None:
+        entry.leave()
+        self.partitions.pop(entry, None)
+        self.due.pop(entry, None)
+        topic = entry.topic
+        del topic.partitions[entry.position.partition]
         if not topic.partitions:
             del self._topics[topic.name or topic.id.int]
 
@@ -253,64 +253,64 @@ class FetchSession:
             self._parameters = parameters
             if self.leaders is not None:
                 self.leaders.close()
-            for wanted in self.partitions:
-                wanted.leave()
-                wanted.partition = None
-                wanted.idle_row = None
-                self.due[wanted] = False
+            for entry in self.partitions:
+                entry.leave()
+                entry.partition = None
+                entry.idle_row = None
+                self.due[entry] = False
 
     def take_due(self) -> list[SessionPartition]:
         """Starts a scan, and returns the due partitions in reverse order. Later changes make them due again."""
         due = list(self.due.keys())
         due.reverse()
         self.due = {}
-        self.has_news = False
+        self.has_changes = False
         self.resume = None
         return due
 
     def withdraw(self) -> None:
         """Reverts a response that the client will not receive, so that the next one is complete."""
-        self.is_answering = False
+        self.has_pending_fetch = False
         self.resume = None
-        for wanted in self.partitions:
-            wanted.sent_high_watermark = NOT_SENT
-            self.due[wanted] = False
-        if not self.is_kept:
+        for entry in self.partitions:
+            entry.sent_high_watermark = NOT_SENT
+            self.due[entry] = False
+        if not self.is_cached:
             self.end()
 
     def move_served_to_end(self) -> None:
         """Moves partitions that returned records to the end of the order, for fairness."""
-        for wanted in self.sent_until:
-            if wanted in self.due:
-                self.due[wanted] = self.due.pop(wanted)
+        for entry in self.sent_until:
+            if entry in self.due:
+                self.due[entry] = self.due.pop(entry)
 
     def respond(self, rows: dict[SessionPartition, PartitionData], version: int, *, is_full: bool) -> FetchResponse:
         """Completes the request with a response of `rows`. If it `is_full`, it also lists all other partitions."""
         runs: list[tuple[SessionTopic, list[PartitionData]]] = []
         topic: SessionTopic | None = None
-        for wanted in list(self.partitions.keys()) if is_full else list(rows.keys()):
-            if wanted.topic is not topic:
-                topic = wanted.topic
+        for entry in list(self.partitions.keys()) if is_full else list(rows.keys()):
+            if entry.topic is not topic:
+                topic = entry.topic
                 partitions: list[PartitionData] = []
                 runs.append((topic, partitions))
-            partitions.append(rows.get(wanted) or wanted.idle_row or wanted.new_idle_row(version))
+            partitions.append(rows.get(entry) or entry.idle_row or entry.new_idle_row(version))
 
         topics: list[FetchableTopicResponse] = []
         for topic, partitions in runs:
             topic.traffic.fetches += len(partitions)
             topics.append(FetchableTopicResponse(topic=topic.name, topic_id=topic.id, partitions=partitions))
 
-        self.is_answering = False
+        self.has_pending_fetch = False
         self.resume = None
-        if not self.is_kept:
+        if not self.is_cached:
             self.end()
         return FetchResponse(session_id=self.id, responses=topics)
 
     def end(self) -> None:
         if self.leaders is not None:
             self.leaders.close()
-        for wanted in self.partitions:
-            wanted.leave()
+        for entry in self.partitions:
+            entry.leave()
         for topic in self._topics.values():
             topic.partitions.clear()  # no cycle must be left for the garbage collector
 
@@ -318,7 +318,7 @@ class FetchSession:
         self.due = {}
         self.sent_until = {}
         self.resume = None
-        self.is_kept = False
+        self.is_cached = False
 
 
 class FetchSessions:
@@ -337,7 +337,7 @@ class FetchSessions:
     def open_for_connection(self, now: float) -> FetchSession:
         """Returns an implicit session, which has no ID and takes no slot. Close it with `close_for_connection`."""
         session = FetchSession(NO_SESSION, by_topic_id=False, now=now)
-        session.is_kept = True
+        session.is_cached = True
         self._implicit_sessions[session] = None
         return session
 

@@ -23,9 +23,9 @@ from sprawl.base.runtime.tasks import cancel_all, restarting
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.base.wire.produce_window import ProduceWindow
-from sprawl.broker.partitions.fetch_requests import FetchKey, FetchPace, FetchRequests, fetch_key
+from sprawl.broker.partitions.fetch_requests import FetchKey, FetchRequests, ReplicaFetchSettings, fetch_key
 from sprawl.broker.partitions.followed import SESSION_LOST, FollowedPartitions
-from sprawl.broker.partitions.insync import NO_ROOM
+from sprawl.broker.partitions.insync import DISK_FULL_EPOCH
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica import NO_LEADER, Replica
 from sprawl.broker.partitions.throttle import ReplicationThrottle
@@ -44,7 +44,10 @@ CHANNEL: Final = "replicas"
 _TIMEOUT_MARGIN: Final = 2.0
 """Seconds beyond `max_wait_ms` after which a fetch times out."""
 _SMALL_FETCH_SECONDS: Final = 5.0
-"""Time for which fetches stay small after in-sync partitions got records, because producers wait for each fetch."""
+"""Time for which fetch sizes stay limited after in-sync partitions received records.
+
+Producers wait for each such fetch.
+"""
 _MAX_GAP: Final = 2**31 - 1
 """Maximum number of offsets that one empty batch can span."""
 _BATCHES_PER_ITERATION: Final = 500
@@ -76,7 +79,7 @@ class ReplicaFetcher:
         clock: Clock,
         broker_epoch: Callable[[], int],
         throttle: ReplicationThrottle,
-        pace: FetchPace,
+        pace: ReplicaFetchSettings,
         window: ProduceWindow,
     ) -> None:
         self._window = window
@@ -124,18 +127,18 @@ class ReplicaFetcher:
                 await self._followed.back_off()
                 continue
 
-            request = requests.request(NO_ROOM if self._full else self._broker_epoch())
+            request = requests.request(DISK_FULL_EPOCH if self._full else self._broker_epoch())
             if self._catching_up and self._clock.monotonic() - self._in_sync_at < _SMALL_FETCH_SECONDS:
                 request.max_bytes = min(request.max_bytes, 2 * (SLICE_BYTES + self._in_sync_bytes))
 
-            answer: FetchResponse | None
+            response: FetchResponse | None
             try:
                 if undurable:
                     self._peers.prepare(self._leader, request, channel=CHANNEL)  # while the disk syncs
                     if not await self._are_durable(undurable):
                         requests.forget()
                         continue
-                answer = await self._peers.request(
+                response = await self._peers.request(
                     self._leader,
                     request,
                     expect=FetchResponse,
@@ -149,24 +152,24 @@ class ReplicaFetcher:
                     len(self),
                     problem,
                 )
-                answer = None
+                response = None
 
-            if answer is None:
+            if response is None:
                 requests.forget()
                 await self._followed.back_off()
                 continue
-            if answer.error_code:
+            if response.error_code:
                 requests.forget()
-                error = ErrorCode(answer.error_code)
+                error = ErrorCode(response.error_code)
                 if error not in SESSION_LOST:
                     log.warning("leader %d rejects fetches, retrying: %s", self._leader, error.name)
                     await self._followed.back_off()
                 continue
 
-            if answer.throttle_time_ms < 0:
-                self._window.record_leader_state(-answer.throttle_time_ms, self._clock.monotonic())
-            await self._apply_response(answer)
-            requests.answered(answer.session_id)
+            if response.throttle_time_ms < 0:
+                self._window.record_leader_state(-response.throttle_time_ms, self._clock.monotonic())
+            await self._apply_response(response)
+            requests.answered(response.session_id)
 
     def _check_changes(self) -> list[tuple[Partition, int]]:
         """Computes the fetch positions of changed partitions.
@@ -202,9 +205,9 @@ class ReplicaFetcher:
                 replica.leader != self._leader
                 or (paused and key in paused)
                 or log_.damaged is not None  # `Repair` comes first
-                or self._throttle.holds(partition)
+                or self._throttle.is_throttled(partition)
             ):
-                self._requests.leave_out(key)
+                self._requests.remove(key)
                 continue
 
             end = log_.log_end_offset
@@ -235,13 +238,13 @@ class ReplicaFetcher:
 
     # -- processing responses ---------------------------------------------------------------------------------------
 
-    async def _apply_response(self, answer: FetchResponse) -> None:
+    async def _apply_response(self, response: FetchResponse) -> None:
         """Appends the batches of all partitions in one pass. Only appends that may wait take their replica's lock."""
         failed: dict[object, list[tuple[Partition, Exception]]] = {}
         last_seen_ms = self._clock.expiry_ms()
         steps = 0
         in_sync_bytes = 0
-        for key, partition, place, data in self._followed.answered(answer):
+        for key, partition, position, data in self._followed.answered(response):
             if self._catching_up and data.records:
                 if key in self._catching_up:
                     partition.log.flusher.is_catching_up = True
@@ -254,16 +257,16 @@ class ReplicaFetcher:
             steps += 2  # a partition takes as long as two batches
 
             try:
-                if not _only_appends(partition, data) or not self._matches_request(partition, place):
+                if not _only_appends(partition, data) or not self._matches_request(partition, position):
                     self._followed.changed(key)
                     async with partition.replica.lock:
-                        steps += await self._apply_partition(partition, place, data)
+                        steps += await self._apply_partition(partition, position, data)
                     continue
                 if data.records:  # a high watermark alone does not change what is fetched next
                     self._followed.changed(key)
-                    self._throttle.took(partition, len(data.records))
+                    self._throttle.record_fetched(partition, len(data.records))
                     steps += _append_some(partition, data.records, 0, fills_gaps=False, last_seen_ms=last_seen_ms)[1]
-                partition.replica.take_offsets(data.high_watermark, data.log_start_offset)
+                partition.replica.adopt_leader_offsets(data.high_watermark, data.log_start_offset)
             except (ApiError, ProtocolError, OSError, ValueError) as problem:
                 kind = problem.code if isinstance(problem, ApiError) else type(problem)
                 failed.setdefault(kind, []).append((partition, problem))
@@ -279,23 +282,23 @@ class ReplicaFetcher:
             level = logging.INFO if cause in _STALE_METADATA_ERRORS else logging.WARNING
             log.log(level, "%s%s: fetch from the leader failed, retrying: %s", first, others, reason)
 
-    def _matches_request(self, partition: Partition, place: FetchPartition) -> bool:
+    def _matches_request(self, partition: Partition, position: FetchPartition) -> bool:
         """Returns False if the leader has changed since the request, or a full disk has rolled back records."""
         replica = partition.replica
         if (
             replica.leader != self._leader
-            or replica.leader_epoch != place.current_leader_epoch
+            or replica.leader_epoch != position.current_leader_epoch
             or replica.insync is not None
         ):
             return False
-        return partition.log.log_end_offset == place.fetch_offset
+        return partition.log.log_end_offset == position.fetch_offset
 
-    async def _apply_partition(self, partition: Partition, place: FetchPartition, data: PartitionData) -> int:
+    async def _apply_partition(self, partition: Partition, position: FetchPartition, data: PartitionData) -> int:
         """Applies one partition's response, and returns its batch count.
 
         Raises `ApiError`, `ProtocolError`, `OSError`.
         """
-        if not self._matches_request(partition, place):
+        if not self._matches_request(partition, position):
             return 0
         if data.error_code:
             await self._handle_error(partition, data)
@@ -306,14 +309,14 @@ class ReplicaFetcher:
 
         batches = 0
         if data.records:
-            self._throttle.took(partition, len(data.records))
+            self._throttle.record_fetched(partition, len(data.records))
             if partition.log.full:
                 # The leader's log start still counts: deleting records makes room.
                 self._followed.pause(fetch_key(partition.topic_id, partition.index))
             else:
                 await begin_with_batch(partition, data.records, data.log_start_offset)
                 batches = await append_fetched(partition, data.records)
-        partition.replica.take_offsets(data.high_watermark, data.log_start_offset)
+        partition.replica.adopt_leader_offsets(data.high_watermark, data.log_start_offset)
         return batches
 
     async def _handle_error(self, partition: Partition, data: PartitionData) -> None:
@@ -328,7 +331,7 @@ class ReplicaFetcher:
 
     async def _truncate(self, partition: Partition, epoch: int, end_offset: int) -> None:
         """Truncates the log where it diverges from the leader's, and first saves any committed records."""
-        found, end = partition.whole_log.epoch_end(epoch)
+        found, end = partition.unified_log.epoch_end(epoch)
         target = min(end, end_offset) if found == epoch else end
         target = max(min(target, partition.log.log_end_offset), partition.log.log_start_offset)
         lost = partition.log.log_end_offset - target
@@ -342,7 +345,7 @@ class ReplicaFetcher:
         if target < partition.high_watermark:
             leader_epoch = partition.leader_epoch
             is_damaged = partition.log.damaged is not None
-            copy = "none, the log is damaged" if is_damaged else await partition.log.truncation.copy_aside(target)
+            copy = "none, the log is damaged" if is_damaged else await partition.log.truncation.export_from(target)
             if partition.leader_epoch != leader_epoch:
                 return  # the next leader may have the records
             log.error(
@@ -377,8 +380,8 @@ class ReplicaFetcher:
 
     async def _restart_at_tier_end(self, partition: Partition, data: PartitionData) -> None:
         """Continues at the end of the cloud tier, because the next records exist only there."""
-        cold = partition.whole_log.cold
-        beginning = None if cold is None else cold.beginning_now()
+        remote_log = partition.unified_log.remote_log
+        beginning = None if remote_log is None else remote_log.resume_point_now()
         if beginning is None or beginning.offset <= partition.log.log_end_offset:
             raise ApiError(
                 ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE,
@@ -387,7 +390,7 @@ class ReplicaFetcher:
             )
 
         start = max(partition.log.local_start_offset, data.log_start_offset)
-        if cold is not None and not cold.can_replace(start, partition.high_watermark):
+        if remote_log is not None and not remote_log.can_replace(start, partition.high_watermark):
             raise ApiError(
                 ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE,
                 f"waiting until the cluster's bucket has the records from offset {start} onward",
@@ -396,11 +399,11 @@ class ReplicaFetcher:
         log.info(
             "%s: starting at offset %d, because earlier records are in the cloud tier", partition, beginning.offset
         )
-        await partition.replica.begin_behind_tier(beginning, max(data.log_start_offset, 0))
+        await partition.replica.reset_to_tier_end(beginning, max(data.log_start_offset, 0))
 
 
 def _only_appends(partition: Partition, data: PartitionData) -> bool:
-    """Returns True in the common case that a response has at most a few batches, for a log that can take them now."""
+    """Returns True if the fast path applies: the response has only a few batches, and the log can append them now."""
     log_ = partition.log
     if data.error_code or data.diverging_epoch is not _NO_DIVERGENCE or log_.full or partition.replica.lock.locked():
         return False

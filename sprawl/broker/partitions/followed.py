@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import Final, Generic, TypeVar
 
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.broker.partitions.fetch_requests import FetchKey, FetchRequests, fetch_key
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchResponse, PartitionData
@@ -59,7 +59,7 @@ class FollowedPartitions(Generic[P]):
     def remove(self, key: FetchKey) -> None:
         for known in (self.all, self._changes, self.paused):
             known.pop(key, None)
-        self._requests.leave_out(key)
+        self._requests.remove(key)
 
     def changed(self, key: FetchKey) -> None:
         partition = self.all.get(key)
@@ -82,14 +82,14 @@ class FollowedPartitions(Generic[P]):
 
     async def back_off(self) -> None:
         """Waits until the next attempt is due, or until a partition is added."""
-        await set_within(self._added, self._retry_delay() if self.all else None)
+        await wait_for_event(self._added, self._retry_delay() if self.all else None)
 
-    def answered(self, answer: FetchResponse) -> Iterator[tuple[FetchKey, P, FetchPartition, PartitionData]]:
+    def answered(self, response: FetchResponse) -> Iterator[tuple[FetchKey, P, FetchPartition, PartitionData]]:
         """Yields the response's partitions that are still followed, with their requested positions."""
-        for topic in answer.responses:
+        for topic in response.responses:
             for data in topic.partitions:
                 key = fetch_key(topic.topic_id, data.partition_index)
                 partition = self.all.get(key)
-                place = self._requests.asked(key)
-                if partition is not None and place is not None:
-                    yield key, partition, place, data
+                position = self._requests.requested_position(key)
+                if partition is not None and position is not None:
+                    yield key, partition, position, data

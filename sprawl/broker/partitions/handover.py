@@ -20,7 +20,7 @@ from uuid import UUID
 
 from sprawl.base.contract.nodes import DRAIN_SECONDS, HOLD_SECONDS
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.broker.partitions.leader_moves import LeaderMoves, partition_key
 from sprawl.broker.partitions.replica import Replica
@@ -99,4 +99,4 @@ async def _until_settled(commits: Iterable[Commit], seconds: float) -> None:
             waiter.expect(commit)
 
     if waiter.open_commits:
-        await set_within(all_settled, seconds)
+        await wait_for_event(all_settled, seconds)

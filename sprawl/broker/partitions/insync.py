@@ -12,9 +12,9 @@ The class takes fetches and `now` in seconds, and returns offsets and requested 
   everything below the high watermark, and everything from before this leader's epoch.
 - The high watermark waits for a follower that is about to join, meaning one that has reached the log end as of its
   previous fetch. Under steady load it would otherwise always lag by a few records, and never join.
-- A follower with a full disk sends `NO_ROOM` as its broker epoch. It never joins the ISR, and leaves immediately if it
-  lacks records. A leader with a full disk also leaves, so that another replica leads. Both happen only while the
-  remaining replicas satisfy min.insync.replicas.
+- A follower with a full disk sends `DISK_FULL_EPOCH` as its broker epoch. It never joins the ISR, and leaves
+  immediately if it lacks records. A leader with a full disk also leaves, so that another replica leads. Both happen
+  only while the remaining replicas satisfy min.insync.replicas.
 - Any successor is one of the `candidates`. If all of them were following this leader at some time, no successor had
   acknowledged anything by then.
 """
@@ -27,7 +27,7 @@ from math import inf
 from typing import Final
 
 NOT_FETCHED: Final = -1
-NO_ROOM: Final = -1
+DISK_FULL_EPOCH: Final = -1
 """The broker epoch that a follower sends while its disk is full. The controller admits no such broker to an ISR."""
 JOIN_SECONDS: Final = 0.5
 """Maximum age of a follower's last fetch for it to count as about to join the ISR."""
@@ -52,11 +52,14 @@ class FollowerState:
     """Offset of the follower's last fetch. Everything below is durable there."""
     start: int = 0
     """Start of the follower's log; 0 until it has reported one."""
-    broker_epoch: int = NO_ROOM
+    broker_epoch: int = DISK_FULL_EPOCH
     last_fetch: float = 0.0
     last_caught_up: float = 0.0
     last_fetch_leader_end: int = NOT_FETCHED
-    """The leader's log end offset at the last fetch. Reaching it means that the follower was caught up as of then."""
+    """The leader's log end offset at the last fetch.
+
+    A follower that reaches it was caught up at the time of that fetch.
+    """
     nearly_caught_up: bool = False
     """True if the last fetch reached the leader's log end offset, either the current one or that of the fetch before.
     """
@@ -64,9 +67,13 @@ class FollowerState:
     """Earlier ends of the leader's log with their times, oldest first. Unlike Kafka, the leader appends a producer's
     pipelined requests before the first is acknowledged, so a healthy follower can stay several fetches behind."""
     caught_up_session: LatestFetch | None = None
-    """The session's latest fetch while the follower is caught up. It counts even if it omits this partition."""
+    """The latest fetch in a caught-up follower's session, which counts even if it omits this partition.
+    """
     followed_after: float = -inf
-    """A time after which the follower still followed this leader. Updated only while requests wait for a proof."""
+    """The latest time at which the follower is known to have followed this leader.
+
+    It is updated only while requests wait for a proof of leadership.
+    """
 
     @property
     def caught_up_at(self) -> float:
@@ -188,8 +195,8 @@ class InSync:
                 return False
         return True
 
-    def misses_candidate(self, since: float) -> bool:
-        """Returns True if a candidate has not fetched since that time."""
+    def has_silent_candidate(self, since: float) -> bool:
+        """Returns True if a possible successor has not fetched since the given time."""
         for candidate in self.candidates:
             state = self.followers.get(candidate)
             if state is None or max(state.last_fetch, state.caught_up_at) < since:
@@ -201,7 +208,7 @@ class InSync:
     def expect_joining(self, now: float, eligible: Callable[[int, int], bool]) -> bool:
         """Finds the followers that are about to join, and returns whether there are any.
 
-        See `wanted` for `eligible`.
+        See `proposed_isr` for `eligible`.
         """
         self.joining = tuple(
             replica
@@ -214,7 +221,7 @@ class InSync:
         )
         return bool(self.joining)
 
-    def wanted(
+    def proposed_isr(
         self,
         *,
         high_watermark: int,
@@ -241,10 +248,10 @@ class InSync:
             if replica not in self.isr and state.end_offset >= minimum and eligible(replica, state.broker_epoch)
         ]
 
-        wanted = (*kept, *joined)
-        return wanted if set(wanted) != set(self.isr) else None
+        proposed = (*kept, *joined)
+        return proposed if set(proposed) != set(self.isr) else None
 
-    def with_room(self, *, leader_end: int, leader_is_full: bool, min_isr: int) -> tuple[int, ...] | None:
+    def without_full_disks(self, *, leader_end: int, leader_is_full: bool, min_isr: int) -> tuple[int, ...] | None:
         """Returns the ISR without members whose full disks block the others, or None if it is unchanged.
 
         A full leader stays until the others have all its records, so that no acknowledged record is lost.
@@ -262,7 +269,7 @@ class InSync:
             if state is None or state.end_offset == NOT_FETCHED:
                 return None
             behind = state.end_offset < leader_end
-            if state.broker_epoch == NO_ROOM and (behind or leader_is_full):
+            if state.broker_epoch == DISK_FULL_EPOCH and (behind or leader_is_full):
                 continue
             if behind and leader_is_full:
                 return None

@@ -17,7 +17,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.insync import JOIN_SECONDS
 from sprawl.broker.partitions.replica import Replica
@@ -34,7 +34,7 @@ from sprawl_protocol.messages import (
 
 log = logging.getLogger("sprawl.partitions.isr_keeper")
 
-Ask = Callable[[AlterPartitionRequest], Awaitable[AlterPartitionResponse]]
+SendAlterPartition = Callable[[AlterPartitionRequest], Awaitable[AlterPartitionResponse]]
 """Sends AlterPartition to the controller. Raises `ApiError`, `ClientError`."""
 _RETRY_SECONDS: Final = 0.1
 _MAX_CHANGES_PER_REQUEST: Final = 1000
@@ -60,7 +60,7 @@ class IsrKeeper:
         self,
         node_id: int,
         replicas: Callable[[], Iterable[Replica]],
-        ask: Ask,
+        ask: SendAlterPartition,
         broker_epoch_of: Callable[[int], int | None],
         lag: float,
     ) -> None:
@@ -118,7 +118,7 @@ class IsrKeeper:
         loop = asyncio.get_running_loop()
         all_due_at = loop.time() + self._lag / 2
         while True:
-            was_woken = await set_within(self._wakeup, max(all_due_at - loop.time(), 0.0))
+            was_woken = await wait_for_event(self._wakeup, max(all_due_at - loop.time(), 0.0))
             candidates = list(self._due | self._unanswered)
             if not was_woken or loop.time() >= all_due_at:
                 candidates = list(dict.fromkeys([*candidates, *self._replicas()]))
@@ -162,7 +162,7 @@ class IsrKeeper:
     def _proposed_isr(self, replica: Replica) -> tuple[int, ...] | None:
         if replica in self._unanswered and replica.insync is not None and replica.insync.pending is not None:
             return replica.insync.pending
-        return replica.wanted_isr(self._lag, partial(self._eligible, replica))
+        return replica.proposed_isr(self._lag, partial(self._eligible, replica))
 
     def _eligible(self, replica: Replica, broker: int, broker_epoch: int) -> bool:
         """Returns True if the controller would accept the broker: it is live, with a current epoch (KIP-903)."""
@@ -200,21 +200,21 @@ class IsrKeeper:
 
         request = AlterPartitionRequest(broker_id=self._node_id, broker_epoch=my_epoch, topics=list(topics.values()))
         try:
-            answer = await self._alter_partition(request)
+            response = await self._alter_partition(request)
         except (ApiError, ClientError) as problem:
             log.warning("cannot update the ISR, because the controller is unreachable; retrying: %s", problem)
             self._unanswered.update(dict.fromkeys(requested.values()))
             return
-        if answer.error_code:
-            log.warning("the controller rejected an ISR update; retrying: %s", ErrorCode(answer.error_code).name)
+        if response.error_code:
+            log.warning("the controller rejected an ISR update; retrying: %s", ErrorCode(response.error_code).name)
             self._unanswered.update(dict.fromkeys(requested.values()))
             return
-        self._apply_response(requested, answer)
+        self._apply_response(requested, response)
 
-    def _apply_response(self, requested: dict[tuple[UUID, int], Replica], answer: AlterPartitionResponse) -> None:
+    def _apply_response(self, requested: dict[tuple[UUID, int], Replica], response: AlterPartitionResponse) -> None:
         changed: list[tuple[Replica, list[int]]] = []
         rejected: dict[ErrorCode, list[Replica]] = {}
-        for topic in answer.topics:
+        for topic in response.topics:
             for data in topic.partitions:
                 replica = requested.get((topic.topic_id, data.partition_index))
                 if replica is not None and replica.log.full and not data.error_code and self._node_id not in data.isr:

@@ -49,7 +49,7 @@ class LeaderProof:
         if replica.leader_epoch != self._leader_epoch:
             raise unproven(replica)
 
-        replica.seek_proof()
+        replica.request_proof()
         try:
             async with asyncio.timeout(PROOF_SECONDS):
                 await replica.waiting.until_proven(self._arrived)

@@ -20,7 +20,7 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.interface import is_out_of_files
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, until_first_ends
 from sprawl.broker.partitions.fetcher import ReplicaFetchers
 from sprawl.broker.partitions.handover import LeaderHandover
@@ -57,15 +57,15 @@ _ROLES_PER_ITERATION: Final = 64
 class DisklessLeaders(Protocol):
     """Opens, leads and closes the partitions whose records are in the object store (`broker/diskless`)."""
 
-    def assign(self, topic: TopicImage, wanted: PartitionImage, config: TopicConfig) -> None:
+    def assign(self, topic: TopicImage, assignment: PartitionImage, config: TopicConfig) -> None:
         """Applies a changed partition, regardless of which broker leads it."""
 
-    def remove(self, topic_id: UUID, index: int, why: ApiError) -> None: ...
+    def remove(self, topic_id: UUID, index: int, reason: ApiError) -> None: ...
 
     async def until_taken_over(self, key: TopicIdPartition, seconds: float) -> None:
         """Waits up to `seconds` for a takeover that has started recently."""
 
-    async def until_led(self) -> None:
+    async def until_all_open(self) -> None:
         """Returns when all assigned partitions are open, or after a few seconds."""
 
 
@@ -82,7 +82,7 @@ class PartitionManager:
         fetchers: ReplicaFetchers | None = None,
         isr_due: Callable[[Replica], None] = lambda _: None,
         damaged: Callable[[], None] = lambda: None,
-        cold: Callable[[UUID, int], RemoteLog | None] = lambda *_: None,
+        remote_log: Callable[[UUID, int], RemoteLog | None] = lambda *_: None,
         diskless: Callable[[], DisklessLeaders | None] = lambda: None,
         config_from: Callable[[OwnTopicSettings], TopicConfig] = lambda own: own.in_force(None),
     ) -> None:
@@ -92,9 +92,9 @@ class PartitionManager:
         follow remote leaders, and `isr_due` is called with leaders whose ISR may need to change.
 
         `damaged` is called when a replica is damaged or cannot be opened, when a damaged replica's role changes, and
-        when the controller still considers an open replica unopenable. `cold` returns a partition's part in the cloud
-        tier. See `Replica` for `holds_lease`. `diskless` returns None on a broker that leads no diskless topics, and
-        `config_from` resolves a deleted topic's own settings.
+        when the controller still considers an open replica unopenable. `remote_log` returns a partition's part in the
+        cloud tier. See `Replica` for `holds_lease`. `diskless` returns None on a broker that leads no diskless topics,
+        and `config_from` resolves a deleted topic's own settings.
         """
         self._node_id = node_id
         self._logs = logs
@@ -112,7 +112,7 @@ class PartitionManager:
             self.unconfirmed, isr_due, damaged, self._log_changed, self._handover.drain_for_reassignment
         )
         self._damaged = damaged
-        self._cold = cold
+        self._remote_log = remote_log
         self._holds_lease = holds_lease
         self._diskless = diskless
 
@@ -157,7 +157,7 @@ class PartitionManager:
         return self._unopenable.keys()
 
     def unreported_offline(self) -> list[tuple[UUID, int]]:
-        """Returns the replicas that failed to open and have other copies, if the controller still relies on them."""
+        """Returns the replicas to report as offline: they failed to open, have other copies, and are not marked yet."""
         image = self._latest_image
         unreported = []
         for topic_id, index in self._unopenable:
@@ -257,19 +257,19 @@ class PartitionManager:
         undrained = await self._handover.drain(leaders)
         return [(replica.log.topic_id, replica.log.partition) for replica in undrained]
 
-    async def give_up_lost_leaderships(self) -> None:
+    async def resign_lost_leaderships(self) -> None:
         """Redirects clients to the new leaders while changes are waiting for the disk, for example to create a log."""
         async for partition in cooperatively(self if self._applied is not self._latest_image else ()):
-            wanted = (
+            assignment = (
                 None
                 if self._latest_image is None
                 else self._latest_image.partition(partition.topic_id, partition.index)
             )
-            if wanted is None or not partition.leading or partition.config.diskless_enable:
+            if assignment is None or not partition.leading or partition.config.diskless_enable:
                 continue
-            is_replaced = wanted.leader != self._node_id and wanted.leader_epoch > partition.leader_epoch
+            is_replaced = assignment.leader != self._node_id and assignment.leader_epoch > partition.leader_epoch
             if is_replaced and not partition.replica.lock.locked():
-                partition.follow(wanted)
+                partition.follow(assignment)
 
     async def settled(self, offset: int) -> None:
         """Waits until the image at metadata offset `offset` has been applied on this broker."""
@@ -308,7 +308,7 @@ class PartitionManager:
         """Waits like `settled`, and then for partitions that are still loading from the object store."""
         await self.settled(offset)
         if (leaders := self._diskless()) is not None:
-            await leaders.until_led()
+            await leaders.until_all_open()
 
     async def stop(self) -> None:
         await cancel_all([self._worker])
@@ -323,7 +323,7 @@ class PartitionManager:
 
     async def _work(self) -> None:
         while True:
-            if not await set_within(self._changed, _RETRY_SECONDS if self._unopenable else None):
+            if not await wait_for_event(self._changed, _RETRY_SECONDS if self._unopenable else None):
                 log_.debug("reopening %d logs", len(self._unopenable))  # the disk may have been full, for example
 
             self._changed.clear()
@@ -378,8 +378,8 @@ class PartitionManager:
             elif self._node_id in partition.replicas:
                 assigned.append((topic, partition))
             else:
-                why = f"{topic.name}-{partition.index} has moved to other brokers"
-                closed = self._close(topic, partition.index, ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, why))
+                reason = f"{topic.name}-{partition.index} has moved to other brokers"
+                closed = self._close(topic, partition.index, ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, reason))
                 if closed is not None:
                     moved_away.append(closed)
 
@@ -422,36 +422,38 @@ class PartitionManager:
             for _ in range(min(len(to_open), _OPEN_CONCURRENCY)):
                 group.create_task(work(), name="open logs")
 
-    async def _ensure(self, image: MetadataImage, topic: TopicImage, wanted: PartitionImage) -> None:
-        await self._open_or_change(image, topic, wanted)
-        self._wake((topic.id, wanted.index))
+    async def _ensure(self, image: MetadataImage, topic: TopicImage, assignment: PartitionImage) -> None:
+        await self._open_or_change(image, topic, assignment)
+        self._wake((topic.id, assignment.index))
 
-    async def _open_or_change(self, image: MetadataImage, topic: TopicImage, wanted: PartitionImage) -> None:
-        key = (topic.id, wanted.index)
+    async def _open_or_change(self, image: MetadataImage, topic: TopicImage, assignment: PartitionImage) -> None:
+        key = (topic.id, assignment.index)
         config = self._config_of(image, topic.name)
         partition = self.find_by_id(*key)
         if partition is not None:
-            await self._take_role(partition, wanted, config)
+            await self._take_role(partition, assignment, config)
             return
 
         try:
-            opened = await self._logs.open(topic.id, topic.name, wanted.index, config)
+            opened = await self._logs.open(topic.id, topic.name, assignment.index, config)
         except (ApiError, OSError) as error:
             first_time = key not in self._unopenable
             code = ErrorCode.NOT_LEADER_OR_FOLLOWER if is_out_of_files(error) else ErrorCode.KAFKA_STORAGE_ERROR
-            self._unopenable[key] = ApiError(code, f"{topic.name}-{wanted.index} is offline on this broker: {error}")
+            self._unopenable[key] = ApiError(
+                code, f"{topic.name}-{assignment.index} is offline on this broker: {error}"
+            )
             self._damaged()
             log_.log(
                 logging.ERROR if first_time else logging.DEBUG,
                 "%s-%d: cannot open the log, so the replica is offline; retrying: %s",
                 topic.name,
-                wanted.index,
+                assignment.index,
                 error,
             )
             return
 
         self._unopenable.pop(key, None)
-        opened.damage.check_epochs(wanted.leader_epoch)
+        opened.damage.check_epochs(assignment.leader_epoch)
         replica = Replica(
             opened,
             node_id=self._node_id,
@@ -459,22 +461,22 @@ class PartitionManager:
             holds_lease=self._holds_lease,
             events=self._events,
         )
-        partition = Partition(replica, self._clock, self._cold(topic.id, wanted.index))
+        partition = Partition(replica, self._clock, self._remote_log(topic.id, assignment.index))
         self.opened(partition)
-        await self._take_role(partition, wanted, config)
+        await self._take_role(partition, assignment, config)
 
-    async def _take_role(self, partition: Partition, wanted: PartitionImage, config: TopicConfig) -> None:
+    async def _take_role(self, partition: Partition, assignment: PartitionImage, config: TopicConfig) -> None:
         """Applies settings and role atomically, because min.insync.replicas and the ISR must be consistent."""
         async with partition.replica.lock:
             if partition.log.config != config:
                 self._logs.apply_config(partition.log, config)
-            if wanted.leader_epoch < partition.leader_epoch:
-                return  # `give_up_lost_leaderships` has seen a later image
-            if wanted.leader == self._node_id:
-                partition.lead(wanted)
+            if assignment.leader_epoch < partition.leader_epoch:
+                return  # `resign_lost_leaderships` has seen a later image
+            if assignment.leader == self._node_id:
+                partition.lead(assignment)
                 self._handover.role_changed(partition.replica)
             else:
-                partition.follow(wanted)
+                partition.follow(assignment)
 
         if self._fetchers is not None:
             self._fetchers.update(partition)
@@ -518,7 +520,7 @@ class PartitionManager:
         async with partition.replica.lock:
             await self._logs.delete(partition.log, may_return=may_return)
 
-    def _close(self, topic: TopicImage, index: int, why: ApiError) -> Partition | None:
+    def _close(self, topic: TopicImage, index: int, reason: ApiError) -> Partition | None:
         """Stops serving a partition, and returns it if it was open. Its log stays open."""
         partition = self.find_by_id(topic.id, index)
         self._unopenable.pop((topic.id, index), None)
@@ -527,7 +529,7 @@ class PartitionManager:
             self.closed(partition)
             if self._fetchers is not None:
                 self._fetchers.remove(partition)
-            partition.close(why)
+            partition.close(reason)
         return partition
 
     async def _set_stray_logs_aside(self, image: MetadataImage) -> None:

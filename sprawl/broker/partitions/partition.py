@@ -31,8 +31,11 @@ READ_COMMITTED: Final = 1
 
 
 class Partition:
-    def __init__(self, replica: Replica, clock: Clock, cold: RemoteLog | None = None) -> None:
-        """Wraps a replica. `cold` has the records that exist only in the cloud tier, and is None without a tier."""
+    def __init__(self, replica: Replica, clock: Clock, remote_log: RemoteLog | None = None) -> None:
+        """Wraps a replica.
+
+        `remote_log` has the records that exist only in the cloud tier, and is None without a tier.
+        """
         log = replica.log
         self.topic = log.topic
         self.topic_id = log.topic_id
@@ -40,7 +43,7 @@ class Partition:
         self.replica = replica
         self.log = log
         """The local log, without the cloud tier."""
-        self.whole_log = UnifiedLog(log, cold)
+        self.unified_log = UnifiedLog(log, remote_log)
         self.waiting = replica.waiting
         """Requests that are waiting for records to be committed or durable."""
         self.watchers = replica.watchers
@@ -135,7 +138,7 @@ class Partition:
         """
         log = self.log
         replica = self.replica
-        if not replica.takes_records(all_replicas=all_replicas):
+        if not replica.accepts_records(all_replicas=all_replicas):
             self._reject(header)
         if header.producer_id >= 0 and (duplicate := self._find_duplicate(header)) is not None:
             return self._acknowledge_duplicate(duplicate, all_replicas=all_replicas)
@@ -322,14 +325,14 @@ class Partition:
 
     def epoch_at(self, offset: int) -> int:
         """Returns the leader epoch that wrote, or will write, the record at `offset`."""
-        return self.whole_log.epoch_of(offset) if offset < self.log.log_end_offset else self.replica.leader_epoch
+        return self.unified_log.epoch_of(offset) if offset < self.log.log_end_offset else self.replica.leader_epoch
 
     def read_now(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False
     ) -> LogRead | None:
         """Calls `UnifiedLog.read_now`, as long as this broker hosts the partition."""
         self.replica.reject_if_closed()
-        return self.whole_log.read_now(offset, max_bytes, until, minimum_one, with_aborted)
+        return self.unified_log.read_now(offset, max_bytes, until, minimum_one, with_aborted)
 
     def part_now(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool, verify: bool
@@ -337,15 +340,15 @@ class Partition:
         """Calls `UnifiedLog.part_now`, as long as this broker hosts the partition."""
         self.replica.reject_if_closed()
         now_ms = self._clock.wall_ms()
-        return self.whole_log.part_now(offset, max_bytes, until, now_ms, minimum_one, with_aborted, verify)
+        return self.unified_log.part_now(offset, max_bytes, until, now_ms, minimum_one, with_aborted, verify)
 
     async def read(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False
     ) -> LogRead:
         self.replica.reject_if_closed()
-        return await self.whole_log.read(offset, max_bytes, until, minimum_one, with_aborted)
+        return await self.unified_log.read(offset, max_bytes, until, minimum_one, with_aborted)
 
-    def gave(self, size: int) -> None:
+    def count_fetch(self, size: int) -> None:
         """Counts a response with `size` bytes from this partition."""
         self.reads += 1
         self.bytes_out += size

@@ -26,13 +26,13 @@ class ReaderSymptoms:
         self._starts: dict[int, set[int]] = {}
         """IDs of the connections that started fetching at each offset that a coordinator has queried."""
 
-    def refused(self, client: str, host: str, offset: int) -> None:
+    def record_out_of_range(self, client: str, host: str, offset: int) -> None:
         """Records an out-of-range fetch."""
         self._out_of_range[client[:_MAX_ID_LENGTH], host] = self._now(), offset
         if len(self._out_of_range) > _MAX_ENTRIES:
             del self._out_of_range[next(iter(self._out_of_range))]
 
-    def listed(self, client: str, host: str, offset: int) -> None:
+    def record_offset_lookup(self, client: str, host: str, offset: int) -> None:
         """Records that a client looked up the log start or end, where it resumes after an out-of-range fetch."""
         failure = self._out_of_range.pop((client[:_MAX_ID_LENGTH], host), None) if self._out_of_range else None
         if failure is not None and self._now() - failure[0] < _RETENTION_SECONDS and failure[1] < offset:
@@ -42,7 +42,7 @@ class ReaderSymptoms:
     def resets(self) -> tuple[ReaderReset, ...]:
         return tuple(reset for at, reset in self._resets if self._now() - at < _RETENTION_SECONDS)
 
-    def began(self, connection: int, offset: int) -> None:
+    def record_start(self, connection: int, offset: int) -> None:
         connections = self._starts.get(offset)
         if connections is not None and len(connections) < _MAX_ENTRIES:
             connections.add(connection)

@@ -19,7 +19,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from typing import Final
 from uuid import UUID
 
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica import NO_LEADER
@@ -27,7 +27,7 @@ from sprawl.broker.partitions.replica_reader import ReplicaReader
 from sprawl.cluster.metadata.image import LOST, OFFLINE, TopicIdPartition
 from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.log.log import Log
-from sprawl.storage.log.reading import CutError
+from sprawl.storage.log.reading import ReadInvalidatedError
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import (
     AssignReplicasToDirsRequest,
@@ -69,12 +69,12 @@ class Repair:
         while True:
             self._due.clear()
             for partition in self._partitions():
-                if partition.log.damaged is not None and partition.replica.alone:
-                    partition.log.damage.update_markers(only_replica_in=partition.leader_epoch)
+                if partition.log.damaged is not None and partition.replica.is_sole_replica:
+                    partition.log.damage.update_markers(sole_replica_epoch=partition.leader_epoch)
             for last in [partition for partition in self._partitions() if _is_last_in_sync(partition)]:
                 await self._patching.patch(last)
             done = await self._report() and await self._repair_all()
-            await set_within(self._due, None if done else _RETRY_SECONDS)
+            await wait_for_event(self._due, None if done else _RETRY_SECONDS)
 
     async def _repair_all(self) -> bool:
         """Truncates the damaged replicas that can no longer be elected. Returns False if any must be retried."""
@@ -168,11 +168,11 @@ class DirectoryReports:
         )
 
         try:
-            answer = await self._ask(request)
+            response = await self._ask(request)
         except (ApiError, ClientError) as problem:
             log_.warning("cannot report the replica state to the controller, retrying: %s", problem)
             return False
-        return self._accepted(answer)
+        return self._accepted(response)
 
     def _states(self) -> Iterator[tuple[TopicIdPartition, str, UUID]]:
         for partition in self._partitions():
@@ -185,11 +185,11 @@ class DirectoryReports:
         for topic_id, index in self._unopenable():
             yield (topic_id, index), f"{topic_id}-{index}", self._offline_directory
 
-    def _accepted(self, answer: AssignReplicasToDirsResponse) -> bool:
-        errors = [(LOST, answer.error_code)] if answer.error_code else []
+    def _accepted(self, response: AssignReplicasToDirsResponse) -> bool:
+        errors = [(LOST, response.error_code)] if response.error_code else []
         errors += [
             (at.id, partition.error_code)
-            for at in answer.directories
+            for at in response.directories
             for topic in at.topics
             for partition in topic.partitions
             if partition.error_code
@@ -206,7 +206,7 @@ class DirectoryReports:
 def is_unreported_damage(partition: Partition) -> bool:
     """Returns True if the controller still relies on a damaged replica, and another replica exists."""
     replica = partition.replica
-    return partition.log.damaged is not None and not replica.lost and not replica.alone
+    return partition.log.damaged is not None and not replica.lost and not replica.is_sole_replica
 
 
 def _in_directory(directory: UUID, replicas: Iterable[TopicIdPartition]) -> AssignReplicasToDirsRequestDirectoryData:
@@ -240,7 +240,7 @@ class SegmentRepair:
         log = partition.log
         if log.damaged is None:
             return True
-        if log.is_cut_short:
+        if log.was_opened_damaged:
             return False
 
         try:
@@ -252,7 +252,7 @@ class SegmentRepair:
                     or not await self._patch(partition, segment)
                 ):
                     return False
-        except (ApiError, ProtocolError, DamagedError, OSError, ValueError, CutError) as problem:
+        except (ApiError, ProtocolError, DamagedError, OSError, ValueError, ReadInvalidatedError) as problem:
             log_.warning("%s: cannot repair segments from other replicas: %s", partition, str(problem) or repr(problem))
             return False
         return log.damaged is None
@@ -271,7 +271,7 @@ class SegmentRepair:
         except BaseException:
             log.replacement.drop(new)
             raise
-        return await log.replacement.swap([segment], new, heals=True)
+        return await log.replacement.swap([segment], new, is_repair=True)
 
     async def _intact_batches(self, partition: Partition, segment: Segment) -> AsyncIterator[_Batches]:
         """Yields all batches of the segment. After a fetched batch, reading resumes at the position that follows it."""

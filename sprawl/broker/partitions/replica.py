@@ -25,9 +25,9 @@ from typing import Final
 
 from sprawl.base.config.topics import Durability
 from sprawl.base.runtime import Clock
-from sprawl.broker.partitions.insync import NO_ROOM, FollowerState, InSync, LatestFetch
-from sprawl.broker.partitions.unified_log import Beginning
-from sprawl.broker.partitions.waiting import Commit, WaitingRoom
+from sprawl.broker.partitions.insync import DISK_FULL_EPOCH, FollowerState, InSync, LatestFetch
+from sprawl.broker.partitions.unified_log import ResumePoint
+from sprawl.broker.partitions.waiting import Commit, PartitionWaiters
 from sprawl.broker.partitions.watchers import Watchers
 from sprawl.cluster.controller.elections import HANDED_OVER_SECONDS
 from sprawl.cluster.metadata.image import PartitionImage
@@ -71,7 +71,7 @@ class Replica(LogOwner):
         `holds_lease` returns True while the broker holds its lease, so that no other broker can lead yet.
         """
         self.log = log
-        self.waiting = WaitingRoom(log.round)
+        self.waiting = PartitionWaiters(log.round)
         self.watchers = Watchers()
 
         self.high_watermark = max(log.local_start_offset, log.high_watermark)
@@ -86,11 +86,14 @@ class Replica(LogOwner):
         self.insync: InSync | None = None
         """The leader's view of its followers; None on a follower."""
         self.accepting: InSync | None = None
-        """`insync` while produced records are accepted. None on a mirror, in doubt, or if `holds_producers`."""
+        """The same object as `insync` while producers may write.
+
+        None on a mirror, in doubt, or if `holds_producers`.
+        """
         self.may_commit = False
         """True on a leader with enough in-sync replicas."""
         self.holds_producers = False
-        """True while a link holds new records, because the partition's home is changing (`features/links`)."""
+        """True while a cluster link pauses writes, because they are moving to another cluster (`features/links`)."""
 
         self.in_isr = False
         """True if the last image has this replica in the ISR."""
@@ -98,7 +101,7 @@ class Replica(LogOwner):
         """True if the controller has recorded this replica's data loss. Nothing relies on it, so it may be repaired."""
         self.offline = False
         """True if the controller has recorded that this log cannot be opened."""
-        self.alone = True
+        self.is_sole_replica = True
         """True if there is no other replica."""
         self._is_removing = False
         """True if the current reassignment removes this replica."""
@@ -106,7 +109,7 @@ class Replica(LogOwner):
         """Replicas that the current reassignment adds."""
 
         self.hold: asyncio.Event | None = None
-        """The event for the end of a handover's hold on new batches, or None without a hold."""
+        """An event that is set when a handover stops holding new batches, or None if none are being held."""
         self._hold_timer: asyncio.TimerHandle | None = None
         self._lease_suspended_until = 0.0
         """Time until which a handover may replace this leader, so that acks=1 also waits for the ISR."""
@@ -204,7 +207,7 @@ class Replica(LogOwner):
     def _observe(self, image: PartitionImage) -> None:
         self.lost = self._node_id in image.lost
         self.offline = self._node_id in image.offline
-        self.alone = image.replicas == (self._node_id,)
+        self.is_sole_replica = image.replicas == (self._node_id,)
         self._is_removing = self._node_id in image.removing_replicas
         self._adding = image.adding_replicas
 
@@ -226,7 +229,7 @@ class Replica(LogOwner):
         if self._closed is not None:
             raise ApiError(self._closed.code, self._closed.message)
 
-    def takes_records(self, *, all_replicas: bool) -> bool:
+    def accepts_records(self, *, all_replicas: bool) -> bool:
         """Returns True if producers may write here. With `all_replicas`, the leader must also be able to commit."""
         return self.accepting is not None and (self.may_commit or not all_replicas)
 
@@ -334,7 +337,7 @@ class Replica(LogOwner):
     @property
     def has_leader_lease(self) -> bool:
         """Returns True if no other broker can be leading this partition yet."""
-        return self.alone or self._is_confirmed
+        return self.is_sole_replica or self._is_confirmed
 
     @property
     def _is_confirmed(self) -> bool:
@@ -349,13 +352,13 @@ class Replica(LogOwner):
         """Returns True if no successor of this leader can have acknowledged anything before `time`."""
         return self.insync is not None and (self.has_leader_lease or self.insync.is_followed_after(time))
 
-    def seek_proof(self) -> None:
+    def request_proof(self) -> None:
         """Triggers immediate follower fetches, and makes the next accepted heartbeat wake the waiting requests."""
         self._events.unconfirmed(self)
         self.watchers.appended()
 
     def followed_by(self, follower: int, fetch: LatestFetch) -> bool:
-        """Uses a fetch as proof for waiting requests. Returns False if they need a later fetch from this follower."""
+        """Records a follower's fetch as proof of leadership. Returns False if waiting requests need a later fetch."""
         state = None if self.insync is None else self.insync.followers.get(follower)
         if state is None:
             return True
@@ -365,7 +368,7 @@ class Replica(LogOwner):
 
     def has_silent_candidate(self, since: float) -> bool:
         """Returns True if a possible successor has not fetched since the given time, and there is no lease."""
-        return self.insync is not None and not self.has_leader_lease and self.insync.misses_candidate(since)
+        return self.insync is not None and not self.has_leader_lease and self.insync.has_silent_candidate(since)
 
     def set_doubt(self, in_doubt: bool) -> None:
         """Puts the leader in doubt, or clears the doubt.
@@ -389,7 +392,7 @@ class Replica(LogOwner):
         self._lease_suspended_until = self._clock.monotonic() + HANDED_OVER_SECONDS
         self._drain_offset = self.log.log_end_offset if self._is_removing else None
 
-        has_successor = not self.alone or self.log.config.diskless_enable
+        has_successor = not self.is_sole_replica or self.log.config.diskless_enable
         if self.insync is not None and has_successor:
             if self._hold_timer is not None:
                 self._hold_timer.cancel()
@@ -397,7 +400,7 @@ class Replica(LogOwner):
             self._hold_timer = asyncio.get_running_loop().call_later(hold_seconds, self.end_hold)
 
         drained = Commit(self.log.log_end_offset - 1)
-        if self.takes_records(all_replicas=True):
+        if self.accepts_records(all_replicas=True):
             self.settle_when_safe(drained, all_replicas=True)
         else:
             drained.settle(None)
@@ -412,7 +415,10 @@ class Replica(LogOwner):
         self._hold_timer = None
 
     def _is_ready_for_transfer(self) -> bool:
-        """Returns True if a handover has committed the records that preceded it. Requests one if there is none."""
+        """Returns True if the partition has been drained for a leadership transfer.
+
+        Requests a drain if none has started.
+        """
         now = self._clock.monotonic()
         if self._drain_offset is None or now >= self._lease_suspended_until:
             self._events.handover_due(self)
@@ -433,11 +439,13 @@ class Replica(LogOwner):
 
         self.insync.fetched(follower, broker_epoch, offset, self.log.log_end_offset, self._clock.monotonic(), start)
         self._advance()
-        if follower not in self.insync.isr or self.log.full or broker_epoch == NO_ROOM:
+        if follower not in self.insync.isr or self.log.full or broker_epoch == DISK_FULL_EPOCH:
             self._events.isr_due(self)
 
     def mark_caught_up(self, follower: int, session: LatestFetch) -> FollowerState | None:
-        """Counts every fetch in a follower's session for this partition, if it has all records and they are committed.
+        """Marks a follower as caught up if it has all records and they are committed.
+
+        Every fetch in its session then counts for this partition.
 
         Returns None if the follower must keep fetching this partition explicitly.
         """
@@ -450,7 +458,7 @@ class Replica(LogOwner):
         state.caught_up_session = session
         return state
 
-    def wanted_isr(self, lag: float, eligible: Callable[[int, int], bool]) -> tuple[int, ...] | None:
+    def proposed_isr(self, lag: float, eligible: Callable[[int, int], bool]) -> tuple[int, ...] | None:
         """Returns the ISR that the controller should set, or None if the current one is correct."""
         if self.insync is None or (not self.insync.followers and len(self.insync.isr) == 1):
             return None  # fast path, because thousands of unreplicated partitions may be checked every few seconds
@@ -458,7 +466,7 @@ class Replica(LogOwner):
         if self.insync.is_caught_up and self.high_watermark == log.log_end_offset and not log.full:
             return None
 
-        wanted = self.insync.wanted(
+        proposed = self.insync.proposed_isr(
             high_watermark=self.high_watermark,
             epoch_start=self.epoch_start,
             leader_end=self.log.log_end_offset,
@@ -466,15 +474,15 @@ class Replica(LogOwner):
             now=self._clock.monotonic(),
             eligible=eligible,
         )
-        if wanted is not None:
+        if proposed is not None:
             isr = self.insync.isr
-            staying = tuple(member for member in wanted if member in isr)
-            completes_move = len(staying) < len(wanted) and set(self._adding) <= set(wanted)
+            staying = tuple(member for member in proposed if member in isr)
+            completes_move = len(staying) < len(proposed) and set(self._adding) <= set(proposed)
             if not (self._is_removing and completes_move and self.may_commit) or self._is_ready_for_transfer():
-                return wanted
+                return proposed
             return staying if len(staying) < len(isr) else None
 
-        return self.insync.with_room(
+        return self.insync.without_full_disks(
             leader_end=self.log.log_end_offset, leader_is_full=self.log.full, min_isr=self.min_isr
         )
 
@@ -543,7 +551,7 @@ class Replica(LogOwner):
             return max(self.log.stored_start_offset, self.log.segments[0].base_offset)
         return self.log.stored_start_offset
 
-    def take_offsets(self, high_watermark: int, log_start_offset: int) -> None:
+    def adopt_leader_offsets(self, high_watermark: int, log_start_offset: int) -> None:
         """Adopts the leader's high watermark and log start offset."""
         self._raise_high_watermark(min(high_watermark, self.log.log_end_offset))
         start = min(log_start_offset, self.high_watermark)
@@ -563,16 +571,16 @@ class Replica(LogOwner):
         self.waiting.recheck()
         self.high_watermark = offset
 
-    async def begin_behind_tier(self, beginning: Beginning, log_start_offset: int) -> None:
+    async def reset_to_tier_end(self, resume_point: ResumePoint, log_start_offset: int) -> None:
         """Restarts the log at the cloud tier's end, leaving earlier records there (KIP-405).
 
         Raises like `truncate_to`.
         """
-        await self.log.truncation.begin_behind_tier(
-            beginning.offset, log_start_offset, beginning.epochs, beginning.producers
+        await self.log.truncation.reset_to_tier_end(
+            resume_point.offset, log_start_offset, resume_point.epochs, resume_point.producers
         )
         self.waiting.recheck()
-        self.high_watermark = beginning.offset
+        self.high_watermark = resume_point.offset
         self.log.transactions_replicated(self.high_watermark)
 
     async def until_durable(self) -> None:
@@ -622,12 +630,12 @@ class Replica(LogOwner):
         self._advance()
         if waiting.writes:
             self.acknowledge_writes()
-        if not self.alone and log.servable_offset != self._announced_end:
+        if not self.is_sole_replica and log.servable_offset != self._announced_end:
             self.log_written()
 
     def log_written(self) -> None:
         """Called when records become available to followers, although they may not be durable locally yet."""
-        if not self.alone:
+        if not self.is_sole_replica:
             self._announced_end = self.log.servable_offset
             self.watchers.appended()
 

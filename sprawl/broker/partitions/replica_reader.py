@@ -63,7 +63,7 @@ class ReplicaReader:
         raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{partition}: no other replica has offset {offset}")
 
     async def _fetch(self, node_id: int, partition: Partition, offset: int, max_bytes: int, committed: bool) -> LogRead:
-        wanted = FetchPartition(
+        position = FetchPartition(
             partition=partition.index,
             fetch_offset=offset,
             current_leader_epoch=-1,
@@ -77,7 +77,7 @@ class ReplicaReader:
             session_id=0,
             session_epoch=-1,
             isolation_level=READ_COMMITTED if committed else 0,
-            topics=[FetchTopic(topic_id=partition.topic_id, partitions=[wanted])],
+            topics=[FetchTopic(topic_id=partition.topic_id, partitions=[position])],
         )
         timeout = _WAIT_MS / 1000 + _TIMEOUT_MARGIN
         answer = await self._peers.request(node_id, request, expect=FetchResponse, timeout=timeout, channel=_CHANNEL)

@@ -65,17 +65,17 @@ class ReplicationThrottle:
 
     @property
     def state(self) -> tuple[bool, bool]:
-        """Returns which budgets are exhausted. The results of `holds` change only when this does."""
+        """Returns which budgets are exhausted. The results of `is_throttled` change only when this does."""
         now = self._now()
         return self._listed.limited and self._listed.exhausted(now), self._rebuild.limited and self._rebuild.exhausted(
             now
         )
 
-    def holds(self, partition: Partition) -> bool:
+    def is_throttled(self, partition: Partition) -> bool:
         budget = self._budget_of(partition)
         return budget is not None and budget.exhausted(self._now())
 
-    def took(self, partition: Partition, size: int) -> None:
+    def record_fetched(self, partition: Partition, size: int) -> None:
         budget = self._budget_of(partition)
         if size and budget is not None:
             budget.spend(size, self._now())
@@ -103,7 +103,7 @@ class LeaderThrottle:
             return UNLIMITED
         return 0 if self._budget.exhausted(self._now()) else max(self._budget.rate(), 1)
 
-    def gave(self, partition: Partition, follower: int, size: int) -> None:
+    def record_sent(self, partition: Partition, follower: int, size: int) -> None:
         if size and self._is_throttled(partition, follower):
             self._budget.spend(size, self._now())
 

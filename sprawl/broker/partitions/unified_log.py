@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from sprawl.base.runtime import FilePart
-from sprawl.storage.files.large_batches import Located
+from sprawl.storage.files.large_batches import TimestampMatch
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.log.log import Log
 from sprawl.storage.log.reading import LogPart, LogRead
@@ -17,20 +17,22 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 
 class UnifiedLog:
-    def __init__(self, log: Log, cold: RemoteLog | None) -> None:
+    def __init__(self, log: Log, remote_log: RemoteLog | None) -> None:
         self._log = log
         self._reader = log.reader
-        self.cold = cold
+        self.remote_log = remote_log
         """The part of the log in the cloud tier, or None without a tier."""
 
-    def is_cold(self, offset: int) -> bool:
+    def is_remote(self, offset: int) -> bool:
         """Returns whether a record is no longer on the local disk."""
-        return self._cold_at(offset) is not None
+        return self._remote_at(offset) is not None
 
-    def _cold_at(self, offset: int) -> RemoteLog | None:
-        cold = self.cold
+    def _remote_at(self, offset: int) -> RemoteLog | None:
+        remote_log = self.remote_log
         log = self._log
-        return cold if cold is not None and log.log_start_offset <= offset < log.local_start_offset else None
+        if remote_log is not None and log.log_start_offset <= offset < log.local_start_offset:
+            return remote_log
+        return None
 
     # -- by offset ------------------------------------------------------------------------------------------------
 
@@ -41,14 +43,14 @@ class UnifiedLog:
 
         `with_aborted` includes the aborted transactions in the range, which come from the tier if the records do.
         """
-        cold = self._cold_at(offset)
-        if cold is None:
+        remote_log = self._remote_at(offset)
+        if remote_log is None:
             found = self._reader.read_now(offset, max_bytes, until, minimum_one)
             if with_aborted and found is not None:
                 self._add_aborted(found, offset)
             return found
 
-        read = cold.read_now(offset, max_bytes, until, minimum_one)
+        read = remote_log.read_now(offset, max_bytes, until, minimum_one)
         skips_gap = read is not None and not read.size and read.next_offset != offset
         return None if skips_gap else read
 
@@ -56,7 +58,7 @@ class UnifiedLog:
         self, offset: int, max_bytes: int, until: int, now_ms: int, minimum_one: bool, with_aborted: bool, verify: bool
     ) -> LogPart | LogRead | None:
         """Returns records like `LogReader.part_now`, or None if `read_now` must read them."""
-        if self._cold_at(offset) is not None:
+        if self._remote_at(offset) is not None:
             return None
         found = self._reader.part_now(offset, max_bytes, until, now_ms, minimum_one=minimum_one, verify=verify)
         if with_aborted and found is not None:
@@ -67,19 +69,19 @@ class UnifiedLog:
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False
     ) -> LogRead:
         while True:
-            cold = self._cold_at(offset)
-            if cold is None:
+            remote_log = self._remote_at(offset)
+            if remote_log is None:
                 try:
                     found = await self._reader.read(offset, max_bytes, until, minimum_one)
                     if with_aborted:
                         self._add_aborted(found, offset)
                     return found
                 except ApiError:
-                    if not self.is_cold(offset):
+                    if not self.is_remote(offset):
                         raise
                     continue  # it left the disk meanwhile
 
-            read = await cold.read(offset, max_bytes, until, minimum_one)
+            read = await remote_log.read(offset, max_bytes, until, minimum_one)
             if read.size or read.next_offset == offset:
                 return read
             offset = read.next_offset  # skip a gap
@@ -87,9 +89,9 @@ class UnifiedLog:
     async def as_part(self, read: LogRead) -> LogPart | LogRead:
         """Converts records that were just read to a file region, which takes no memory, if possible."""
         part = self._reader.as_part(read)
-        if part is not None or read.place is not None or self.cold is None:
+        if part is not None or read.location is not None or self.remote_log is None:
             return part or read
-        aside = await self.cold.put_aside(read)
+        aside = await self.remote_log.spill_to_disk(read)
         return read if aside is None else LogPart([aside], read.size, read.next_offset, read.aborted)
 
     def _add_aborted(self, found: LogRead | LogPart, offset: int) -> None:
@@ -101,33 +103,33 @@ class UnifiedLog:
 
     def expect(self, offset: int, max_bytes: int) -> None:
         """Makes the tier prefetch records that will be read soon."""
-        cold = self._cold_at(offset)
-        if cold is not None:
-            cold.expect(offset, max_bytes)
+        remote_log = self._remote_at(offset)
+        if remote_log is not None:
+            remote_log.expect(offset, max_bytes)
 
     # -- by time --------------------------------------------------------------------------------------------------
 
-    async def offset_for_timestamp(self, timestamp: int) -> Located | None:
+    async def offset_for_timestamp(self, timestamp: int) -> TimestampMatch | None:
         """Returns the first record whose timestamp is at least `timestamp`. Raises `ApiError`."""
         start = self._log.log_start_offset
-        cold = self._cold_at(start)
-        found = None if cold is None else await cold.first_at_or_after(timestamp, start)
+        remote_log = self._remote_at(start)
+        found = None if remote_log is None else await remote_log.first_at_or_after(timestamp, start)
         found = found or await self._reader.offset_for_timestamp(timestamp)
 
         previous = (self._log.log_end_offset if found is None else found.offset) - 1
-        if cold is not None and self.is_cold(previous) and not cold.covers(previous):
+        if remote_log is not None and self.is_remote(previous) and not remote_log.covers(previous):
             raise ApiError(
                 ErrorCode.KAFKA_STORAGE_ERROR,
                 f"{self._log}: the timestamp may lie in a gap of the cloud tier that ends at offset {previous}: retry",
             )
         return found
 
-    async def max_timestamp_offset(self) -> Located | None:
+    async def max_timestamp_offset(self) -> TimestampMatch | None:
         """Returns the first record with the largest timestamp."""
         start = self._log.log_start_offset
         local = await self._reader.max_timestamp_offset()
-        cold = self._cold_at(start)
-        found = None if cold is None else await cold.newest(start)
+        remote_log = self._remote_at(start)
+        found = None if remote_log is None else await remote_log.newest(start)
         return found if found is not None and (local is None or found.timestamp >= local.timestamp) else local
 
     # -- by leader epoch ------------------------------------------------------------------------------------------
@@ -145,16 +147,16 @@ class UnifiedLog:
     def _load_tiered_epochs(self) -> None:
         """Loads from the tier the epochs that a replica did not write itself, or lost with its index."""
         log = self._log
-        cold = self.cold
-        if cold is not None and log.log_start_offset < log.local_start_offset:
+        remote_log = self.remote_log
+        if remote_log is not None and log.log_start_offset < log.local_start_offset:
             known = log.epochs.entries
             if not known or known[0][1] > log.log_start_offset:
-                log.epochs.precede(entry for entry in cold.epochs if entry[1] < log.local_start_offset)
+                log.epochs.precede(entry for entry in remote_log.epochs if entry[1] < log.local_start_offset)
                 log.epochs.truncate_start(log.log_start_offset)
 
 
 @dataclass(frozen=True, slots=True)
-class Beginning:
+class ResumePoint:
     """The offset at which an empty replica can start, and the log state at that offset."""
 
     offset: int
@@ -192,16 +194,16 @@ class RemoteLog(Protocol):
         segments are uploaded only once they are below the last stable offset (`ClosedPart.aborted`).
         """
 
-    async def put_aside(self, read: LogRead) -> FilePart | None:
+    async def spill_to_disk(self, read: LogRead) -> FilePart | None:
         """Spills records that `read` returned from memory to disk until they are sent. Returns None on failure."""
 
     def expect(self, offset: int, max_bytes: int) -> None:
         """Prefetches data for a read that will come soon."""
 
-    async def first_at_or_after(self, timestamp: int, from_offset: int) -> Located | None: ...
+    async def first_at_or_after(self, timestamp: int, from_offset: int) -> TimestampMatch | None: ...
 
-    async def newest(self, from_offset: int) -> Located | None:
+    async def newest(self, from_offset: int) -> TimestampMatch | None:
         """Returns the first record with the largest timestamp."""
 
-    def beginning_now(self) -> Beginning | None:
+    def resume_point_now(self) -> ResumePoint | None:
         """Returns the end of the tiered records, or None while it is being looked up."""

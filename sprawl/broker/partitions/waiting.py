@@ -88,7 +88,7 @@ class Appended(Commit):
         self.log_start_offset = log_start_offset
 
 
-class WaitingRoom:
+class PartitionWaiters:
     """The requests that are waiting on one partition: producers, the follower's fetcher, and readers of its end.
 
     The partition reports its committed, durable and rejected offsets, and the affected requests are woken in arrival

@@ -17,10 +17,10 @@ from typing import Final
 
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.security.access import Authorizer
 from sprawl.base.wire.dispatch import Later, RequestContext
-from sprawl.base.wire.memory import INITIAL_WINDOW, AnswerMemory
+from sprawl.base.wire.memory import INITIAL_WINDOW, ResponseMemory
 from sprawl.base.wire.produce_window import ProduceWindow
 from sprawl.broker.partitions.fetch_sessions import INITIAL_EPOCH, NOT_SENT, FetchSession, SessionPartition
 from sprawl.broker.partitions.partition import Partition
@@ -55,7 +55,7 @@ class FetchServices:
     old_rights: OldRights
     clock: Clock
     max_response_bytes: int
-    memory: AnswerMemory
+    memory: ResponseMemory
     read_scheduler: ReadScheduler
     traffic: TrafficByTopic
     nearest: NearestReplica | None
@@ -88,7 +88,10 @@ class PendingFetch(Later):
         self.rows: dict[SessionPartition, PartitionData] = {}
         """The response rows of the partitions that have changed."""
         self.sent_until = session.sent_until
-        """The end offsets of the fetched records. If the session's is another object, this fetch is superseded."""
+        """The end offsets of the fetched records.
+
+        A newer fetch supersedes this one by replacing the session's dictionary.
+        """
         self._yield_at_size = PASS_BYTES
         """The response size at which the fetch yields to other requests."""
         self._slow: SlowReads | None = None
@@ -104,7 +107,7 @@ class PendingFetch(Later):
     def throttle_time_ms(self) -> int:
         return 0
 
-    def examine(self, wanted: SessionPartition) -> Work | None:
+    def examine(self, entry: SessionPartition) -> Work | None:
         """Adds one partition's changes to the response, or returns the work that does. Raises `ApiError`.
 
         A partition that needs another scan without having changed must be marked as due again.
@@ -175,7 +178,7 @@ class PendingFetch(Later):
         if self.size:
             self._hold_memory()
         session.resume = self._resume
-        if session.has_news:
+        if session.has_changes:
             asyncio.get_running_loop().call_soon(self._resume)
         return None
 
@@ -193,12 +196,12 @@ class PendingFetch(Later):
                     await work()
                 elif is_last or self.size >= enough or self.is_urgent or slow.has_timed_out:
                     break
-                elif not session.has_news:
+                elif not session.has_changes:
                     session.resume = changed.set
-                    await set_within(changed, deadline - self.node.clock.monotonic())
+                    await wait_for_event(changed, deadline - self.node.clock.monotonic())
                     changed.clear()
                     self._yield_at_size = self.size + PASS_BYTES
-                    is_last = not session.has_news
+                    is_last = not session.has_changes
 
                 if session.sent_until is not self.sent_until:
                     return FetchResponse(session_id=session.id)
@@ -220,13 +223,13 @@ class PendingFetch(Later):
             self._yield_at_size -= _SCAN_BYTES
             if self.size >= self._yield_at_size:
                 return self._yield_to_others
-            wanted = due.pop()
+            entry = due.pop()
             try:
-                work = self.examine(wanted)
+                work = self.examine(entry)
                 if work is not None:
                     return work
             except ApiError as error:
-                self.reject(wanted, error.code)
+                self.reject(entry, error.code)
         return None
 
     async def _yield_to_others(self) -> None:
@@ -241,42 +244,42 @@ class PendingFetch(Later):
 
     # -- reading ----------------------------------------------------------------------------------------------------
 
-    def read(self, wanted: SessionPartition, partition: Partition, until: int) -> Work | None:
+    def read(self, entry: SessionPartition, partition: Partition, until: int) -> Work | None:
         """Adds the records from the client's position up to `until`, or returns the work that adds some of them."""
         log = partition.log
-        place = wanted.place
-        room = min(place.partition_max_bytes, self.max_bytes - self.size, self.max_from_memory)
-        if self.size >= self.max_bytes > 0 and wanted not in self.sent_until:
-            self.session.due[wanted] = False
+        position = entry.position
+        room = min(position.partition_max_bytes, self.max_bytes - self.size, self.max_from_memory)
+        if self.size >= self.max_bytes > 0 and entry not in self.sent_until:
+            self.session.due[entry] = False
             self.is_urgent = True
-            self.put_changed_offsets(wanted, partition)
+            self.put_changed_offsets(entry, partition)
             return None
 
-        records = log.tail.newest(place.fetch_offset, until, room)
-        if records is None or place.fetch_offset < log.log_start_offset or wanted in self.sent_until:
-            return partial(self.read_slowly, wanted, partition, until, self.max_bytes)
+        records = log.tail.newest(position.fetch_offset, until, room)
+        if records is None or position.fetch_offset < log.log_start_offset or entry in self.sent_until:
+            return partial(self.read_slowly, entry, partition, until, self.max_bytes)
 
-        row = self._put_row(wanted, partition, records)
+        row = self._put_row(entry, partition, records)
         if self.with_aborted:
-            row.aborted_transactions = aborted_of(log.aborted_transactions(place.fetch_offset, until))
-        self.sent_until[wanted] = until
+            row.aborted_transactions = aborted_of(log.aborted_transactions(position.fetch_offset, until))
+        self.sent_until[entry] = until
         size = len(records)
         self.size += size
-        wanted.topic.traffic.bytes_out += size
+        entry.topic.traffic.bytes_out += size
         self.count_read(partition, size, is_first=True)
         return None
 
-    async def read_slowly(self, wanted: SessionPartition, partition: Partition, until: int, max_bytes: int) -> None:
+    async def read_slowly(self, entry: SessionPartition, partition: Partition, until: int, max_bytes: int) -> None:
         """Adds the records that follow those already fetched, within the fetch's limits and `max_bytes`."""
         session = self.session
         slow = self._hold_memory()
         if session.sent_until is not self.sent_until:
             return
 
-        offset = self.sent_until.get(wanted, wanted.place.fetch_offset)
-        gathered = slow.gathered_of(wanted, self.rows.get(wanted))
-        room = min(wanted.place.partition_max_bytes - gathered.size, self.max_bytes - self.size, max_bytes)
-        if self.context.has_window and not gathered.size and room < min(self.size, wanted.place.partition_max_bytes):
+        offset = self.sent_until.get(entry, entry.position.fetch_offset)
+        gathered = slow.records_of(entry, self.rows.get(entry))
+        room = min(entry.position.partition_max_bytes - gathered.size, self.max_bytes - self.size, max_bytes)
+        if self.context.has_window and not gathered.size and room < min(self.size, entry.position.partition_max_bytes):
             self.max_bytes = self.size  # otherwise the partition would spend its turn on a small remainder
             room = 0
 
@@ -285,49 +288,49 @@ class PendingFetch(Later):
                 read = await slow.read(partition, offset, until, room, self.size)
             except ApiError as error:
                 if session.sent_until is self.sent_until:
-                    self.reject(wanted, error.code)
+                    self.reject(entry, error.code)
                 return
             if session.sent_until is not self.sent_until:
                 return
 
             if self.context.has_window and read.size > max(self.request.max_bytes, INITIAL_WINDOW):
-                self._put_row(wanted, partition, BATCH_PREFIX.pack(offset, read.size - BATCH_PREFIX.size))
+                self._put_row(entry, partition, BATCH_PREFIX.pack(offset, read.size - BATCH_PREFIX.size))
                 self.size = self.max_bytes  # so that this batch stays first in line
             elif read.next_offset > offset:  # also true after a gap without records
-                wanted.topic.traffic.bytes_out += read.size
-                self.count_slow_read(partition, read.size, is_first=wanted not in self.sent_until)
+                entry.topic.traffic.bytes_out += read.size
+                self.count_slow_read(partition, read.size, is_first=entry not in self.sent_until)
                 gathered.add(read.buffers, read.size, aborted_of(read.aborted))
-                self._put_row(wanted, partition, b"")
-                offset = self.sent_until[wanted] = min(read.next_offset, until)
+                self._put_row(entry, partition, b"")
+                offset = self.sent_until[entry] = min(read.next_offset, until)
                 self.size += read.size
                 if isinstance(read, LogPart):  # the kernel sends it
                     self._yield_at_size += read.size
-            if self.context.has_window and offset != until and self.size and room < wanted.place.partition_max_bytes:
+            if self.context.has_window and offset != until and self.size and room < entry.position.partition_max_bytes:
                 self.max_bytes = self.size  # searching the other logs for a batch that fits costs more than a new piece
 
         if offset != until:
-            session.due[wanted] = False
+            session.due[entry] = False
             self.is_urgent = self.is_urgent or self.size > 0  # waiting would not bring the rest
-        self.put_changed_offsets(wanted, partition)
+        self.put_changed_offsets(entry, partition)
 
     # -- rows and the response --------------------------------------------------------------------------------------
 
-    def put_changed_offsets(self, wanted: SessionPartition, partition: Partition) -> None:
+    def put_changed_offsets(self, entry: SessionPartition, partition: Partition) -> None:
         """Adds a row without records, unless the client already has the partition's state."""
         if (
-            partition.replica.high_watermark != wanted.sent_high_watermark
-            or partition.log.log_start_offset != wanted.sent_log_start
+            partition.replica.high_watermark != entry.sent_high_watermark
+            or partition.log.log_start_offset != entry.sent_log_start
         ):
-            if wanted in self.sent_until:
-                self._hold_memory().gathered_of(wanted, self.rows[wanted])
-            self._put_row(wanted, partition, b"")
+            if entry in self.sent_until:
+                self._hold_memory().records_of(entry, self.rows[entry])
+            self._put_row(entry, partition, b"")
 
-    def _put_row(self, wanted: SessionPartition, partition: Partition, records: Buffer) -> PartitionData:
-        wanted.idle_row = None
-        wanted.sent_high_watermark = high_watermark = partition.replica.high_watermark
-        wanted.sent_log_start = log_start = partition.log.log_start_offset
-        self.rows[wanted] = row = PartitionData(
-            partition_index=wanted.place.partition,
+    def _put_row(self, entry: SessionPartition, partition: Partition, records: Buffer) -> PartitionData:
+        entry.idle_row = None
+        entry.sent_high_watermark = high_watermark = partition.replica.high_watermark
+        entry.sent_log_start = log_start = partition.log.log_start_offset
+        self.rows[entry] = row = PartitionData(
+            partition_index=entry.position.partition,
             high_watermark=high_watermark,
             last_stable_offset=partition.log.last_stable_offset(high_watermark),
             log_start_offset=log_start,
@@ -335,28 +338,31 @@ class PendingFetch(Later):
         )
         return row
 
-    def put_status_row(self, wanted: SessionPartition, error: ErrorCode = ErrorCode.NONE) -> PartitionData:
-        """Returns a row that replaces the partition's records. Every scan repeats it while its cause persists."""
-        self.sent_until.pop(wanted, None)
-        if self._slow is not None:
-            self._slow.gathered.pop(wanted, None)
-        self.session.due[wanted] = False
+    def put_status_row(self, entry: SessionPartition, error: ErrorCode = ErrorCode.NONE) -> PartitionData:
+        """Adds and returns a status-only row in place of the partition's records.
 
-        if wanted.partition is None:
-            row = self.rows[wanted] = PartitionData(partition_index=wanted.place.partition)
+        Each scan repeats it while it applies.
+        """
+        self.sent_until.pop(entry, None)
+        if self._slow is not None:
+            self._slow.gathered.pop(entry, None)
+        self.session.due[entry] = False
+
+        if entry.partition is None:
+            row = self.rows[entry] = PartitionData(partition_index=entry.position.partition)
         else:
-            row = self._put_row(wanted, wanted.partition, b"")
+            row = self._put_row(entry, entry.partition, b"")
         if error is not ErrorCode.NONE:
             row.error_code = int(error)
-            row.high_watermark = wanted.sent_high_watermark = NOT_SENT
+            row.high_watermark = entry.sent_high_watermark = NOT_SENT
         return row
 
-    def reject(self, wanted: SessionPartition, error: ErrorCode) -> None:
+    def reject(self, entry: SessionPartition, error: ErrorCode) -> None:
         """Responds immediately with an error. Old clients get a retriable one instead of KAFKA_STORAGE_ERROR."""
         if error is ErrorCode.KAFKA_STORAGE_ERROR and self.context.api_version < _STORAGE_ERROR_SINCE:
             error = ErrorCode.NOT_LEADER_OR_FOLLOWER
-        self.put_status_row(wanted, error)
-        wanted.topic.traffic.failed_fetches += 1
+        self.put_status_row(entry, error)
+        entry.topic.traffic.failed_fetches += 1
         self.is_urgent = True
 
     def _respond(self) -> FetchResponse:
@@ -375,7 +381,7 @@ class PendingFetch(Later):
 
     def _abandon(self) -> None:
         """Releases the session and memory of a fetch that ends without a response."""
-        if self.session.sent_until is self.sent_until and self.session.is_answering:
+        if self.session.sent_until is self.sent_until and self.session.has_pending_fetch:
             self.session.withdraw()
         if self._slow is not None:
             self._slow.held.clear()

@@ -30,7 +30,7 @@ _MIN_TIMEOUT: Final = 0.05
 """Minimum replication timeout in seconds, even if a request specifies none, because each retry would append again."""
 
 
-class ProduceAnswer(Later):
+class PendingProduce(Later):
     __slots__ = (
         "_context",
         "_hints",

@@ -11,7 +11,7 @@ from typing import Final
 
 from sprawl.base.runtime import FilePart
 from sprawl.base.wire.dispatch import ConnectionState
-from sprawl.base.wire.memory import MEMORY_SECONDS, AnswerMemory, AnswerRecords
+from sprawl.base.wire.memory import MEMORY_WAIT_SECONDS, FetchedRecordsMemory, ResponseMemory
 from sprawl.broker.partitions.fetch_sessions import SessionPartition
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.pending.read_scheduler import PASS_BYTES, ReadScheduler
@@ -58,10 +58,10 @@ class SlowReads:
 
     def __init__(
         self,
-        memory: AnswerMemory,
+        memory: ResponseMemory,
         scheduler: ReadScheduler,
         connection: ConnectionState | None = None,
-        expect_cold: Callable[[], None] | None = None,
+        prefetch_remote: Callable[[], None] | None = None,
         *,
         by_follower: bool = False,
         with_aborted: bool = False,
@@ -69,11 +69,11 @@ class SlowReads:
     ) -> None:
         """Creates the slow path of one fetch.
 
-        `expect_cold` is called before the first wait for the cloud tier.
+        `prefetch_remote` is called before the first wait for the cloud tier.
 
         `is_piece` is True if another broker holds memory for this fetch, which therefore must not wait for memory here.
         """
-        self.held = AnswerRecords(memory)
+        self.held = FetchedRecordsMemory(memory)
         """The memory charged for the records, excluding file regions."""
         self.gathered: dict[SessionPartition, GatheredRecords] = {}
         self.has_timed_out = False
@@ -83,7 +83,7 @@ class SlowReads:
         self._memory = memory
         self._scheduler = scheduler
         self._connection = connection
-        self._expect_cold = expect_cold
+        self._prefetch_remote = prefetch_remote
         self._by_follower = by_follower
         self._with_aborted = with_aborted
         self._is_piece = is_piece
@@ -95,19 +95,22 @@ class SlowReads:
         """Charges the memory of a response that has grown to `size` bytes."""
         self.held.add(max(size - self._size_in_files - self.held.size, 0))
 
-    def gathered_of(self, wanted: SessionPartition, row: PartitionData | None) -> GatheredRecords:
-        """Returns a partition's records, starting with those in its `row`, which can then be replaced."""
-        gathered = self.gathered.get(wanted)
+    def records_of(self, entry: SessionPartition, row: PartitionData | None) -> GatheredRecords:
+        """Returns the records collected for a partition.
+
+        It takes over those in `row`, so that the row can be replaced.
+        """
+        gathered = self.gathered.get(entry)
         if gathered is None:
-            gathered = self.gathered[wanted] = GatheredRecords()
+            gathered = self.gathered[entry] = GatheredRecords()
             if row is not None and row.records:
                 gathered.add([row.records], len(row.records), row.aborted_transactions or ())
         return gathered
 
     def finish(self, rows: dict[SessionPartition, PartitionData]) -> None:
-        for wanted, gathered in self.gathered.items():
+        for entry, gathered in self.gathered.items():
             if gathered.size:
-                gathered.put_into(rows[wanted])
+                gathered.put_into(rows[entry])
         self.held.clear()
 
     async def read(self, partition: Partition, offset: int, until: int, room: int, size: int) -> LogRead | LogPart:
@@ -137,14 +140,14 @@ class SlowReads:
         Under memory pressure, more fetches use file regions, because those take no memory.
         """
         connection = self._connection
-        short = self._memory.short
-        if connection is None or connection.takes_files is None:
+        short = self._memory.is_low
+        if connection is None or connection.supports_file_regions is None:
             return None
         if not short and (room < LARGE_READ_BYTES or connection.certificate_hash):
             return None  # encrypting records from memory is faster
 
         part = partition.part_now(offset, room, until, minimum_one, self._with_aborted, verify=short and minimum_one)
-        if part is None or not part.size or (isinstance(part, LogPart) and not self._takes_files()):
+        if part is None or not part.size or (isinstance(part, LogPart) and not self._supports_file_regions()):
             return None
         return part
 
@@ -171,27 +174,27 @@ class SlowReads:
         elif (immediate := partition.read_now(offset, room, until, minimum_one, with_aborted)) is not None:
             return immediate
 
-        is_cold = partition.whole_log.is_cold(offset)
-        if is_cold and self.has_timed_out:
+        is_remote = partition.unified_log.is_remote(offset)
+        if is_remote and self.has_timed_out:
             return nothing  # wait for the tier only once; the client requests the rest again
-        if is_cold and self._expect_cold is not None:
-            self._expect_cold()
-            self._expect_cold = None
+        if is_remote and self._prefetch_remote is not None:
+            self._prefetch_remote()
+            self._prefetch_remote = None
 
         largest = partition.log.config.max_message_bytes if minimum_one else 0
-        if not (self._is_piece or await self.held.reserve(max(room, largest), MEMORY_SECONDS)):
+        if not (self._is_piece or await self.held.reserve(max(room, largest), MEMORY_WAIT_SECONDS)):
             self.has_timed_out = True
             return nothing
 
         loaded = await partition.read(offset, room, until, minimum_one, with_aborted)
-        self.has_timed_out = self.has_timed_out or (is_cold and loaded.next_offset <= offset)
+        self.has_timed_out = self.has_timed_out or (is_remote and loaded.next_offset <= offset)
         read: LogRead | LogPart = loaded
-        if loaded.size >= LARGE_READ_BYTES and memory.short and self._takes_files():
-            read = await partition.whole_log.as_part(loaded)
+        if loaded.size >= LARGE_READ_BYTES and memory.is_low and self._supports_file_regions():
+            read = await partition.unified_log.as_part(loaded)
         if yields:
             await self._scheduler.acquire()
         return read
 
-    def _takes_files(self) -> bool:
-        takes_files = None if self._connection is None else self._connection.takes_files
-        return takes_files is not None and takes_files()
+    def _supports_file_regions(self) -> bool:
+        supports_file_regions = None if self._connection is None else self._connection.supports_file_regions
+        return supports_file_regions is not None and supports_file_regions()

@@ -34,7 +34,7 @@ class ConnectionRules:
         self._by_listener = {endpoint.name: WindowedRate(windows) for endpoint in static.all_endpoints}
         self._maximum = static.max_connections if static.sources.get("max.connections") == OPEN_FILES else UNLIMITED
         self._hosts = HostAddresses(runtime)
-        self.of_address("")  # resolves hosts with their own limits before clients connect
+        self.max_per_address("")  # resolves hosts with their own limits before clients connect
 
     async def close(self) -> None:
         await self._hosts.close()
@@ -50,16 +50,16 @@ class ConnectionRules:
         return "max.connections"
 
     @property
-    def pace(self) -> object:
+    def rate_limits(self) -> object:
         config = self._present()
         own = [(name, limits.max_connection_creation_rate) for name, limits in config.listener_limits.items()]
         return config.max_connection_creation_rate, own, self._quotas.limits
 
-    def of_listener(self, listener: str) -> float:
+    def max_per_listener(self, listener: str) -> float:
         limits = self._present().listener_limits.get(listener)
         return UNLIMITED if limits is None else limits.max_connections
 
-    def of_address(self, address: str) -> float:
+    def max_per_address(self, address: str) -> float:
         config = self._present()
         overrides = counts_by_host(config.max_connections_per_ip_overrides)
         own = self._own_limit(overrides, usual_address(address) or address) if overrides else None
@@ -71,10 +71,10 @@ class ConnectionRules:
         hosts = [host for host in overrides if usual_address(host) is None]
         return next((overrides[host] for host in hosts if address in self._hosts.of(host)), None)
 
-    def excess_of_address(self, address: str) -> float:
+    def address_delay(self, address: str) -> float:
         return self._quotas.charge_connection(address, self._now())
 
-    def excess_of_listener(self, listener: str) -> float:
+    def listener_delay(self, listener: str) -> float:
         config, now = self._present(), self._now()
         limits = config.listener_limits.get(listener)
         excess = _charged(self._all, config.max_connection_creation_rate, now)

@@ -25,7 +25,7 @@ from sprawl.cluster.metadata.image import SCHEMAS_TOPIC
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
-    from sprawl.base.runtime.http_get import HttpAnswer
+    from sprawl.base.runtime.http_get import HttpResult
     from sprawl.broker.registry.leader import RegistryLeader
     from sprawl.cluster.calls.node_calls import NodeCalls
 
@@ -173,15 +173,15 @@ class OwnRegistry:
         """Returns False if the user may see no subject that has the schema. Raises `ApiError`, `ClientError`."""
         return (await self._ask(user, target)).status != _FORBIDDEN
 
-    async def get(self, target: str) -> HttpAnswer:
+    async def get(self, target: str) -> HttpResult:
         """Sends a GET request to the built-in registry. Raises `OSError`."""
-        from sprawl.base.runtime.http_get import HttpAnswer
+        from sprawl.base.runtime.http_get import HttpResult
 
         try:
             answer = await self._ask(self._node, target)
         except (ApiError, ClientError) as problem:
             raise OSError(str(problem)) from None
-        return HttpAnswer(answer.status, answer.body.encode())
+        return HttpResult(answer.status, answer.body.encode())
 
     async def _ask(self, user: Requester, target: str) -> RestResponse:
         path, _, query = target.partition("?")

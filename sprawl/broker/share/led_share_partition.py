@@ -135,7 +135,7 @@ class LedSharePartition:
         if reset.point is ResetPoint.EARLIEST:
             return self.partition.log.log_start_offset
         if reset.point is ResetPoint.BY_DURATION:
-            first = await self.partition.whole_log.offset_for_timestamp(self._clock.wall_ms() - reset.duration_ms)
+            first = await self.partition.unified_log.offset_for_timestamp(self._clock.wall_ms() - reset.duration_ms)
             if first is not None:
                 return first[0]
         return self.partition.high_watermark

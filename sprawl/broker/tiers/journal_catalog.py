@@ -13,7 +13,7 @@ from uuid import UUID
 
 from sprawl.base.runtime import Runtime
 from sprawl.broker.diskless.catalog import LeaderReplaced, PartitionStanding
-from sprawl.broker.partitions.unified_log import Beginning
+from sprawl.broker.partitions.unified_log import ResumePoint
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.records import RecordKind, TierRecord
 from sprawl.broker.tiers.catalog.topic import PARTITIONS, TierTopic
@@ -31,7 +31,7 @@ class JournalCatalog:
         topic: TierTopic,
         catalogs: Catalogs,
         runtime: Runtime,
-        cold: Callable[[UUID, int], TieredRecords],
+        remote_log: Callable[[UUID, int], TieredRecords],
         usable: asyncio.Event,
     ) -> None:
         """Wraps the tier's catalogs.
@@ -43,7 +43,7 @@ class JournalCatalog:
         self._topic = topic
         self._catalogs = catalogs
         self._runtime = runtime
-        self._cold = cold
+        self._remote_log = remote_log
         self._usable = usable
 
     async def claim(self, key: TopicIdPartition, leader_epoch: int) -> PartitionStanding:
@@ -52,9 +52,9 @@ class JournalCatalog:
         catalog = self._catalogs[key]
         tail, start = catalog.tail, catalog.start_offset
         if catalog.chain:
-            beginning = await self._cold(*key).beginning()
+            beginning = await self._remote_log(*key).beginning()
         else:
-            beginning = Beginning(tail.tiered, (), ProducerStates())
+            beginning = ResumePoint(tail.tiered, (), ProducerStates())
         log_start = max(tail.log_start, start if start >= 0 else tail.tiered)
         return PartitionStanding(tail.section, beginning, log_start, tail.log_start, tail.restored)
 

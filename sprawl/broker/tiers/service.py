@@ -1,6 +1,6 @@
 """Assembles and runs a broker's cloud tier.
 
-It provides a partition's tiered records (`cold`), the offset up to which local segments may be deleted
+It provides a partition's tiered records (`remote_log`), the offset up to which local segments may be deleted
 (`tiered_until`), and the background work (`run`).
 """
 
@@ -232,7 +232,7 @@ class TierService:
         """
         config = self._config
         catalog = JournalCatalog(
-            self._identity.node_id, self._topic, self.catalogs, self._runtime, self.cold, self.fence.opened
+            self._identity.node_id, self._topic, self.catalogs, self._runtime, self.remote_log, self.fence.opened
         )
         self.diskless = DisklessPartitions(
             BrokerStanding(
@@ -247,7 +247,7 @@ class TierService:
             self._store.channel(JOURNAL_POLICY),
             catalog,
             lambda: self._quorum.image,
-            self.cold,
+            self.remote_log,
             JournalLimits.of(config),
             config.sprawl_tier_delete_grace_ms / 1000,
             config.sprawl_tier_orphan_grace_ms / 1000,
@@ -268,7 +268,7 @@ class TierService:
             reads_per_month=round(self._store.requests.reads * share),
         )
 
-    def cold(self, topic_id: UUID, partition: int) -> TieredRecords:
+    def remote_log(self, topic_id: UUID, partition: int) -> TieredRecords:
         assert self._fetching is not None, "started"
         return TieredRecords(
             (topic_id, partition), self.catalogs, self._fetching, self._readers, self._timeouts, self._is_in_bucket

@@ -68,7 +68,7 @@ class ClusterControl:
         self.on_hang_up: Callable[[], None] = lambda: None
         """Called each time a broker has closed the connection of its heartbeats."""
         quorum.on_leadership(self._leadership_changed)
-        quorum.witness(self._mark_deposed)
+        quorum.subscribe_to_batches(self._mark_deposed)
 
     # -- requests -------------------------------------------------------------------------------------------------
 
@@ -77,7 +77,7 @@ class ClusterControl:
 
         Raises `ApiError`.
         """
-        self._quorum.check_in_charge()
+        self._quorum.check_active_controller()
         if self._settings.static.sprawl_diskless_node and registration.id != self._quorum.node_id:
             raise ApiError(
                 ErrorCode.INVALID_REGISTRATION,
@@ -185,15 +185,15 @@ class ClusterControl:
                 log.warning("broker %d: fencing failed, retrying: %s", broker_id, problem)
                 return
 
-    def _leadership_changed(self, in_charge: bool) -> None:
-        if in_charge:
+    def _leadership_changed(self, is_active_controller: bool) -> None:
+        if is_active_controller:
             image = self._quorum.image
             alive = [broker.id for broker in image.brokers.values() if not broker.fenced]
             self.heartbeats.begin(alive, self._clock.monotonic(), image.offset)
 
     def _mark_deposed(self, step: Step) -> None:
         """Records the brokers that must apply a lost leadership before heartbeats renew their lease again."""
-        if not self._quorum.in_charge:
+        if not self._quorum.is_active_controller:
             return
         for record in step.batch.records:
             if isinstance(record, PartitionChangeRecord) and record.leader != NO_CHANGE:

@@ -241,7 +241,7 @@ class Controller:
 
     async def store_token(self, token: DelegationToken) -> None:
         """Stores a new delegation token, or a changed expiry time. Raises `ApiError`."""
-        self._quorum.check_in_charge()
+        self._quorum.check_active_controller()
         require(self._quorum.proposed, Capability.SECURITY_RECORDS)
         await self._quorum.propose([token_record(token)])
 
@@ -255,7 +255,7 @@ class Controller:
         while True:
             await sleep(interval)
             try:
-                while self._quorum.in_charge and (records := self._expired_tokens()):
+                while self._quorum.is_active_controller and (records := self._expired_tokens()):
                     await self._quorum.propose(records)
                     log.info("removed %d expired delegation tokens", len(records))
             except ApiError as problem:
@@ -268,7 +268,7 @@ class Controller:
 
     async def update_features(self, changes: Sequence[FeatureChange], *, validate_only: bool) -> None:
         """Changes all levels or none. Raises `ApiError`."""
-        self._quorum.check_in_charge()
+        self._quorum.check_active_controller()
         records = update_features(self._quorum.proposed, changes)
         if records and not validate_only:
             await self._quorum.propose(records)
@@ -283,7 +283,7 @@ class Controller:
         self, broker_id: int, broker_epoch: int, requests: Sequence[IsrChange]
     ) -> list[PartitionImage | ApiError]:
         """Changes ISRs, and returns the results in request order. Raises `ApiError` if the whole request fails."""
-        self._quorum.check_in_charge()
+        self._quorum.check_active_controller()
         brokers.current(self._quorum.proposed, broker_id, broker_epoch)
 
         def decide(image: MetadataImage, request: IsrChange) -> list[MetadataRecord]:
@@ -304,7 +304,7 @@ class Controller:
 
         Raises as `alter_partitions`.
         """
-        self._quorum.check_in_charge()
+        self._quorum.check_active_controller()
         brokers.current(self._quorum.proposed, broker_id, broker_epoch)
 
         def decide(image: MetadataImage, request: tuple[UUID, UUID, int]) -> list[MetadataRecord]:
@@ -333,7 +333,7 @@ class Controller:
 
     def commit(self, decide: Callable[[DecisionContext], list[MetadataRecord]]) -> asyncio.Future[MetadataImage]:
         """Decides on the newest image. Await the result until the records are committed. Raises `ApiError`."""
-        self._quorum.check_in_charge()
+        self._quorum.check_active_controller()
         return self._quorum.propose(decide(self.context()))
 
     def context(self) -> DecisionContext:
@@ -506,8 +506,8 @@ class PeriodicTasks:
         """Runs automatic preferred leader election now, and returns the number of new leaders. Raises `ApiError`."""
         return await self._handovers.commit(self._returning, only_drained=True)
 
-    def _leadership_changed(self, in_charge: bool) -> None:
-        if not in_charge:
+    def _leadership_changed(self, is_active_controller: bool) -> None:
+        if not is_active_controller:
             self._in_charge.clear()
             return
         self._in_line = False

@@ -23,7 +23,7 @@ from contextlib import suppress
 from typing import Final, Protocol
 
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.controller.brokers import BrokerRegistration
 from sprawl.cluster.controller.cluster_control import HeartbeatTimes
@@ -235,7 +235,7 @@ class BrokerLifecycle:
         self._leaving = True
         self._confirmed = -math.inf
         self._beat.set()
-        if not await set_within(self._may_leave, timeout):
+        if not await wait_for_event(self._may_leave, timeout):
             log.warning("controlled shutdown not finished within %.1f s; stopping anyway", timeout)
 
 

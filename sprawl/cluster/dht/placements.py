@@ -97,7 +97,7 @@ class Placements:
         self._with_room = None
 
     def choose_broker(self, slot: int, others: Sequence[int], shares: Shares) -> int | None:
-        """Returns the broker for a replica in addition to `others`: by ring order if there is room, else the emptiest.
+        """Chooses a broker for another replica: the first in ring order with spare capacity, or else the least loaded.
 
         It prefers brokers below their fair share, then those less than 5% above it, then any that the limits allow.
         """

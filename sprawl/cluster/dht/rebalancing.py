@@ -16,10 +16,10 @@ from typing import Final
 from sprawl.cluster.dht.placements import Bounds, Placements, floor_share
 
 NODE_JOINED: Final = "node joined"
-OVER: Final = "over its share"
-UNDER: Final = "under its share"
-LEADS_OVER: Final = "leads over its share"
-LEADS_UNDER: Final = "leads under its share"
+TOO_MANY_REPLICAS: Final = "over its share"
+TOO_FEW_REPLICAS: Final = "under its share"
+TOO_MANY_LEADERS: Final = "leads over its share"
+TOO_FEW_LEADERS: Final = "leads under its share"
 
 _MAX_SEARCH_STEPS: Final = 500_000  # partitions and moves examined, about a second
 _Edges = Callable[[int], Iterator[tuple[int, int]]]
@@ -86,7 +86,7 @@ class Rebalancing:
         """
         placements = self._placements
         bounds = self._placements.bounds
-        reason = UNDER if placements.counts[broker] else NODE_JOINED
+        reason = TOO_FEW_REPLICAS if placements.counts[broker] else NODE_JOINED
         fair_counts = [floor_share(share) for share in bounds.fair]
         fair_count = min(fair_counts[broker], bounds.target[broker])
         goal = bounds.low[broker] if placements.counts[broker] else fair_count
@@ -108,7 +108,7 @@ class Rebalancing:
         )
 
     def _redirect(self, broker: int, fair_count: int, fair_counts: Sequence[int], reason: str) -> None:
-        """Redirects replicas that have to be copied anyway."""
+        """Fills a broker with replicas that are already being moved, which needs no additional copy."""
         placements = self._placements
         counts = self._placements.counts
         for partition, donor in list(placements.moved_replicas):
@@ -164,13 +164,13 @@ class Rebalancing:
                 placements.slots[partition], others, placements.shares_for(len(others) + 1)
             )
             if destination is not None and counts[destination] < bounds.high[destination]:
-                placements.move(partition, broker, destination, OVER)
+                placements.move(partition, broker, destination, TOO_MANY_REPLICAS)
 
         self._move_along_paths(
             lambda: counts[broker] > bounds.high[broker],
             lambda: [broker],
             lambda node: counts[node] < bounds.high[node],
-            OVER,
+            TOO_MANY_REPLICAS,
         )
 
     def _move_along_paths(
@@ -226,7 +226,7 @@ class Rebalancing:
                 eligible = [node for node in others if leader_counts[node] < limits[node]]
                 if leader == broker and eligible:
                     successor = min(eligible, key=lambda node: leader_counts[node] - bounds.fair[node])
-                    placements.set_leader(partition, successor, LEADS_OVER)
+                    placements.set_leader(partition, successor, TOO_MANY_LEADERS)
 
     def _gain_leaders(self, broker: int, hosted: Sequence[int]) -> None:
         placements = self._placements
@@ -241,7 +241,7 @@ class Rebalancing:
                     break
                 leader = placements.replicas[partition][0]
                 if leader != broker and leader_counts[leader] > donor_limits[leader]:
-                    placements.set_leader(partition, broker, LEADS_UNDER)
+                    placements.set_leader(partition, broker, TOO_FEW_LEADERS)
 
     def _move_leaders_along_paths(self) -> None:
         placements = self._placements
@@ -269,7 +269,7 @@ class Rebalancing:
             if not path:
                 return
             for partition, donor, recipient in path:
-                placements.set_leader(partition, recipient, LEADS_OVER if overloaded else LEADS_UNDER)
+                placements.set_leader(partition, recipient, TOO_MANY_LEADERS if overloaded else TOO_FEW_LEADERS)
                 partitions_by_leader[donor].discard(partition)
                 partitions_by_leader[recipient].add(partition)
 
@@ -305,14 +305,14 @@ class Rebalancing:
             if placements.replicas[offered][0] != donor or not placements.can_move(offered, donor, recipient):
                 continue
             if one_way:
-                placements.move(offered, donor, recipient, LEADS_OVER)
+                placements.move(offered, donor, recipient, TOO_MANY_LEADERS)
                 return True
 
             for returned in hosted[recipient] if self._within_budget(2) else ():
                 self._steps_left -= 1
                 if placements.replicas[returned][0] != recipient and placements.can_move(returned, recipient, donor):
-                    placements.move(offered, donor, recipient, LEADS_OVER)
-                    placements.move(returned, recipient, donor, LEADS_OVER)
+                    placements.move(offered, donor, recipient, TOO_MANY_LEADERS)
+                    placements.move(returned, recipient, donor, TOO_MANY_LEADERS)
                     return True
             if self._steps_left <= 0:
                 return False

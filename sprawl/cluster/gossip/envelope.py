@@ -123,7 +123,7 @@ class Envelope:
         self._sequence = 0
 
     def begin_life(self, life: int) -> None:
-        """Starts a new life with its own key, after this broker's clock was set back."""
+        """Switches to a new `life` (the ID of this run) and its key, after this broker's clock was set back."""
         if life != self.life:
             self.life = life
             self._sequence = 0

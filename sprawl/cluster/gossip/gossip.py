@@ -26,7 +26,7 @@ from typing import Final
 from sprawl.base.config.listeners import address, host_to_bind
 from sprawl.base.reporting.logs import LogLimiter
 from sprawl.base.runtime import Datagram, Runtime
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.security.cluster_secrets import ClusterSecrets
 from sprawl.cluster.gossip import digest as digests
 from sprawl.cluster.gossip.digest import Digest
@@ -125,7 +125,7 @@ class Gossip:
         if leave and not task.done():
             self._swim.leave(self._now())
             self._wake.set()
-            await set_within(self._leave_sent, _LEAVE_INTERVALS * self._settings.gossip_interval)
+            await wait_for_event(self._leave_sent, _LEAVE_INTERVALS * self._settings.gossip_interval)
 
         task.cancel()
         await asyncio.wait([task])

@@ -13,7 +13,7 @@ from typing import Final
 
 from sprawl.cluster.gossip.members import NOBODY
 
-WORST: Final = 8
+MAX_HEALTH_SCORE: Final = 8
 _MIN_LAG_FRACTION: Final = 0.2
 """Event loop lag below this fraction of the probe timeout is ignored."""
 
@@ -30,7 +30,7 @@ class SwimSettings:
     """The time to wait for a direct ACK. The rest of the probe interval is for indirect probes."""
     relays: int = 3
     suspicion_multiplier: int = 4
-    suspicion_stretch: int = 6
+    suspicion_max_multiplier: int = 6
     """Factor by which an unconfirmed suspicion lasts longer than a confirmed one."""
     confirmations: int = 2
     gossip_interval: float = 0.2
@@ -56,7 +56,7 @@ class SwimSettings:
     def suspicion_times(self, nodes: int) -> tuple[float, float]:
         """Returns the minimum and maximum time that a suspicion waits for a refutation."""
         minimum = self.suspicion_multiplier * max(1.0, log10(max(nodes, 1))) * self.probe_interval
-        return minimum, minimum * (self.suspicion_stretch if self.lifeguard else 1)
+        return minimum, minimum * (self.suspicion_max_multiplier if self.lifeguard else 1)
 
     def sync_interval_for(self, nodes: int) -> float:
         return self.sync_interval * max(1, ceil(log(max(nodes, 1), 2)) - 4)
@@ -70,7 +70,7 @@ class SwimSettings:
 
 
 class LocalHealth:
-    """A score from 0 (healthy) to `WORST`. Probe timeouts are multiplied by 1 + score."""
+    """A score from 0 (healthy) to `MAX_HEALTH_SCORE`. Probe timeouts are multiplied by 1 + score."""
 
     __slots__ = ("_settings", "score")
 
@@ -84,14 +84,14 @@ class LocalHealth:
 
     def add(self, change: int) -> None:
         if self._settings.lifeguard:
-            self.score = min(WORST, max(0, self.score + change))
+            self.score = min(MAX_HEALTH_SCORE, max(0, self.score + change))
 
     def lagged(self, seconds: float) -> bool:
         """Records event loop lag. Returns True if timers should be extended by it."""
         timeout = self._settings.probe_timeout
         if not self._settings.lifeguard or seconds < _MIN_LAG_FRACTION * timeout:
             return False
-        self.add(ceil(min(seconds / timeout, WORST)))
+        self.add(ceil(min(seconds / timeout, MAX_HEALTH_SCORE)))
         return True
 
 

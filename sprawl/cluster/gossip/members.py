@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 NOBODY: Final = -1
 
 RANDOM_BITS: Final = 20
-"""Random bits of a life. The other 43 bits are the wall clock at its start in milliseconds, enough until 2248."""
+"""The number of random bits in a `life`. The other 43 are its start time in milliseconds, enough until 2248."""
 _LIFE_BITS: Final = 63
 
 
@@ -56,9 +56,9 @@ class GossipMember:
     host_label: str = ""
     version: str = ""
     life: int = 0
-    """Identifies one run of the node's process; a later run has a greater life."""
+    """The ID of one run of the broker's process. It increases with each restart."""
     incarnation: int = 0
-    """Number of refutations in this life."""
+    """SWIM's incarnation number: how often the member has refuted a rumor during this run."""
 
     @property
     def peer(self) -> Peer:
@@ -139,10 +139,10 @@ _TRANSITIONS: Final[dict[tuple[State | None, State], MemberChange]] = {
 
 
 def life_at(wall_ms: int, entropy: int) -> int:
-    """Creates a life that exceeds earlier ones, unless the clock was set back. `entropy` makes it unique."""
+    """Creates a run ID from the wall clock and `entropy`. It exceeds earlier ones, unless the clock was set back."""
     return ((wall_ms << RANDOM_BITS) | (entropy & ((1 << RANDOM_BITS) - 1))) & ((1 << _LIFE_BITS) - 1)
 
 
 def life_after(life: int, entropy: int) -> int:
-    """Creates a life greater than `life`, for a broker that hears of its own greater life after a clock change."""
+    """Creates a run ID greater than `life`, for a broker whose clock was set back since an earlier run."""
     return life_at((life >> RANDOM_BITS) + 1, entropy)

@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 _MAX_RETRANSMITS: Final = 64
 _MAX_SKIPPED: Final = 3
-"""Number of items that do not fit before the packet counts as full."""
+"""Number of oversized items to skip before a packet counts as full."""
 _DIGEST_RETRANSMIT_MULTIPLIER: Final = 1
 
 
@@ -117,7 +117,9 @@ class LatestDigests:
         return digest
 
     def merge(self, digests: Iterable[MemberDigest], now: float, snapshot_of: int | None = None) -> None:
-        """Merges digests.
+        """Merges received digests.
+
+        `snapshot_of` is the peer of a push-pull. If UDP is blocked, its digests of other members may be minutes old.
 
         `snapshot_of` is the push-pull peer, whose copies of others may be minutes old without UDP.
         """

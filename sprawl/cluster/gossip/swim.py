@@ -221,7 +221,7 @@ class Swim:
 
     @property
     def awaits_responses(self) -> bool:
-        """True if a local stall could be mistaken for another member's silence."""
+        """True while responses are pending, so that a local stall could be mistaken for another member's failure."""
         return self._probe is not None or bool(self._roster.suspicions)
 
     def take_messages(self) -> list[tuple[Peer, GossipMessage]]:
@@ -412,7 +412,9 @@ class Swim:
         return entry.member.peer if entry is not None and entry.member.life == source.life else source
 
     def _live_digests(self, digests: Iterable[MemberDigest]) -> list[MemberDigest]:
-        """Omits the digests of dead members, which may be hours old and contain their creation time."""
+        """Returns the digests of live members only, because the timestamps of dead members may be hours
+        old.
+        """
         return [digest for digest in digests if self._is_present(digest.node_id)]
 
     def _is_present(self, node_id: int) -> bool:

@@ -54,7 +54,7 @@ class SyncGauge:
         self.is_idle = True
         """True if the last interval had at most one fsync, which may have been the periodic latency probe."""
 
-    def sample(self, ended: int, seconds: float, longest_open: float | None, loop_lag: float) -> None:
+    def sample(self, ended: int, seconds: float, oldest_in_flight: float | None, loop_lag: float) -> None:
         """Ends an interval. `loop_lag` is how late this call is."""
         count = ended - self._completed_syncs
         total = seconds - self._total_seconds
@@ -63,8 +63,8 @@ class SyncGauge:
         self.is_idle = count <= 1
 
         # The fsync of one large file is slow even on a healthy disk, but others complete in the meantime.
-        if longest_open is not None and (not count or longest_open >= HANG_SECONDS):
-            latency = longest_open
+        if oldest_in_flight is not None and (not count or oldest_in_flight >= HANG_SECONDS):
+            latency = oldest_in_flight
         elif count:
             latency = total / count
         else:

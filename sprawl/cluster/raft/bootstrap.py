@@ -22,7 +22,7 @@ from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.cluster.metadata.voters import NOBODY, Address, ReplicaKey
 from sprawl.cluster.raft import requests
-from sprawl.cluster.raft.decisions import AskForVote, VoteAnswer
+from sprawl.cluster.raft.decisions import AskForVote, VoteDecision
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.identifiers import uuid_of
 from sprawl_protocol.message import Response
@@ -105,7 +105,7 @@ class Bootstrap:
                 response = await self._peers.request_at(
                     seed.host, seed.port, request, expect=VoteResponse, timeout=_REQUEST_TIMEOUT, channel=_CHANNEL
                 )
-                answer = requests.vote_answer(response)
+                answer = requests.vote_decision(response)
             except ClientError as error:
                 self._warn_once(seed, str(error))
                 return False
@@ -127,7 +127,7 @@ class Bootstrap:
         granted = (
             vote.pre_vote and vote.replica_epoch == _NO_EPOCH and candidate == self._preferred_founder != self._key
         )
-        return requests.vote_response(VoteAnswer(ErrorCode.NONE, granted, _NO_EPOCH, NOBODY))
+        return requests.vote_response(VoteDecision(ErrorCode.NONE, granted, _NO_EPOCH, NOBODY))
 
     async def fetch(self, request: FetchRequest) -> FetchResponse:
         data = PartitionData(

@@ -67,7 +67,7 @@ Effect = Persist | AskForVote | Announce | Lead | StopLeading | Follow | Committ
 
 
 @dataclass(frozen=True, slots=True)
-class VoteAnswer:
+class VoteDecision:
     error: ErrorCode
     granted: bool
     epoch: int
@@ -82,7 +82,7 @@ class FetchOutcome(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class FetchAnswer:
+class FetchDecision:
     outcome: FetchOutcome
     error: ErrorCode = ErrorCode.NONE
     diverging_epoch: int = -1

@@ -16,7 +16,7 @@ from math import inf
 from typing import Final, TypeVar
 
 from sprawl.base.runtime.interface import is_full
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.cluster.metadata.addresses import AddressBook
@@ -185,7 +185,7 @@ class Follower:
             is_empty = not len(data.records or b"")
             caught_up = is_empty and metadata_log.durable_offset == metadata_log.end_offset
             self._replica.decide(
-                lambda raft, now: raft.leader_heard(leader_id, epoch, data.high_watermark, now, caught_up=caught_up)
+                lambda raft, now: raft.leader_responded(leader_id, epoch, data.high_watermark, now, caught_up=caught_up)
             )
 
             if caught_up:
@@ -307,7 +307,7 @@ class Follower:
                 raise UnreadableRecordError(f"a snapshot of {part.size} bytes, of which only {len(data)} were received")
 
             data += part.unaligned_records
-            replica.decide(lambda raft, now: raft.leader_heard(leader_id, epoch, 0, now))
+            replica.decide(lambda raft, now: raft.leader_responded(leader_id, epoch, 0, now))
             if len(data) >= part.size:
                 break
 
@@ -341,4 +341,4 @@ class Follower:
             self._request_scope = None
 
     async def _back_off(self, seconds: float = _RETRY_SECONDS) -> None:
-        await set_within(self._leader_changed, seconds)
+        await wait_for_event(self._leader_changed, seconds)

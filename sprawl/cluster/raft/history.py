@@ -20,7 +20,7 @@ from sprawl_protocol.messages import LeaderChangeMessage, VotersRecord
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One committed batch and its changes. Every broker that reads the batch from the log gets the same step."""
+    """One committed metadata batch, with the images and voters before and after it. It is the same on all brokers."""
 
     batch: MetadataBatch
     before: MetadataImage

@@ -62,7 +62,7 @@ class LoadedMetadata:
     image: MetadataImage
     """Image of the newest snapshot; empty if there is none."""
     voters: Voters
-    """Voters of that snapshot; empty if there is none."""
+    """The voters in the newest snapshot; empty if there is none."""
     batches: list[MetadataBatch]
     """All batches after the snapshot. Only the quorum's leader can determine whether they are committed."""
     bytes_replayed: int
@@ -126,7 +126,7 @@ class MetadataLog:
         return latest if latest >= 0 else 0 if self._base_snapshot is None else self._base_snapshot.epoch
 
     def end_of_epoch(self, epoch: int) -> tuple[int, int]:
-        """Implements `RaftLog.end_of_epoch`."""
+        """Returns the largest epoch not above `epoch`, and its end offset. See `RaftLog.end_of_epoch`."""
         entries = self._replica.epochs.entries
         if not entries or epoch < entries[0][0]:
             if self.start_offset == 0:
@@ -184,7 +184,7 @@ class MetadataLog:
 
     # Reading at start
 
-    async def begin_anew(self) -> None:
+    async def quarantine(self) -> None:
         """Starts with an empty log, and keeps the damaged one for an operator. Raises `OSError`."""
         assert self._quarantine is not None, "other voters have the records"
         self._acknowledged.close()

@@ -89,7 +89,7 @@ class Proposals:
         self._history = history
         self._clock = clock
         self._epoch = 0
-        self.refusal: ApiError | None = ApiError(
+        self.rejection: ApiError | None = ApiError(
             ErrorCode.NOT_CONTROLLER, "the metadata quorum has not started yet; try again"
         )
         """The error for new proposals; None while this replica leads. Earlier proposals continue."""
@@ -116,39 +116,39 @@ class Proposals:
         """Starts accepting proposals as the leader of `epoch`, which begins with `controls`. Raises `DeltaError`."""
         assert not self._unwritten and not self._uncommitted, "proposals of a former epoch have been closed"
         self._epoch = epoch
-        self.refusal = None
+        self.rejection = None
         self.proposed = self._history.newest()
 
         first_commit = self.change_quorum(controls)
         self._write()
         return first_commit
 
-    def close(self, refusal: ApiError) -> None:
+    def close(self, rejection: ApiError) -> None:
         """Fails pending proposals after losing leadership.
 
         Only the next leader can tell whether they were committed.
         """
-        self.refusal = refusal
+        self.rejection = rejection
         failed = [*self._uncommitted, *self._unwritten]
         self._uncommitted.clear()
         self._unwritten.clear()
         self.proposed = self._history.image
 
         for proposal in failed:
-            _resolve(proposal.committed, refusal)
+            _resolve(proposal.committed, rejection)
 
     # -- proposing ------------------------------------------------------------------------------------------------
 
     def propose(self, records: Sequence[MetadataRecord]) -> asyncio.Future[MetadataImage]:
-        """See `MetadataQuorum.propose`."""
-        if self.refusal is not None:
-            raise self.refusal
+        """Queues records for an atomic commit. See `MetadataQuorum.propose`."""
+        if self.rejection is not None:
+            raise self.rejection
         return self._enqueue(records, ()) if records else self.all_committed()
 
     def change_quorum(self, controls: Sequence[Control]) -> asyncio.Future[MetadataImage]:
         """Proposes the quorum's control records, for a new leader or new voters. Raises like `propose`."""
-        if self.refusal is not None:
-            raise self.refusal
+        if self.rejection is not None:
+            raise self.rejection
         return self._enqueue((), controls)
 
     def all_committed(self) -> asyncio.Future[MetadataImage]:
@@ -284,8 +284,8 @@ def _resolve(future: asyncio.Future[MetadataImage], result: MetadataImage | ApiE
 class LeaderTerm:
     """This broker's term as the quorum leader: its first records, and its subscribers.
 
-    A leader is *in charge* once the first records of its epoch are committed, because only then does its image include
-    everything that earlier leaders committed.
+    A leader is the *active controller* once the first records of its epoch are committed, because only then does its
+    image include everything that earlier leaders committed.
     """
 
     def __init__(self, replica: QuorumReplica, proposals: Proposals, initial_records: Sequence[MetadataRecord]) -> None:
@@ -293,14 +293,14 @@ class LeaderTerm:
         self._initial_records = initial_records
         self._replica = replica
         self._proposals = proposals
-        self.in_charge = False
+        self.is_active_controller = False
         """True while this broker is the active controller and has committed the log that it inherited."""
         self._subscribers: list[Callable[[bool], None]] = []
 
     def subscribe(self, callback: Callable[[bool], None]) -> None:
-        """Calls back with True once this broker is in charge, possibly immediately, and with False when that ends."""
+        """Calls back with True once this broker is the active controller, possibly now, and False when that ends."""
         self._subscribers.append(callback)
-        if self.in_charge:
+        if self.is_active_controller:
             callback(True)
 
     def begin(self, lead: Lead) -> asyncio.Future[MetadataImage]:
@@ -323,7 +323,7 @@ class LeaderTerm:
         self._proposals.open(lead.epoch, bootstrap_controls)
         return self._proposals.propose(self._initial_records)
 
-    async def take_charge(self, first_commit: asyncio.Future[MetadataImage], epoch: int) -> bool:
+    async def activate(self, first_commit: asyncio.Future[MetadataImage], epoch: int) -> bool:
         """Waits for the epoch's first commit, and notifies the subscribers. Returns False if the epoch ends first."""
         try:
             await first_commit
@@ -341,10 +341,10 @@ class LeaderTerm:
     def _leads(self, epoch: int) -> bool:
         return self._replica.leading and self._replica.raft.epoch == epoch
 
-    def notify(self, in_charge: bool) -> None:
-        self.in_charge = in_charge
+    def notify(self, is_active_controller: bool) -> None:
+        self.is_active_controller = is_active_controller
         for subscriber in self._subscribers:
-            subscriber(in_charge)
+            subscriber(is_active_controller)
 
 
 class VoteRequests:
@@ -369,7 +369,7 @@ class VoteRequests:
             response = await self._peers.request(
                 vote.voter.node_id, request, expect=VoteResponse, timeout=REQUEST_TIMEOUT_SECONDS, channel=_CHANNEL
             )
-            answer = requests.vote_answer(response)
+            answer = requests.vote_decision(response)
         except (ApiError, ClientError, ValueError) as error:
             log.debug("metadata quorum: voter %s did not respond to a vote request: %s", vote.voter, error)
             return

@@ -154,26 +154,26 @@ class MetadataQuorum:
         await self._leading.wait()
 
     @property
-    def in_charge(self) -> bool:
+    def is_active_controller(self) -> bool:
         """True if this broker leads and has committed its inherited log, so that it may make decisions."""
-        return self._term.in_charge
+        return self._term.is_active_controller
 
-    def check_in_charge(self) -> None:
+    def check_active_controller(self) -> None:
         """Checks that this broker is the active controller. Raises `ApiError` with NOT_CONTROLLER otherwise."""
-        if not self.in_charge:
+        if not self.is_active_controller:
             raise ApiError(ErrorCode.NOT_CONTROLLER, "This broker is not the controller.")
 
     def check_controller_lease(self) -> None:
-        """Like `check_in_charge`, but also raises if another broker may have taken over, as after a process pause."""
+        """Like `check_active_controller`, but also raises if another broker may have taken over during a pause."""
         has_lease = not self._replica.started or self._replica.decide(Raft.has_leader_lease)
-        self.check_in_charge()
+        self.check_active_controller()
         if not has_lease:
             raise ApiError(ErrorCode.NOT_CONTROLLER, "Another broker may be the controller now: retry.")
 
     @property
     def image_current_at(self) -> float:
         """The latest time at which `image` had all committed records, by the event loop's clock."""
-        has_lease = self.in_charge and self._replica.raft.has_leader_lease(self._replica.clock.monotonic())
+        has_lease = self.is_active_controller and self._replica.raft.has_leader_lease(self._replica.clock.monotonic())
         return asyncio.get_running_loop().time() if has_lease else self._follower.image_current_at
 
     @property
@@ -209,8 +209,11 @@ class MetadataQuorum:
         """Calls back with the old and new image after each commit, in order, on the event loop."""
         self._subscribers.append(callback)
 
-    def witness(self, callback: Callable[[Step], None]) -> None:
-        """Calls back for each batch committed from now on, before the subscribers are notified of them all."""
+    def subscribe_to_batches(self, callback: Callable[[Step], None]) -> None:
+        """Registers a callback for each batch committed from now on.
+
+        It runs before the subscribers get the new image.
+        """
         self._batch_listeners.append(callback)
 
     async def until(self, predicate: Callable[[MetadataImage], bool]) -> MetadataImage:
@@ -273,7 +276,7 @@ class MetadataQuorum:
 
     async def _hand_over(self) -> None:
         pending = self._proposals.all_committed()
-        self._proposals.refusal = _not_controller("this broker is shutting down")
+        self._proposals.rejection = _not_controller("this broker is shutting down")
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_SECONDS):
                 await asyncio.gather(pending, return_exceptions=True)
@@ -329,8 +332,8 @@ class MetadataQuorum:
         Only one change runs at a time, and none before this leader's epoch has begun (KIP-853).
         """
         raft = self._replica.raft
-        if self._proposals.refusal is not None:
-            raise self._proposals.refusal
+        if self._proposals.rejection is not None:
+            raise self._proposals.rejection
         if not self.voters_settled or raft.high_watermark <= raft.epoch_start:
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "The quorum is already changing its voters: retry.")
 
@@ -351,7 +354,7 @@ class MetadataQuorum:
         match effect:
             case Lead():
                 self._leading.set()
-                self._spawn(self._take_charge(self._term.begin(effect), effect.epoch), "begin an epoch")
+                self._spawn(self._activate(self._term.begin(effect), effect.epoch), "begin an epoch")
             case StopLeading():
                 self._stop_leading(effect)
             case Follow():
@@ -363,8 +366,8 @@ class MetadataQuorum:
             case CommittedUpTo():
                 self._commit(effect.high_watermark)
 
-    async def _take_charge(self, first_commit: asyncio.Future[MetadataImage], epoch: int) -> None:
-        if await self._term.take_charge(first_commit, epoch):
+    async def _activate(self, first_commit: asyncio.Future[MetadataImage], epoch: int) -> None:
+        if await self._term.activate(first_commit, epoch):
             self._caught_up.set()
 
     def _stop_leading(self, stop: StopLeading) -> None:
@@ -383,7 +386,7 @@ class MetadataQuorum:
             log.info("broker %d leads the metadata quorum in epoch %d", follow.leader_id, follow.epoch)
 
         if not self._replica.leading:
-            self._proposals.refusal = _not_controller(reason)
+            self._proposals.rejection = _not_controller(reason)
         self._follower.leader_changed()
         self.service.wake_fetches()
 
@@ -444,7 +447,7 @@ class MetadataQuorum:
         if after is not before:
             self._snapshots.committed()
             if self._log.durable_offset > 0:
-                self._replica.mark_begun()
+                self._replica.mark_has_committed()
             self._publish(before, after)
 
         self.service.wake_fetches()
@@ -484,7 +487,7 @@ class MetadataQuorum:
         before = MetadataImage(self._replica.cluster_id)
         after = self._history.image
         self._snapshots.installed()
-        self._replica.mark_begun()
+        self._replica.mark_has_committed()
         self._replica.observe_voters(self._history.committed_voters)
         self._publish(before, after)
 

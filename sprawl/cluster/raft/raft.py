@@ -46,13 +46,13 @@ from sprawl.cluster.raft.decisions import (
     AskForVote,
     CommittedUpTo,
     Effect,
-    FetchAnswer,
+    FetchDecision,
     FetchOutcome,
     Follow,
     Lead,
     Persist,
     StopLeading,
-    VoteAnswer,
+    VoteDecision,
 )
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.identifiers import text_of, uuid_of
@@ -105,7 +105,7 @@ class RaftTimeoutScaler:
         self._recorded_at = 0.0
 
     def silence_ended(self, seconds: float, now: float) -> None:
-        """Records a silence, but ignores long ones, which mean that the peer was partitioned or down."""
+        """Records how long a peer was unresponsive. Long gaps are ignored, because the peer was partitioned or down."""
         if seconds <= 3 * self._normal_timeout and (seconds >= self._longest_silence or self._has_expired(now)):
             self._longest_silence = seconds
             self._recorded_at = now
@@ -242,39 +242,39 @@ class Raft:
 
     def vote_requested(
         self, candidate: ReplicaKey, epoch: int, last_epoch: int, end_offset: int, *, pre_vote: bool, now: float
-    ) -> VoteAnswer:
+    ) -> VoteDecision:
         if epoch < self.epoch:
-            return self._vote_answer(ErrorCode.FENCED_LEADER_EPOCH, False)
+            return self._vote_decision(ErrorCode.FENCED_LEADER_EPOCH, False)
         if epoch > self.epoch:
             self._become_unattached(epoch, now)
         if self.state.log_lost:
-            return self._vote_answer(ErrorCode.NONE, False)  # the candidate may lack what this log had
+            return self._vote_decision(ErrorCode.NONE, False)  # the candidate may lack what this log had
 
         up_to_date = (last_epoch, end_offset) >= (self._log.last_epoch, self._log.end_offset)
         self._must_campaign = self._must_campaign or not up_to_date
         if pre_vote:
             # A voter with a live leader rejects the pre-vote. Its own state does not change.
             has_live_leader = self.role is Role.LEADER or (self.role is Role.FOLLOWER and self._has_fetched)
-            return self._vote_answer(ErrorCode.NONE, up_to_date and not has_live_leader)
+            return self._vote_decision(ErrorCode.NONE, up_to_date and not has_live_leader)
 
         voted = self.state.voted_id != NOBODY
         repeated = voted and self._voted_for() == candidate
         can_vote = not voted and self.leader_id == NOBODY
         if not (repeated or (can_vote and up_to_date)):
-            return self._vote_answer(ErrorCode.NONE, False)
+            return self._vote_decision(ErrorCode.NONE, False)
 
         if not repeated:
             self._persist(self.state.voting_for(candidate.node_id, text_of(candidate.directory_id), epoch))
             self.deadline = now + self._election_timeout(now)
-        return self._vote_answer(ErrorCode.NONE, True)
+        return self._vote_decision(ErrorCode.NONE, True)
 
-    def _vote_answer(self, error: ErrorCode, granted: bool) -> VoteAnswer:
-        return VoteAnswer(error, granted, self.epoch, self.leader_id)
+    def _vote_decision(self, error: ErrorCode, granted: bool) -> VoteDecision:
+        return VoteDecision(error, granted, self.epoch, self.leader_id)
 
     def _voted_for(self) -> ReplicaKey:
         return ReplicaKey(self.state.voted_id, uuid_of(self.state.voted_directory_id))
 
-    def vote_answered(self, voter: ReplicaKey, request: AskForVote, answer: VoteAnswer, now: float) -> None:
+    def vote_answered(self, voter: ReplicaKey, request: AskForVote, answer: VoteDecision, now: float) -> None:
         self.epoch_seen(answer.epoch, answer.leader_id, now)
         expected = Role.PROSPECTIVE if request.pre_vote else Role.CANDIDATE
         if self.role is not expected or self.epoch != request.epoch or voter not in self._voters():
@@ -334,7 +334,7 @@ class Raft:
             self.deadline = now + rank * self._timeouts.election
         return ErrorCode.NONE
 
-    def leader_heard(
+    def leader_responded(
         self, leader_id: int, epoch: int, high_watermark: int, now: float, *, caught_up: bool = False
     ) -> None:
         """Handles the leader's fetch response.
@@ -358,35 +358,37 @@ class Raft:
 
     # -- leading --------------------------------------------------------------------------------------------------
 
-    def fetch_requested(self, replica: ReplicaKey, epoch: int, offset: int, last_epoch: int, now: float) -> FetchAnswer:
+    def fetch_requested(
+        self, replica: ReplicaKey, epoch: int, offset: int, last_epoch: int, now: float
+    ) -> FetchDecision:
         """Handles a fetch, which acknowledges that all records below `offset` are durable on the replica.
 
         `last_epoch` is the epoch of the last of those records.
         """
         if epoch < self.epoch:
-            return FetchAnswer(FetchOutcome.REFUSED, ErrorCode.FENCED_LEADER_EPOCH)
+            return FetchDecision(FetchOutcome.REFUSED, ErrorCode.FENCED_LEADER_EPOCH)
         if epoch > self.epoch:
-            return FetchAnswer(FetchOutcome.REFUSED, ErrorCode.UNKNOWN_LEADER_EPOCH)
+            return FetchDecision(FetchOutcome.REFUSED, ErrorCode.UNKNOWN_LEADER_EPOCH)
         if self.role is not Role.LEADER:
-            return FetchAnswer(FetchOutcome.REFUSED, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            return FetchDecision(FetchOutcome.REFUSED, ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
         if replica in self._voters() and replica in self.fetching.progress:
             self._slow_followers.silence_ended(now - self.fetching.progress[replica].last_fetch, now)
         progress = self.fetching.record_fetch(replica, now)
 
         if offset < self._log.start_offset:
-            return FetchAnswer(FetchOutcome.SNAPSHOT)
+            return FetchDecision(FetchOutcome.SNAPSHOT)
         local_epoch, end = self._log.end_of_epoch(last_epoch)
         if offset > 0 and (local_epoch != last_epoch or end < offset):
             if local_epoch < 0:
-                return FetchAnswer(FetchOutcome.SNAPSHOT)
-            return FetchAnswer(FetchOutcome.DIVERGED, diverging_epoch=local_epoch, diverging_end=end)
+                return FetchDecision(FetchOutcome.SNAPSHOT)
+            return FetchDecision(FetchOutcome.DIVERGED, diverging_epoch=local_epoch, diverging_end=end)
 
         progress.end_offset = max(progress.end_offset, offset)
         if offset >= self._log.end_offset:
             progress.last_caught_up = now
         self.advance()
-        return FetchAnswer(FetchOutcome.READ)
+        return FetchDecision(FetchOutcome.READ)
 
     def advance(self) -> None:
         """Advances the high watermark to the offset that a majority has, after any replica's log has grown."""

@@ -110,7 +110,7 @@ class QuorumReplica:
         except OSError as error:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)) from None
 
-    def mark_begun(self) -> None:
+    def mark_has_committed(self) -> None:
         """Records that the log has held a committed record, so that an empty log now means a lost log."""
         raft = self.raft
         if not raft.state.begun:
@@ -219,7 +219,7 @@ async def _load(metadata_log: MetadataLog, state_store: SmallState) -> tuple[Loa
         keep(state_store, state)
         await state_store.until_stored()  # before the damaged log is discarded
 
-        await metadata_log.begin_anew()
+        await metadata_log.quarantine()
         loaded = await metadata_log.load()
     return loaded, state
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from sprawl.cluster.metadata.image import METADATA_TOPIC, METADATA_TOPIC_ID
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId
 from sprawl.cluster.metadata.voters import LISTENER, Address, ReplicaKey
-from sprawl.cluster.raft.decisions import Announce, AskForVote, VoteAnswer
+from sprawl.cluster.raft.decisions import Announce, AskForVote, VoteDecision
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     BeginQuorumEpochRequest,
@@ -81,7 +81,7 @@ def vote_partition(request: VoteRequest) -> VoteRequestPartitionData:
     raise _unknown_partition_error()
 
 
-def vote_response(answer: VoteAnswer) -> VoteResponse:
+def vote_response(answer: VoteDecision) -> VoteResponse:
     data = VoteResponsePartitionData(
         partition_index=0,
         error_code=int(answer.error),
@@ -92,12 +92,12 @@ def vote_response(answer: VoteAnswer) -> VoteResponse:
     return VoteResponse(topics=[VoteResponseTopicData(topic_name=METADATA_TOPIC, partitions=[data])])
 
 
-def vote_answer(response: VoteResponse) -> VoteAnswer | None:
+def vote_decision(response: VoteResponse) -> VoteDecision | None:
     """Returns the vote, or None if the voter rejected the request."""
     if response.error_code or not response.topics or not response.topics[0].partitions:
         return None
     data = response.topics[0].partitions[0]
-    return VoteAnswer(ErrorCode(data.error_code), data.vote_granted, data.leader_epoch, data.leader_id)
+    return VoteDecision(ErrorCode(data.error_code), data.vote_granted, data.leader_epoch, data.leader_id)
 
 
 # -- epochs -------------------------------------------------------------------------------------------------------

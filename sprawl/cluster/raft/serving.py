@@ -19,7 +19,7 @@ from sprawl.cluster.metadata.addresses import AddressBook
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId
 from sprawl.cluster.metadata.voters import NOBODY, Address, ReplicaKey, Voters
 from sprawl.cluster.raft import requests
-from sprawl.cluster.raft.decisions import FetchAnswer, FetchOutcome, VoteAnswer
+from sprawl.cluster.raft.decisions import FetchDecision, FetchOutcome, VoteDecision
 from sprawl.cluster.raft.idle_fetch import IdleFetch
 from sprawl.cluster.raft.raft import Raft
 from sprawl.cluster.raft.replica import QuorumReplica
@@ -71,7 +71,7 @@ class QuorumService:
         partition = requests.vote_partition(request)
         if not self._is_addressed_to_me(request.voter_id, partition.voter_directory_id):
             raft = replica.raft
-            return requests.vote_response(VoteAnswer(ErrorCode.INVALID_VOTER_KEY, False, raft.epoch, raft.leader_id))
+            return requests.vote_response(VoteDecision(ErrorCode.INVALID_VOTER_KEY, False, raft.epoch, raft.leader_id))
 
         candidate = ReplicaKey(partition.replica_id, partition.replica_directory_id)
         answer = replica.decide(
@@ -176,14 +176,14 @@ class QuorumService:
         leader_address = self._my_address() if self._replica.leading else self._addresses.of(raft.leader_id)
         return requests.fetch_response(data, raft.leader_id, raft.epoch, leader_address)
 
-    def _without_records(self, decision: FetchAnswer) -> PartitionData:
+    def _without_records(self, decision: FetchDecision) -> PartitionData:
         replica = self._replica
         data = PartitionData(partition_index=0, error_code=int(decision.error), records=b"")
         data.high_watermark = replica.raft.high_watermark if replica.leading else -1
         data.log_start_offset = replica.log.start_offset
         return data
 
-    async def _partition_data(self, decision: FetchAnswer, offset: int, max_bytes: int) -> PartitionData:
+    async def _partition_data(self, decision: FetchDecision, offset: int, max_bytes: int) -> PartitionData:
         replica = self._replica
         data = self._without_records(decision)
         match decision.outcome:
@@ -246,7 +246,7 @@ class QuorumService:
         return ErrorCode.NONE if self._replica.leading else ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
-def _fetch_requested(key: ReplicaKey, partition: FetchPartition, raft: Raft, now: float) -> FetchAnswer:
+def _fetch_requested(key: ReplicaKey, partition: FetchPartition, raft: Raft, now: float) -> FetchDecision:
     return raft.fetch_requested(
         key, partition.current_leader_epoch, partition.fetch_offset, partition.last_fetched_epoch, now
     )

@@ -179,7 +179,7 @@ class DelayCopier:
             self._plan = await self._new_plan(partition, progress)
 
     async def _new_plan(self, partition: Partition, progress: CopyProgress) -> CopyPlan:
-        end = partition.whole_log.epoch_end(progress.epoch)[1]
+        end = partition.unified_log.epoch_end(progress.epoch)[1]
         if 0 <= end < progress.read:
             log.warning(
                 "%s: records from offset %d onward were lost, and new records reuse their offsets", partition, end
@@ -409,6 +409,6 @@ def _longest_lateness_ms(target: TopicConfig) -> int:
 
 def present_ms(clock: Clock) -> int | None:
     """Returns the time by which records are due; None while the nodes do not know it, so that none is early."""
-    if clock.in_doubt and clock.ahead_ms is None and not clock.jumped_likely:
+    if clock.in_doubt and clock.ahead_ms is None and not clock.has_plausible_jump:
         return None
     return clock.agreed_ms()

@@ -82,7 +82,7 @@ class LinksFeature(OptionalFeature):
         self._asking: set[tuple[int, int]] = set()
         """Nodes and channels with a question. Each has its own channel, because producers wait for some answers."""
         node.quorum.subscribe(lambda before, after: self._changed.set())
-        node.quorum.on_leadership(lambda in_charge: self._changed.set())
+        node.quorum.on_leadership(lambda is_active_controller: self._changed.set())
         describe, alter, as_node = Operation.DESCRIBE, Operation.ALTER, Operation.CLUSTER_ACTION
         self._serve_order(link_calls.LIST_LINKS, describe, lambda orders: orders.list_links)
         self._serve_order(link_calls.DESCRIBE_LINK, describe, lambda orders: orders.describe)

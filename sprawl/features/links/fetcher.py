@@ -18,7 +18,13 @@ from sprawl.base.client.topic_client import EARLIEST, LATEST, Leader, check, err
 from sprawl.base.contract.link_calls import MirrorGap
 from sprawl.base.runtime import Clock
 from sprawl.base.wire.client import ClientError
-from sprawl.broker.partitions.fetch_requests import FetchKey, FetchPace, FetchRequests, fetch_key, topic_id_of
+from sprawl.broker.partitions.fetch_requests import (
+    FetchKey,
+    FetchRequests,
+    ReplicaFetchSettings,
+    fetch_key,
+    topic_id_of,
+)
 from sprawl.broker.partitions.fetcher import append_fetched, begin_with_batch, fill_gap
 from sprawl.broker.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.broker.partitions.partition import Partition
@@ -143,7 +149,7 @@ class MirrorFetcher:
         self._broker = broker
         self._events = events
         self._clock = clock
-        pace = FetchPace(
+        pace = ReplicaFetchSettings(
             _WAIT_MS, max_bytes=rate.max_bytes(_MAX_BYTES), partition_max_bytes=rate.max_bytes(_PARTITION_MAX_BYTES)
         )
         self._requests = FetchRequests(-1, pace)
@@ -218,7 +224,7 @@ class MirrorFetcher:
     def _check_changes(self) -> None:
         for key, mirror in self._followed.take_changes().items():
             if key in self._followed.paused or not mirror.partition.leading:
-                self._requests.leave_out(key)
+                self._requests.remove(key)
                 continue
             self._requests.fetch_from(key, mirror.next_offset, mirror.source_epoch, mirror.last_fetched_epoch, -1)
 
@@ -410,5 +416,5 @@ def _with_epochs_here(records: memoryview, shift: EpochShift) -> memoryview:
 def _end_of(mirror: MirrorPartition) -> MirrorEnd:
     log_ = mirror.partition.log
     is_empty = log_.log_start_offset == log_.log_end_offset
-    epoch_end = mirror.partition.whole_log.epoch_end
+    epoch_end = mirror.partition.unified_log.epoch_end
     return MirrorEnd(log_.log_end_offset, is_empty, epoch_end, log_.config.diskless_enable, mirror.shift)

@@ -18,7 +18,7 @@ from uuid import UUID
 from sprawl.base.client.topic_client import LATEST, Leader, check, error_code, offsets_of
 from sprawl.base.contract.link_calls import MirrorGap
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.fetcher import fill_gap
@@ -122,7 +122,7 @@ class LinkFollower:
                         self.mirrors[key].problem = str(problem)
                 if self._lost:
                     self._due.set()
-                await set_within(self._new_epochs, _PAUSE)
+                await wait_for_event(self._new_epochs, _PAUSE)
         finally:
             tasks = [task for _, task in self._fetchers.values()]
             self._fetchers.clear()

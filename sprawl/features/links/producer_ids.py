@@ -49,7 +49,7 @@ async def low_ids(partitions: Iterable[Partition], now_ms: int) -> list[LowProdu
     async for partition in cooperatively(list(partitions)):
         is_linked = bool(partition.config.sprawl_link or partition.config.sprawl_link_promoted)
         for number, state in partition.log.producers.items() if partition.leading else ():
-            if number < RANGE and (is_linked or not state.is_silent_since(now_ms - _ACTIVE_MINUTES * 60_000)):
+            if number < RANGE and (is_linked or not state.is_idle_since(now_ms - _ACTIVE_MINUTES * 60_000)):
                 transactional = state.coordinator_epoch >= 0 or state.transaction_start >= 0
                 producers[partition.topic, number] = LowProducer(partition.topic, number, is_linked, transactional)
     return list(producers.values())

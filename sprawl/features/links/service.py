@@ -211,7 +211,7 @@ class LinkService:
                 )
                 changed = True
         for link in self._links.values():
-            if not self._quorum.in_charge:
+            if not self._quorum.is_active_controller:
                 await link.stop_watching()
             elif link.watcher is None:
                 link.watch(lambda: self._quorum.image, self._controller, self._runtime.clock, self._survey)
@@ -370,7 +370,7 @@ class LinkService:
     def stopped(self) -> dict[str, tuple[str, str]]:
         """Returns topics that no longer follow or are stale, with the link and the reason, without those that an
         operator excluded. Only the controller tells them."""
-        topics = topics_that_set(self._quorum.image, LINK) if self._quorum.in_charge else ()
+        topics = topics_that_set(self._quorum.image, LINK) if self._quorum.is_active_controller else ()
         mirrors = {topic.name: own.linked for topic, own in topics}
         return {
             name: (mirror.link, reason)

@@ -29,7 +29,7 @@ async def why_stale(partition: Partition, records: memoryview, current_ms: int, 
         return ""
     if not _lacks_offsets(records, log.log_end_offset):
         return ""
-    newest = await partition.whole_log.max_timestamp_offset()
+    newest = await partition.unified_log.max_timestamp_offset()
     if newest is None or limit <= newest[1] <= now_ms:
         return ""  # no key is here yet, or a missed tombstone would be too young for its removal
     return "it may have missed deletions, because it lagged for longer than delete.retention.ms"

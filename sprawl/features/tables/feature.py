@@ -16,7 +16,7 @@ from sprawl.base.objects.errors import StoreError
 from sprawl.base.reporting.metrics import Registry
 from sprawl.base.runtime.installation import is_installing
 from sprawl.base.runtime.late_imports import import_in_thread
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, restarting
 from sprawl.base.security.access import Requester
 from sprawl.cluster.metadata.own_settings import topics_that_set
@@ -139,7 +139,7 @@ class TablesFeature(OptionalFeature):
             and any(own.has_table for _, own in topics_that_set(node.image(), TABLE_MODE))
             and can_write_tables()
         ):
-            await set_within(self._begun, _SECONDS)
+            await wait_for_event(self._begun, _SECONDS)
         return self.service
 
     async def _catch_up(self, requester: Requester, query: OneTopic) -> None:

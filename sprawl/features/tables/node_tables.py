@@ -18,7 +18,7 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.base.objects.deletion import ConfirmHistory
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.schemas.compiled import CompiledSchemas
 from sprawl.base.wire.client import ClientError
@@ -134,7 +134,7 @@ class NodeTables:
                 await self._deletions.follow(
                     image, {table.id: table.topic for table in tables if table.deleted_with_topic}, written_here
                 )
-                await set_within(self._wanted, _POLL_SECONDS)
+                await wait_for_event(self._wanted, _POLL_SECONDS)
                 self._wanted.clear()
                 await changed.wait()
         finally:

@@ -167,7 +167,7 @@ def clock_wrong(watch: WatchedNode) -> Conditions:
     [The rules](inside/storage-design.md#wrong-clocks) also cover clusters in which half of the clocks are wrong.
     """
     clock = watch.services.runtime.clock
-    if not clock.in_doubt or clock.jumped_likely:
+    if not clock.in_doubt or clock.has_plausible_jump:
         return
     ahead = clock.ahead_ms
     step = "set the clock, and enable NTP"

@@ -51,10 +51,10 @@ class ClientQueries:
         now = self._clock.monotonic()
         idle_seconds = now - session.latest_fetch.at
         for wanted in tuple(session.partitions):
-            topic, index = wanted.topic, wanted.place.partition
+            topic, index = wanted.topic, wanted.position.partition
             name = self._records.router.topic_name(topic.name, topic.id)
             restarts = session.restarts.get((topic.name, topic.id, index))
             if restarts is not None and restarts.count >= _REPEATED and now - restarts.at < _RETRY_SECONDS:
                 yield FetchPosition(client, name, index, restarts.offset, idle_seconds, is_repeated=True)
             else:
-                yield FetchPosition(client, name, index, wanted.place.fetch_offset, idle_seconds)
+                yield FetchPosition(client, name, index, wanted.position.fetch_offset, idle_seconds)

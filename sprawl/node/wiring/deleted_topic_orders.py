@@ -289,7 +289,7 @@ class DeletedTopicOrders:
             await self._quorum.until(lambda image: any(deleted_topics(image)))
             await sleep(_TEND_SECONDS)
             try:
-                if self._quorum.in_charge:
+                if self._quorum.is_active_controller:
                     await self._tend()
             except ApiError as problem:
                 log.warning("cannot purge expired deleted topics, retrying: %s", problem)

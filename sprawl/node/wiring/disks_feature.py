@@ -111,19 +111,19 @@ class DisksFeature(NodeFeature):
 
     async def _watch(self) -> None:
         clock, meter = self._node.runtime.clock, self._node.runtime.files.syncs
-        self._gauge.sample(meter.ended, meter.seconds, meter.longest_open, loop_lag=0.0)
+        self._gauge.sample(meter.ended, meter.seconds, meter.oldest_in_flight, loop_lag=0.0)
         while True:
             is_alone = len(self._node.image().brokers) < 2 and not marked_slow(self._node.image())
             pause = _ALONE_SECONDS if is_alone and not self._node.config.seeds else _SAMPLE_SECONDS
             due = clock.monotonic() + pause
             await sleep(pause)
-            self._gauge.sample(meter.ended, meter.seconds, meter.longest_open, max(clock.monotonic() - due, 0.0))
+            self._gauge.sample(meter.ended, meter.seconds, meter.oldest_in_flight, max(clock.monotonic() - due, 0.0))
             if self._gauge.is_idle and not is_alone:
                 self._probe_due.set()
             self._compare()
             if self.is_slow:
                 await self._resign_as_controller()
-                await self._partitions.give_up_lost_leaderships()
+                await self._partitions.resign_lost_leaderships()
 
     def _compare(self) -> None:
         node, comparison = self._node, self._comparison
@@ -184,7 +184,7 @@ class DisksFeature(NodeFeature):
             await self._orders_due.wait()
             self._orders_due.clear()
             try:
-                if quorum.in_charge:
+                if quorum.is_active_controller:
                     await self._record_verdicts()
                     await self._relieve()
             except ApiError as problem:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 from uuid import UUID
 
-from sprawl.broker.handlers.produce import CheckSchemas, PassOn
+from sprawl.broker.handlers.produce import CheckSchemas, ForwardToSource
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.storage.log.log import Log
@@ -42,7 +42,7 @@ class UnwrittenRecords:
 class FeatureHooks:
     check_schemas: CheckSchemas = lambda *_: None
     """Validates a produced batch before it is appended."""
-    pass_on: PassOn = lambda *_: None
+    pass_on: ForwardToSource = lambda *_: None
     """Forwards a produced batch to another cluster, instead of appending it."""
     unwritten: UnwrittenRecords = field(default_factory=UnwrittenRecords)
     sealed_metadata: list[SealedMetadata] = field(default_factory=list)

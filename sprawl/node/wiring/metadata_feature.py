@@ -67,7 +67,7 @@ class MetadataFeature(NodeFeature):
             runtime, quorum, EventTopic(self.topic_dependencies), weight, audits=config.has_authorizer
         )
         self.audit = Audit(self.events, runtime.clock)
-        quorum.witness(self.events.witness)
+        quorum.subscribe_to_batches(self.events.witness)
         self.client_counters = ClientCounters(node.runtime.clock.monotonic)
         self.authorizer = self._authorizer()
         self.old_rights = OldRights(partial(is_super_user, config.super_principals))
@@ -107,7 +107,7 @@ class MetadataFeature(NodeFeature):
         quorum = self._node.quorum
         if not quorum.leading:
             return await self.calls.ask_controller(RESERVE_NODE_IDS, query, requester)
-        quorum.check_in_charge()
+        quorum.check_active_controller()
         first, record = reserve(quorum.proposed, query.count)
         await quorum.propose([record])
         return first

@@ -152,7 +152,7 @@ class NetworkFeature(NodeFeature):
 
         Connections that still carry small packets stay open.
         """
-        self._node.peers.drop(broker, but=_CONTROL_CHANNELS)
+        self._node.peers.drop(broker, keep_channels=_CONTROL_CHANNELS)
 
     async def _answers(self, broker: int) -> bool:
         try:
@@ -180,7 +180,7 @@ class NetworkFeature(NodeFeature):
 
     def _judge_now(self) -> None:
         node, control, before = self._node, self._metadata.controller.brokers, self.cuts
-        heard = control.heartbeats.heard() if node.quorum.in_charge else {}
+        heard = control.heartbeats.heard() if node.quorum.is_active_controller else {}
         cuts = self.cuts = self._judge.judge(heard, node.identity.node_id, node.runtime.clock.monotonic())
         control.cut_off = cuts.cut_off
         for broker in sorted(cuts.cut_off - before.cut_off):

@@ -230,7 +230,7 @@ class PauseStarts:
     async def _change_limits(self, requester: Requester, changes: LatestLimitChanges) -> MetadataOffset:
         check_access(self._metadata.authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         quorum = self._node.quorum
-        quorum.check_in_charge()
+        quorum.check_active_controller()
         records = [LATEST_LIMITS.put(key, limit) for key, limit in changes.added.items()]
         for key, starts in changes.remaining.items():
             if (limit := LATEST_LIMITS.get(quorum.proposed, key)) is not None:

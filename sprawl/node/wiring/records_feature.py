@@ -28,7 +28,7 @@ from sprawl.broker.handlers.forwarder import Forwarder
 from sprawl.broker.handlers.log_dirs import LogDirHandlers
 from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
 from sprawl.broker.handlers.produce import ProduceHandlers
-from sprawl.broker.partitions.fetch_requests import FetchPace
+from sprawl.broker.partitions.fetch_requests import ReplicaFetchSettings
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl.broker.partitions.fetcher import ReplicaFetcher, ReplicaFetchers
 from sprawl.broker.partitions.isr_keeper import IsrKeeper
@@ -135,7 +135,7 @@ class RecordsFeature(NodeFeature):
             clock,
             node.settings.log_config,
             kept=frozenset({METADATA_TOPIC}),
-            cold=lambda topic_id, index: None if tiering is None else tiering.cold(topic_id, index),
+            remote_log=lambda topic_id, index: None if tiering is None else tiering.remote_log(topic_id, index),
             fetchers=ReplicaFetchers(node_id, new_fetcher),
             isr_due=lambda replica: self._isr_keeper.due(replica),
             damaged=lambda: self._repair.due(),
@@ -326,7 +326,7 @@ class RecordsFeature(NodeFeature):
         self.partitions.moves.handed_over.seconds = self._node.present().sprawl_produce_forwarding_ms / 1000
 
     async def start(self) -> None:
-        self._node.quorum.witness(self._record_leader_changes)
+        self._node.quorum.subscribe_to_batches(self._record_leader_changes)
         self._node.quorum.subscribe(self._apply_forwarding_time)
         self._apply_forwarding_time()
         self._node.quorum.subscribe(self.partitions.image_changed)
@@ -352,8 +352,8 @@ class RecordsFeature(NodeFeature):
         }
 
 
-def _pace(config: BrokerConfig) -> FetchPace:
-    return FetchPace(
+def _pace(config: BrokerConfig) -> ReplicaFetchSettings:
+    return ReplicaFetchSettings(
         max_wait_ms=config.replica_fetch_wait_max_ms,
         min_bytes=config.replica_fetch_min_bytes,
         max_bytes=config.replica_fetch_response_max_bytes,

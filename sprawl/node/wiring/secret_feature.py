@@ -14,7 +14,7 @@ from sprawl.base.config.identity import secrets_in
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.secret_rotation import NODE_SECRETS, SESSION_VOUCHERS, NodeSecrets, SecretRotation
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.base.security.cluster_secrets import fingerprint
 from sprawl.base.security.peers import PeerSession
@@ -63,7 +63,7 @@ class SecretFeature(NodeFeature):
             self._file_changed.clear()
             if self.is_rotating:
                 await self._step()
-            await set_within(self._file_changed, _STEP_SECONDS if self.is_rotating else _POLL_SECONDS)
+            await wait_for_event(self._file_changed, _STEP_SECONDS if self.is_rotating else _POLL_SECONDS)
             await self._read_file()
 
     async def rotation(self, user: Requester | None) -> SecretRotation:
@@ -94,7 +94,7 @@ class SecretFeature(NodeFeature):
 
     async def _step(self) -> None:
         node, secrets = self._node, self._secrets
-        if node.quorum.in_charge:
+        if node.quorum.is_active_controller:
             try:
                 await self._metadata.controller.commit(lambda context: self._records(context.image))
             except ApiError as problem:

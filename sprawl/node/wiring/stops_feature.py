@@ -225,7 +225,7 @@ class StopsFeature(NodeFeature):
         Raises `ApiError` unless this node is the controller.
         """
         quorum = self._node.quorum
-        quorum.check_in_charge()
+        quorum.check_active_controller()
         if self._grants.epoch != quorum.epoch:
             self._grants = StopGrants(quorum.epoch, self._node.runtime.clock.monotonic())
         return self._grants
@@ -237,7 +237,9 @@ class StopsFeature(NodeFeature):
             await sleep(_STEP_SECONDS)
             try:
                 async with self._granting:
-                    if quorum.in_charge and (records := self._grants_of_term().end(quorum.proposed, clock.monotonic())):
+                    if quorum.is_active_controller and (
+                        records := self._grants_of_term().end(quorum.proposed, clock.monotonic())
+                    ):
                         await quorum.propose(records)
             except ApiError as problem:
                 log.warning("cannot release a stop permission, retrying: %s", problem)
@@ -252,7 +254,7 @@ class StopsFeature(NodeFeature):
         while True:
             await quorum.until(lambda image: bool(departures.departing(image)))
             await sleep(_STEP_SECONDS)
-            if not quorum.in_charge:
+            if not quorum.is_active_controller:
                 continue
             try:
                 census = await self._census()

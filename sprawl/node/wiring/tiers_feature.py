@@ -124,7 +124,7 @@ class TiersFeature(NodeFeature):
     async def _enable_gap_repair(self, requester: Requester, _: NoQuery) -> None:
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         quorum = self._node.quorum
-        quorum.check_in_charge()
+        quorum.check_active_controller()
         require(quorum.proposed, Capability.TIER_GAPS)
         await quorum.propose([FeatureLevelRecord(name=Capability.TIER_GAPS.feature, feature_level=1)])
 
@@ -145,7 +145,7 @@ class TiersFeature(NodeFeature):
     async def _bind_bucket(self, requester: Requester, request: BindBucket) -> None:
         check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
         quorum = self._node.quorum
-        quorum.check_in_charge()
+        quorum.check_active_controller()
         if records := binding_records(quorum.proposed, request):
             await quorum.propose(records)
 
@@ -251,7 +251,7 @@ class TiersFeature(NodeFeature):
 
     async def segments(self, topic_id: UUID, partition: int, offsets: Sequence[int] | None = None) -> Sequence[Entry]:
         """Returns the segments of a partition in the tier, as `TieredRecords.chain_around` does."""
-        return () if self.service is None else await self.service.cold(topic_id, partition).chain_around(offsets)
+        return () if self.service is None else await self.service.remote_log(topic_id, partition).chain_around(offsets)
 
     def loading(self) -> str:
         """Describes what this broker must still load for its clients, or returns an empty string."""

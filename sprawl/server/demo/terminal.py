@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 
 
 class DemoTerminal:
@@ -44,7 +44,7 @@ class DemoTerminal:
         loop, is_readable = asyncio.get_running_loop(), asyncio.Event()
         loop.add_reader(sys.stdin, is_readable.set)
         try:
-            await (is_readable.wait() if seconds is None else set_within(is_readable, seconds))
+            await (is_readable.wait() if seconds is None else wait_for_event(is_readable, seconds))
         finally:
             loop.remove_reader(sys.stdin)
         return is_readable.is_set() and self.is_interactive and bool(sys.stdin.readline())

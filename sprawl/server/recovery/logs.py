@@ -172,7 +172,7 @@ class RecoveredLogs:
                 producers.end_open_transactions()  # only decided ones are uploaded
 
         async def begin(log: Log) -> None:
-            await log.truncation.begin_behind_tier(
+            await log.truncation.reset_to_tier_end(
                 last.end_offset, min(start, last.end_offset), catalog.epochs(), producers
             )
 

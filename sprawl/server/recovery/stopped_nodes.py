@@ -128,7 +128,7 @@ class StoppedNode:
         data = write_snapshot(snapshot, self._runtime.clock.wall_ms())
         async with self._metadata_log() as metadata_log:
             if self.metadata is None:
-                await metadata_log.begin_anew()
+                await metadata_log.quarantine()
             await metadata_log.install(data, MetadataSnapshotId(image.offset + 1, image.epoch))
         epoch = max(image.epoch, state_in(self._state).epoch + 1)
         keep(self._state, QuorumState(epoch, begun=True, others_vote=not is_voter))
@@ -144,7 +144,7 @@ class StoppedNode:
                     topic = image.topics_by_id[topic_id]
                     log = await logs.open(topic_id, topic.name, index, _keeping_all(image, topic))
                     if (topic_id, index) in set_aside and log.log_end_offset:
-                        log = await logs.begin_anew(log, "continues with the records of the bucket")
+                        log = await logs.quarantine(log, "continues with the records of the bucket")
                     yield (topic_id, index), log
 
     @asynccontextmanager
@@ -157,7 +157,7 @@ class StoppedNode:
     async def _metadata_log(self) -> AsyncIterator[MetadataLog]:
         async with self._logs() as logs:
             replica = await logs.open(METADATA_TOPIC_ID, METADATA_TOPIC, 0, metadata_topic_config(BrokerConfig.of({})))
-            yield MetadataLog(replica, replica.directory, self._runtime, self.identity.cluster_id, logs.begin_anew)
+            yield MetadataLog(replica, replica.directory, self._runtime, self.identity.cluster_id, logs.quarantine)
 
 
 def _keeping_all(image: MetadataImage, topic: TopicImage) -> TopicConfig:

@@ -27,14 +27,14 @@ from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.cleanup.compaction import BYTES_PER_KEY, Compactor, KeyMap, Rules
 from sprawl.storage.cleanup.log_retention import WAITS_FOR_TABLE_MS, tombstones_kept_from
-from sprawl.storage.cleanup.walking import Pace, batches
+from sprawl.storage.cleanup.walking import IoThrottler, batches
 from sprawl.storage.files.large_batches import InThread, inspect_content
 from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.files.segments import MAX_OFFSET_DELTA
 from sprawl.storage.files.tombstones import WaitingTombstones
 from sprawl.storage.files.transactions import AbortedBatches
 from sprawl.storage.log.log import Log
-from sprawl.storage.log.reading import CutError
+from sprawl.storage.log.reading import ReadInvalidatedError
 from sprawl.storage.log.segment_replacement import Replacement
 from sprawl_protocol.compression import TooLargeError
 from sprawl_protocol.errors import ApiError, ProtocolError
@@ -87,7 +87,7 @@ class CleanerCounters:
 
 
 @dataclass(frozen=True, slots=True)
-class Due:
+class CleanableLog:
     """A log that may be compacted up to `until`."""
 
     log: Log
@@ -100,20 +100,24 @@ class Due:
     overdue: bool
 
 
-def must_stay(config: TopicConfig, age_ms: int, end: int, lacking: int | None) -> bool:
+def is_uncleanable(config: TopicConfig, age_ms: int, end: int, table_end_offset: int | None) -> bool:
     """Returns True if records before offset `end` must not be compacted yet.
 
-    `lacking` is the first offset that is not in the topic's Iceberg table, or None without a table.
+    `table_end_offset` is the first offset that is not in the topic's Iceberg table, or None without a table.
     """
-    if lacking is not None and end > lacking and age_ms < min(WAITS_FOR_TABLE_MS, config.max_compaction_lag_ms):
+    if (
+        table_end_offset is not None
+        and end > table_end_offset
+        and age_ms < min(WAITS_FOR_TABLE_MS, config.max_compaction_lag_ms)
+    ):
         return True
     return config.min_compaction_lag_ms > max(age_ms, 0)
 
 
 def due(
-    log: Log, stable_offset: int, now_ms: int, lacking: int | None = None, *, for_tombstones: bool = False
-) -> Due | None:
-    """Returns how far a log can be compacted now, or None. See `must_stay` for `lacking`."""
+    log: Log, stable_offset: int, now_ms: int, table_end_offset: int | None = None, *, for_tombstones: bool = False
+) -> CleanableLog | None:
+    """Returns how far a log can be compacted now, or None. See `is_uncleanable` for `table_end_offset`."""
     config = log.config
     if not config.compacts or log.damaged is not None or log.failed is not None:
         return None
@@ -130,7 +134,7 @@ def due(
         if segment.next_offset <= start:
             clean += segment.size
             continue
-        if must_stay(config, now_ms - newest_ms, segment.next_offset, lacking):
+        if is_uncleanable(config, now_ms - newest_ms, segment.next_offset, table_end_offset):
             break
         dirty += segment.size
         oldest = min(oldest, segment.created_ms, newest_ms)
@@ -143,10 +147,10 @@ def due(
     overdue = now_ms - oldest > config.max_compaction_lag_ms
     if not overdue and not for_tombstones and ratio < config.min_cleanable_dirty_ratio:
         return None
-    return Due(log, start, until, stable_offset, ratio, overdue)
+    return CleanableLog(log, start, until, stable_offset, ratio, overdue)
 
 
-async def learn_keys(
+async def add_to_key_map(
     keys: KeyMap, batch: memoryview, header: BatchHeader, aborted: AbortedBatches, in_thread: InThread
 ) -> None:
     """Adds a batch's keys to the key map, unless it is a control batch or aborted. Raises `ProtocolError`."""
@@ -198,7 +202,7 @@ class Cleaner:
         self._high_watermark_of = high_watermark_of
         self._table_end_offset = unwritten
         self.counters = CleanerCounters()
-        self._throttler = Pace(lambda: settings().bytes_per_second)
+        self._throttler = IoThrottler(lambda: settings().bytes_per_second)
         self._retry_at: dict[tuple[UUID, int], float] = {}
         """Time of the next attempt for each log whose compaction failed."""
         self._failures: dict[Log, int] = {}
@@ -231,7 +235,7 @@ class Cleaner:
                 return
             await sleep(min(remaining, _MAX_SLEEP_SECONDS))
 
-    async def _dirtiest(self) -> Due | None:
+    async def _dirtiest(self) -> CleanableLog | None:
         self._waiting = {log: waiting for log, waiting in self._waiting.items() if not log.closed}
         self._failures = {log: count for log, count in self._failures.items() if not log.closed}
         found = [
@@ -239,7 +243,7 @@ class Cleaner:
         ]
         return max(found, key=lambda work: (work.overdue, work.ratio), default=None)
 
-    def _due(self, log: Log) -> Due | None:
+    def _due(self, log: Log) -> CleanableLog | None:
         if not log.config.compacts or self._clock.in_doubt:  # tombstones expire by age
             return None
         now = self._clock.monotonic()
@@ -252,12 +256,12 @@ class Cleaner:
         for_tombstones = waiting is not None and waiting.are_due(self._expirable_until(log), now_ms)
         return due(log, stable_offset, now_ms, self._table_end_offset(log), for_tombstones=for_tombstones)
 
-    async def clean(self, work: Due) -> bool:
+    async def clean(self, work: CleanableLog) -> bool:
         """Compacts one log once. On failure, it logs the reason, schedules a retry and returns False."""
         log = work.log
         before = work.log.size_bytes
         try:
-            await log.replacement.mend(log.config.index_interval_bytes)
+            await log.replacement.reindex_swapped(log.config.index_interval_bytes)
             keys, until = await self._build_key_map(work)
             rules = self._rules(work, keys, until)
 
@@ -272,7 +276,7 @@ class Cleaner:
             else:
                 self._waiting.pop(log, None)
                 log.index.mark_tombstones(rules.tally)
-        except (CutError, ValueError):
+        except (ReadInvalidatedError, ValueError):
             return False  # the log was cut or closed meanwhile
         except (ApiError, DamagedError, ProtocolError, OSError) as error:
             self.counters.failures += 1
@@ -288,7 +292,7 @@ class Cleaner:
         log_.info("%s: compacted up to offset %d: the log is now %d bytes (was %d)", log, until, log.size_bytes, before)
         return True
 
-    async def _build_key_map(self, work: Due) -> tuple[KeyMap, int]:
+    async def _build_key_map(self, work: CleanableLog) -> tuple[KeyMap, int]:
         """Builds the key map of the dirty records. Returns it, and the offset at which its memory limit was reached."""
         keys = KeyMap(self._settings().max_keys)
         for segment in work.log.segments.all[:]:
@@ -300,7 +304,7 @@ class Cleaner:
                     continue
                 if not keys.has_room_for(header):
                     return keys, header.base_offset
-                await learn_keys(keys, batch, header, aborted, self._in_thread)
+                await add_to_key_map(keys, batch, header, aborted, self._in_thread)
         return keys, work.until
 
     def _group_segments(self, log: Log, until: int) -> list[list[Segment]]:
@@ -319,7 +323,7 @@ class Cleaner:
                 size = segment.size
         return runs
 
-    def _rules(self, work: Due, keys: KeyMap, until: int) -> Rules:
+    def _rules(self, work: CleanableLog, keys: KeyMap, until: int) -> Rules:
         log = work.log
         return Rules(
             newest=keys,
@@ -328,7 +332,7 @@ class Cleaner:
             delete_retention_ms=log.config.delete_retention_ms,
             dated_from=until,
             dated_until=min(self._expirable_until(log), until),
-            last_of_producers=log.producers.last_offsets(),
+            producer_last_offsets=log.producers.last_offsets(),
             epochs_without_batches=log.producers.epochs_without_batches(),
             stable_end=work.stable_offset,
             tombstones_kept_from=tombstones_kept_from(log),
@@ -343,17 +347,17 @@ class Cleaner:
             await self._write(log, run, compactor, new)
             if len(run) == 1 and not compactor.changed:
                 log.replacement.drop(new)
-                log.forget_aborted(compactor.forgettable)
+                log.forget_aborted(compactor.expired_aborts)
                 return True
             await new.segment.file.sync()
         except BaseException:
             log.replacement.drop(new)
             raise
 
-        log.index.forget_aborted(compactor.abort_markers_gone)  # again, because a reopened store may restore them
+        log.index.forget_aborted(compactor.removed_abort_markers)  # again, because a reopened store may restore them
         swapped = await log.replacement.swap(run, new)
         if swapped:
-            log.forget_aborted(compactor.forgettable)
+            log.forget_aborted(compactor.expired_aborts)
         return swapped
 
     async def _write(self, log: Log, run: Sequence[Segment], compactor: Compactor, new: Replacement) -> None:
@@ -383,7 +387,7 @@ class Cleaner:
     async def _flush(self, log: Log, new: Replacement, buffered: list[Buffer], size: int) -> None:
         if buffered:
             await log.replacement.write(new, buffered)
-            await self._throttler.keep(size)
+            await self._throttler.throttle(size)
 
 
 def _aborted_in(log: Log, run: Sequence[Segment]) -> AbortedBatches:

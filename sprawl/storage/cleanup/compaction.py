@@ -104,17 +104,18 @@ class Rules:
     now_ms: int
     delete_retention_ms: int
     dated_from: int
-    """Offset below which stored delete horizons are trusted, because these rules assigned them."""
+    """Offset below which stored delete horizons are trusted, because an earlier compaction assigned them."""
     dated_until: int
     """Offset below which tombstones get a delete horizon, and are removed once it has passed."""
-    last_of_producers: Container[int]
+    producer_last_offsets: Container[int]
     """The last offset of each producer's latest batch, which holds its current sequence number."""
     epochs_without_batches: Mapping[int, int]
     """Latest epochs, by producer ID, of the producers that have a marker but no later batch."""
     stable_end: int
     """The last stable offset."""
     tombstones_kept_from: int = INT64_MAX
-    """Tombstones from this offset on stay, because a group that the topic waits for has not read them."""
+    """Offset from which tombstones are kept, because a group in `sprawl.retention.wait.groups` has not read them.
+    """
     tally: TombstoneTally = field(default_factory=TombstoneTally)
     keeps_markers: bool = False
     """True for a tiered log's local segments, because a new replica needs the markers of tiered transactions."""
@@ -166,14 +167,14 @@ class Compactor:
         """The pending range of removed offsets, which becomes one empty batch with leader epoch `_epoch`."""
         self._epoch = -1
         self.changed = False
-        self.forgettable: list[TransactionIndexEntry] = []
-        """Aborted transactions that the index need not list any more. Their markers go in a later run."""
-        self.abort_markers_gone: list[int] = []
+        self.expired_aborts: list[TransactionIndexEntry] = []
+        """Aborted transactions that can be removed from the index. A later run removes their markers."""
+        self.removed_abort_markers: list[int] = []
         """Offsets of removed abort markers. The index must not list these transactions, or consumers would wait for
         the markers."""
 
     def must_read(self, header: BatchHeader) -> bool:
-        """Returns True if `take` needs the result of `compacted`."""
+        """Returns True if the batch's records must be read and filtered by `compacted` before `take`."""
         return (
             bool(header.record_count)
             and header.last_offset < self._rules.until
@@ -224,7 +225,7 @@ class Compactor:
 
         transaction = self._aborted.transaction_of(header)
         if transaction is not None:
-            self.forgettable.append(transaction)
+            self.expired_aborts.append(transaction)
             return batch
 
         has_newest_epoch = rules.epochs_without_batches.get(header.producer_id) == header.producer_epoch
@@ -233,7 +234,7 @@ class Compactor:
 
         marker = read_marker(batch, 0, header)
         if marker is not None and not marker.commit:
-            self.abort_markers_gone.append(header.base_offset)
+            self.removed_abort_markers.append(header.base_offset)
         return None
 
     def mark_skipped(self) -> None:
@@ -262,7 +263,7 @@ class Compactor:
         self._epoch = epoch
 
     def _keeps_sequence(self, header: BatchHeader) -> bool:
-        return header.producer_id >= 0 and header.last_offset in self._rules.last_of_producers
+        return header.producer_id >= 0 and header.last_offset in self._rules.producer_last_offsets
 
     def compacted(self, batch: memoryview, header: BatchHeader, content: Buffer) -> Buffer | None:
         """Returns the batch without its removed records, or None if none remain. Only the tally is modified.
@@ -326,7 +327,10 @@ class Compactor:
 def rebuilt_batch(
     header: BatchHeader, records: bytes, count: int, horizon: int | None, first: int, newest: int
 ) -> bytearray:
-    """Rebuilds a batch. `first` and `newest` are those records' timestamps, relative to the base timestamp."""
+    """Rebuilds a batch from its retained records.
+
+    `first` and `newest` are their first and largest timestamps, relative to the base timestamp.
+    """
     codec = Codec(header.attributes & CODEC_MASK)
     base = header.base_timestamp
     if horizon is not None:

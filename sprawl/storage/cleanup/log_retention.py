@@ -57,7 +57,7 @@ class LogRetention:
         self._idle = IdleSegments()
 
     def limit(self, limits: RetentionLimits) -> None:
-        """Sets the limits. They come late, because the metadata log opens before the partitions that provide them."""
+        """Sets the retention limits. They are not available at construction, because the metadata log opens first."""
         self._limits = limits
 
     def forget_all_but(self, logs: Iterable[Log]) -> None:
@@ -127,7 +127,7 @@ class LogRetention:
             now_ms=now_ms,
             high_watermark=until,
             log_start_offset=log.log_start_offset,
-            lacking=None if local else self._limits.unwritten(log),
+            table_end_offset=None if local else self._limits.unwritten(log),
             wait=None if local else wait_of(log),
         )
 
@@ -219,7 +219,7 @@ class IdleSegments:
         return count
 
     def keep(self, logs: Iterable[Hashable]) -> None:
-        """Discards the state of all other logs."""
+        """Discards the read statistics of all logs except the given ones."""
         kept = set(logs)
         for deleted in [log for log in self._read_stats if log not in kept]:
             del self._read_stats[deleted]
@@ -245,17 +245,20 @@ class Extent(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class GroupWait:
-    """Retention keeps the records from `offset` onward, as long as the log does not exceed `max_bytes`."""
+    """A retention hold for consumer groups.
+
+    It keeps the records from `offset` onward, up to a log size of `max_bytes`.
+    """
 
     offset: int
     max_bytes: int
 
 
 def wait_of(log: Log) -> GroupWait | None:
-    """Returns the wait, or None if retention is not waiting for any group."""
-    if not log.config.sprawl_retention_wait_groups or log.waits_from is None:
+    """Returns the log's retention hold, or None if retention is not waiting for any consumer group."""
+    if not log.config.sprawl_retention_wait_groups or log.retention_hold_offset is None:
         return None
-    return GroupWait(log.waits_from, log.config.sprawl_retention_wait_bytes)
+    return GroupWait(log.retention_hold_offset, log.config.sprawl_retention_wait_bytes)
 
 
 def tombstones_kept_from(log: Log) -> int:
@@ -272,7 +275,7 @@ def expired(
     now_ms: int,
     high_watermark: int,
     log_start_offset: int,
-    lacking: int | None = None,
+    table_end_offset: int | None = None,
     wait: GroupWait | None = None,
 ) -> int:
     """Returns the number of oldest segments to delete. A limit of -1 means unlimited.
@@ -280,14 +283,14 @@ def expired(
     A segment is deleted if all its records are too old, if the log is large enough without it, or if DeleteRecords has
     moved the log start past it, but never before it is fully committed.
 
-    `lacking` is the first offset that is not yet in the topic's Iceberg table. Those records are kept for one extra
-    day, under both the time and the size limit.
+    `table_end_offset` is the first offset that is not yet in the topic's Iceberg table. Those records are kept for one
+    extra day, under both the time and the size limit.
     """
     total = sum(segment.size for segment in segments) if retention_bytes >= 0 or wait is not None else 0
     count = 0
     for segment in segments:
         age_ms = now_ms - segment.newest_ms
-        awaits_table = lacking is not None and segment.next_offset > lacking
+        awaits_table = table_end_offset is not None and segment.next_offset > table_end_offset
         too_old = retention_ms >= 0 and age_ms > retention_ms + awaits_table * WAITS_FOR_TABLE_MS
         too_large = retention_bytes >= 0 and total - segment.size >= retention_bytes
         too_large = too_large and not (awaits_table and age_ms <= WAITS_FOR_TABLE_MS)

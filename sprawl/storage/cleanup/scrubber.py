@@ -16,9 +16,9 @@ from typing import Final
 
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.storage.cleanup.walking import Pace, batches
+from sprawl.storage.cleanup.walking import IoThrottler, batches
 from sprawl.storage.log.log import Log
-from sprawl.storage.log.reading import CutError
+from sprawl.storage.log.reading import ReadInvalidatedError
 from sprawl_protocol.errors import ApiError
 
 log_ = logging.getLogger("sprawl.storage.scrubber")
@@ -40,7 +40,7 @@ class Scrubber:
         self._settings = settings
         self._clock = clock
         self._logs = logs
-        self._throttler = Pace(lambda: settings.bytes_per_second)
+        self._throttler = IoThrottler(lambda: settings.bytes_per_second)
         self.bytes_read = 0
         self.found_damaged = 0
 
@@ -72,5 +72,5 @@ class Scrubber:
             log_.error("segment check: damage found: %s", damage.message)
         except OSError as error:
             log_.error("segment check: %s cannot be read: %s", log, error)
-        except (CutError, ValueError):
+        except (ReadInvalidatedError, ValueError):
             return  # compacted, truncated or deleted meanwhile, so the next poll retries

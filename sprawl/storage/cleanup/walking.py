@@ -22,13 +22,13 @@ from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, read_header
 
 _YIELD_COST: Final = 32 * 1024
-"""Work after which other tasks run, as `cost_of` counts it."""
+"""The amount of work between two yields to the event loop, in the units of `cost_of`."""
 _MIN_SLEEP_SECONDS: Final = 0.01
 _MAX_SLEEP_SECONDS: Final = 1.0
 """Time after which the limit is read again, so that an operator can correct one that is far too low."""
 
 
-class Pace:
+class IoThrottler:
     """Limits the average bytes/s. The limit is reread each time, because it may change."""
 
     def __init__(self, bytes_per_second: Callable[[], float]) -> None:
@@ -36,7 +36,7 @@ class Pace:
         self._excess_bytes = 0.0
         """Bytes processed ahead of the rate limit."""
 
-    async def keep(self, size: int) -> None:
+    async def throttle(self, size: int) -> None:
         self._excess_bytes += size
         while self._excess_bytes >= _MIN_SLEEP_SECONDS * (rate := self._bytes_per_second()):
             delay = min(self._excess_bytes / rate, _MAX_SLEEP_SECONDS)
@@ -44,11 +44,11 @@ class Pace:
             await sleep(delay)
 
 
-async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple[memoryview, BatchHeader]]:
+async def batches(log: Log, segment: Segment, pace: IoThrottler) -> AsyncIterator[tuple[memoryview, BatchHeader]]:
     """Yields each batch with its header.
 
-    Raises `ApiError` at any damage, after reporting it to the log. Raises `OSError`, `CutError` or `ValueError` if the
-    segment has been removed.
+    Raises `ApiError` at any damage, after reporting it to the log. Raises `OSError`, `ReadInvalidatedError` or
+    `ValueError` if the segment has been removed.
     """
     position = 0
     expected_offset = segment.base_offset
@@ -64,7 +64,7 @@ async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple
             if cost >= _YIELD_COST:
                 cost = 0
                 await sleep(0)
-        await pace.keep(len(data))
+        await pace.throttle(len(data))
 
 
 async def whole_batches(pieces: AsyncIterator[Buffer], in_thread: InThread) -> AsyncIterator[memoryview]:

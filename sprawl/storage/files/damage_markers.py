@@ -38,13 +38,13 @@ def was_damage_found(files: FileSystem, directory: str) -> bool:
 
 
 def mark_no_other_replica(files: FileSystem, directory: str, leader_epoch: int) -> None:
-    if only_replicas_epoch(files, directory) != leader_epoch:
+    if sole_replica_epoch(files, directory) != leader_epoch:
         with closing(files.open(f"{directory}/{_NO_OTHER_REPLICA}", create=True)) as file:
             file.truncate(0)
             file.append([f"{leader_epoch}\n".encode()])
 
 
-def only_replicas_epoch(files: FileSystem, directory: str) -> int | None:
+def sole_replica_epoch(files: FileSystem, directory: str) -> int | None:
     """Returns the partition's leader epoch if the log is damaged and has no other replica, and otherwise None."""
     try:
         return int(files.read_bytes(f"{directory}/{_NO_OTHER_REPLICA}"))

@@ -1,4 +1,7 @@
-"""Stores this data directory's stamps, and those that other brokers have presented (`base/contract/stamps.py`)."""
+"""Stores the stamps that detect a stale copy of a data directory (`base/contract/stamps.py`).
+
+The file has this directory's own stamps, and those that other brokers have presented.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from crc32c import crc32c
 
 from sprawl.base.contract.stamps import DirectoryPast, DirectoryStamp, ShownPast
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.durations import moment_text
+from sprawl.base.runtime.durations import timestamp_text
 
 log = logging.getLogger("sprawl.storage.directory_stamps")
 
@@ -53,7 +56,7 @@ def _without_history(runtime: Runtime, past: DirectoryPast) -> _StampsFile:
 
 
 def forget_stamps(runtime: Runtime, directory: str) -> None:
-    """Declares a stopped directory current, regardless of what its witnesses have recorded. Raises `OSError`."""
+    """Resets a stopped broker's stamps, so that other brokers accept its directory as current. Raises `OSError`."""
     path = f"{directory}/{STAMPS_FILE}"
     runtime.files.write_atomic(path, _without_history(runtime, _read(runtime, path).past).pack())
 
@@ -86,29 +89,31 @@ class DirectoryStamps:
         return self._stored.past
 
     def check(self, stamp: DirectoryStamp | None, witness: str) -> bool:
-        """Returns False, and stops the broker, if this directory lacks a stamp that a witness has recorded for it."""
+        """Returns False, and stops the broker, if another broker has recorded a stamp that this directory lacks."""
         if stamp is None or self.past.has(stamp):
             return True
-        own = f"is from {moment_text(self.past.stamps[-1].time_ms)}" if self.past.stamps else "is older"
+        own = f"is from {timestamp_text(self.past.stamps[-1].time_ms)}" if self.past.stamps else "is older"
         self.on_stale(
-            f"{witness} has seen this directory's state from {moment_text(stamp.time_ms)}, but this copy {own}"
+            f"{witness} has seen this directory's state from {timestamp_text(stamp.time_ms)}, but this copy {own}"
         )
         return False
 
-    def witness(self, shown: ShownPast) -> DirectoryStamp | None:
+    def witness(self, presented: ShownPast) -> DirectoryStamp | None:
         """Records another broker's latest stamp, unless that broker is a stale copy. Returns the effective stamp."""
-        known = self.witnessed.pop(shown.directory_id, None)
-        if shown.past.stamps and (known is None or shown.past.has(known)):
-            known = shown.past.stamps[-1]
+        known = self.witnessed.pop(presented.directory_id, None)
+        if presented.past.stamps and (known is None or presented.past.has(known)):
+            known = presented.past.stamps[-1]
 
         if known is not None:
-            self.witnessed[shown.directory_id] = known
+            self.witnessed[presented.directory_id] = known
         if len(self.witnessed) > _MAX_DIRECTORIES:
             del self.witnessed[next(iter(self.witnessed))]
         return known
 
     async def advance(self) -> None:
-        """Stores a new stamp if the directory has changed, and other brokers' stamps.
+        """Stores other brokers' stamps, and a new local one if the directory has changed.
+
+        On a full disk, the old ones stay.
 
         A full disk keeps the last one.
         """
@@ -116,10 +121,10 @@ class DirectoryStamps:
         progress = self.progress()
         stamp = self.newest if self.newest is not None and progress == self._stamped_progress else self._next_stamp()
         stamps = (*(own for own in self.past.stamps if own.run < stamp.run), stamp)[-_MAX_RUNS:]
-        wanted = _StampsFile(DirectoryPast(stamps, stamps[0].run), dict(self.witnessed), self.running_at)
+        contents = _StampsFile(DirectoryPast(stamps, stamps[0].run), dict(self.witnessed), self.running_at)
 
-        if wanted != self._stored:
-            self._store_task = asyncio.create_task(self._store(wanted, progress), name="store the directory's stamp")
+        if contents != self._stored:
+            self._store_task = asyncio.create_task(self._store(contents, progress), name="store the directory's stamp")
             await asyncio.shield(self._store_task)  # or an older write could overtake the next one
 
     async def close(self) -> None:
@@ -139,9 +144,9 @@ class DirectoryStamps:
         while self._store_task is not None and not self._store_task.done():
             await asyncio.wait({self._store_task})
 
-    async def _store(self, wanted: _StampsFile, progress: object) -> None:
+    async def _store(self, contents: _StampsFile, progress: object) -> None:
         try:
-            await self._runtime.in_disk_thread(partial(self._runtime.files.write_atomic, self._path, wanted.pack()))
+            await self._runtime.in_disk_thread(partial(self._runtime.files.write_atomic, self._path, contents.pack()))
         except OSError as error:
             log.log(
                 logging.DEBUG if self._is_failing else logging.WARNING,
@@ -153,6 +158,6 @@ class DirectoryStamps:
             return
 
         self._is_failing = False
-        self._stored = wanted
+        self._stored = contents
         self._stamped_progress = progress
-        self.newest = wanted.past.stamps[-1]
+        self.newest = contents.past.stamps[-1]

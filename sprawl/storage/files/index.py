@@ -61,8 +61,8 @@ def log_id(topic_id: UUID, partition: int) -> bytes:
 
 
 @dataclass(frozen=True, slots=True)
-class SegmentFacts:
-    """Extent of a closed segment."""
+class SegmentSummary:
+    """The size, end offset and largest timestamp of a closed segment."""
 
     size: int
     next_offset: int
@@ -71,7 +71,7 @@ class SegmentFacts:
     """Base offset of the batch with the largest timestamp."""
 
     @classmethod
-    def of(cls, segment: Segment) -> SegmentFacts:
+    def of(cls, segment: Segment) -> SegmentSummary:
         return cls(segment.size, segment.next_offset, segment.max_timestamp, segment.max_timestamp_base)
 
 
@@ -85,7 +85,7 @@ class Checkpoint:
     position: int
     max_timestamp: int
     max_timestamp_base: int
-    """Largest timestamp of that segment up to `position`, and its batch."""
+    """Base offset of the batch with `max_timestamp`, the segment's largest timestamp up to `position`."""
     epochs: tuple[tuple[int, int], ...]
 
 
@@ -109,7 +109,7 @@ class IndexStore:
         self.broken: str | None = None
         self.is_behind = False
         """True if writes piled up in memory at the latest write, because the disk is slow."""
-        self.openings = 1
+        self.open_count = 1
         """How often the store has been opened. Reopening a broken store may lose its latest changes."""
 
     @property
@@ -167,7 +167,7 @@ class IndexStore:
         self._store = self._open()
         self.broken = None
         self.is_behind = False
-        self.openings += 1
+        self.open_count += 1
 
     async def close(self) -> None:
         if self._flushing is not None and not self._flushing.done():
@@ -194,9 +194,9 @@ class LogIndex:
         self._store = store
         self._id = id_
         self._last_checkpoint: tuple[int, Checkpoint] | None = None
-        """The value of `IndexStore.openings` when the last checkpoint was written, and that checkpoint."""
-        self._complete_opening = store.openings
-        """The value of `IndexStore.openings` when the store last had all checkpointed aborted transactions."""
+        """The value of `IndexStore.open_count` when the last checkpoint was written, and that checkpoint."""
+        self._aborted_open_count = store.open_count
+        """The value of `IndexStore.open_count` when the store last had all checkpointed aborted transactions."""
         self._scrubbed_ms: int | None = None
         """Cached time of the last scrub, or None until it is read. The scrubber polls it every minute."""
         self._last_sparse_slot = (-1, 0)
@@ -210,7 +210,7 @@ class LogIndex:
     def write(self, changes: list[Change]) -> None:
         self._store.write(changes)
 
-    def place(self, segment: int, offset: int, position: int, timestamp_before: int) -> list[Change]:
+    def position_changes(self, segment: int, offset: int, position: int, timestamp_before: int) -> list[Change]:
         """Returns the changes that index a position. `timestamp_before` is the segment's largest earlier timestamp.
 
         Most positions are skipped while the store is lagging, so lookups then scan more batch headers.
@@ -228,14 +228,14 @@ class LogIndex:
             changes.append((key, _LONG.pack(position)))
         return changes
 
-    def place_of(self, segment: int, offset: int) -> tuple[int, int]:
+    def position_of(self, segment: int, offset: int) -> tuple[int, int]:
         """Returns a position at or before the batch that contains `offset`, and the offset expected there."""
         start = self._id + b"o" + _TWO_LONGS.pack(segment, 0)
         for key, value in self._store.scan_back(start, self._id + b"o" + _TWO_LONGS.pack(segment, offset + 1)):
             return int(_ENTRY.unpack(value)[0]), int(_LONG.unpack(key[-_LONG.size :])[0])
         return 0, segment
 
-    def place_before(self, segment: int, timestamp: int) -> tuple[int, int]:
+    def position_before(self, segment: int, timestamp: int) -> tuple[int, int]:
         """Returns a position from which to search for `timestamp`, and its offset. All earlier records are older."""
         start = self._id + b"t" + _THREE_LONGS.pack(segment, 0, 0)
         end = self._id + b"t" + _THREE_LONGS.pack(segment, max(timestamp, 0), 0)
@@ -243,19 +243,19 @@ class LogIndex:
             return int(_LONG.unpack(value)[0]), int(_LONG.unpack(key[-_LONG.size :])[0])
         return 0, segment
 
-    def closed(self, segment: int, facts: SegmentFacts) -> list[Change]:
-        return [(self._id + b"s" + _LONG.pack(segment), _SEGMENT.pack(*astuple(facts)))]
+    def closed(self, segment: int, summary: SegmentSummary) -> list[Change]:
+        return [(self._id + b"s" + _LONG.pack(segment), _SEGMENT.pack(*astuple(summary)))]
 
-    def began(self, segment: int, producers: bytes) -> list[Change]:
+    def segment_started(self, segment: int, producers: bytes) -> list[Change]:
         return [(self._id + b"q" + _LONG.pack(segment), producers)]
 
     def producers_at(self, segment: int) -> bytes | None:
         """Returns the producer states at the segment's start, or None if they were not stored."""
         return self._store.get(self._id + b"q" + _LONG.pack(segment))
 
-    def facts(self, segment: int) -> SegmentFacts | None:
+    def summary(self, segment: int) -> SegmentSummary | None:
         packed = self._store.get(self._id + b"s" + _LONG.pack(segment))
-        return None if packed is None else SegmentFacts(*_SEGMENT.unpack(packed))
+        return None if packed is None else SegmentSummary(*_SEGMENT.unpack(packed))
 
     def closed_before(self, segment: int) -> list[int]:
         """Returns the base offsets of earlier segments, in ascending order."""
@@ -264,9 +264,9 @@ class LogIndex:
 
     def forget_segment(self, segment: int) -> None:
         self._store.write([(self._id + kind + _LONG.pack(segment), None) for kind in (b"s", b"q", b"n")])
-        self.forget_places(segment)
+        self.forget_positions(segment)
 
-    def forget_places(self, segment: int) -> None:
+    def forget_positions(self, segment: int) -> None:
         """Removes a segment's positions, so that lookups scan it from the start."""
         for kind, start, end in (
             (b"o", _TWO_LONGS.pack(segment, 0), _TWO_LONGS.pack(segment, _KEY_LIMIT)),
@@ -274,18 +274,18 @@ class LogIndex:
         ):
             self._store.delete_range(self._id + kind + start, self._id + kind + end)
 
-    def swapping(self, segment: int, facts: SegmentFacts) -> None:
+    def swapping(self, segment: int, summary: SegmentSummary) -> None:
         """Records that another file is replacing the segment, or has replaced it."""
-        self._store.write([(self._id + b"n" + _LONG.pack(segment), _SEGMENT.pack(*astuple(facts)))])
+        self._store.write([(self._id + b"n" + _LONG.pack(segment), _SEGMENT.pack(*astuple(summary)))])
 
     def swapped(self, segment: int) -> list[Change]:
         """Returns the change that marks a segment's replacement as complete and indexed."""
         return [(self._id + b"n" + _LONG.pack(segment), None)]
 
-    def swaps(self) -> dict[int, SegmentFacts]:
+    def swaps(self) -> dict[int, SegmentSummary]:
         """Returns unfinished replacements by segment."""
         found = self._store.scan_back(self._id + b"n", self._id + b"n" + _LONG.pack(_KEY_LIMIT))
-        return {_LONG.unpack(key[-_LONG.size :])[0]: SegmentFacts(*_SEGMENT.unpack(value)) for key, value in found}
+        return {_LONG.unpack(key[-_LONG.size :])[0]: SegmentSummary(*_SEGMENT.unpack(value)) for key, value in found}
 
     def aborted(self, transaction: TransactionIndexEntry) -> Change:
         numbers = transaction.producer_id, transaction.first_offset, transaction.last_stable_offset
@@ -387,20 +387,20 @@ class LogIndex:
     @property
     def has_checkpoint(self) -> bool:
         """Returns True if the store has the last checkpoint that was written."""
-        return self._last_checkpoint is not None and self._last_checkpoint[0] == self._store.openings
+        return self._last_checkpoint is not None and self._last_checkpoint[0] == self._store.open_count
 
     def has(self, checkpoint: Checkpoint) -> bool:
         """Returns whether this is the last checkpoint that was written, so that the log has not changed since."""
-        return self._last_checkpoint == (self._store.openings, checkpoint)
+        return self._last_checkpoint == (self._store.open_count, checkpoint)
 
     def confirm(self, checkpoint: Checkpoint) -> None:
         """Records that the previous process's last checkpoint is still valid, with no index entries after it."""
-        self._last_checkpoint = (self._store.openings, checkpoint)
+        self._last_checkpoint = (self._store.open_count, checkpoint)
 
     def checkpoint(self, checkpoint: Checkpoint, producers: bytes, aborted: Iterable[TransactionIndexEntry]) -> None:
         """Writes a checkpoint. `aborted` has all transactions up to it, which are rewritten if the store has failed."""
-        openings = self._store.openings
-        if self._complete_opening != openings:
+        open_count = self._store.open_count
+        if self._aborted_open_count != open_count:
             self._store.write([self.aborted(transaction) for transaction in aborted])
 
         text = json.dumps(asdict(checkpoint), separators=(",", ":")).encode()
@@ -408,8 +408,8 @@ class LogIndex:
         if self.broken:
             self._last_checkpoint = None
         else:
-            self._last_checkpoint = (openings, checkpoint)
-            self._complete_opening = openings
+            self._last_checkpoint = (open_count, checkpoint)
+            self._aborted_open_count = open_count
 
     def last_checkpoint(self) -> tuple[Checkpoint, bytes] | None:
         text = self._store.get(self._id + b"c")
@@ -427,7 +427,7 @@ class LogIndex:
         `page_cache_id` identifies the host's boot and the directory, because only that page cache has these bytes. The
         next checkpoint replaces it.
         """
-        if self._complete_opening == self._store.openings:
+        if self._aborted_open_count == self._store.open_count:
             text = json.dumps({"place": page_cache_id, **asdict(checkpoint)}, separators=(",", ":")).encode()
             self._store.write([(self._id + _WRITTEN_KEY, text + b"\n" + producers)])
 

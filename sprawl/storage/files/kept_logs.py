@@ -41,24 +41,24 @@ def find_kept_logs(files: FileSystem, root: str) -> dict[str, KeptLog]:
     return logs
 
 
-def bring_back(files: FileSystem, kept_path: str, path: str, topic_id: UUID) -> None:
+def restore_kept(files: FileSystem, kept_path: str, path: str, topic_id: UUID) -> None:
     """Renames a retained directory back to a log directory. It is safe to retry after an error."""
     if files.exists(kept_path):
         if files.exists(path):
             set_aside(files, path, read_metadata(files, path) or topic_id, STRAY)
         files.rename(kept_path, path)
     files.sync_dir(posixpath.dirname(path))
-    if is_whole(files, path):
+    if is_complete(files, path):
         files.remove(f"{path}/{_MARKER}")
 
 
-def is_whole(files: FileSystem, path: str) -> bool:
+def is_complete(files: FileSystem, path: str) -> bool:
     return files.exists(f"{path}/{_MARKER}")
 
 
 def remove_kept(files: FileSystem, path: str) -> None:
     """Removes a retained directory, without needing free disk space."""
-    if is_whole(files, path):
+    if is_complete(files, path):
         files.remove(f"{path}/{_MARKER}")
         files.sync_dir(path)
     if files.exists(path):

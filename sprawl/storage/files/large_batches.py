@@ -18,7 +18,7 @@ from sprawl_protocol.records import BatchHeader, content_of
 log = logging.getLogger("sprawl.storage.large_batches")
 
 _MAX_INLINE_BYTES: Final = 32 * 1024
-"""Most bytes to decompress or compress on the event loop. The slowest codec takes a millisecond for them."""
+"""Size limit for compressing or decompressing on the event loop. The slowest codec takes a millisecond for it."""
 
 _YIELD_BYTES: Final = 8 * 1024
 """Decompressed bytes after which other tasks run."""
@@ -60,7 +60,7 @@ TimestampsAndOffsets = Iterable[tuple[int, int]]
 """Timestamps and offsets of records, in the order of the batch."""
 
 
-class Located(NamedTuple):
+class TimestampMatch(NamedTuple):
     """A record found by timestamp."""
 
     offset: int
@@ -70,19 +70,19 @@ class Located(NamedTuple):
 
 async def first_record(
     batch: memoryview, header: BatchHeader, timestamp: int, from_offset: int, in_thread: InThread
-) -> Located | None:
+) -> TimestampMatch | None:
     """Returns the first record at or after `from_offset` whose timestamp is at least `timestamp`."""
 
-    def find(times: TimestampsAndOffsets) -> Located | None:
+    def find(times: TimestampsAndOffsets) -> TimestampMatch | None:
         for time, offset in times:
             if time >= timestamp and offset >= from_offset:
-                return Located(offset, time, header.partition_leader_epoch)
+                return TimestampMatch(offset, time, header.partition_leader_epoch)
         return None
 
     return await _search(batch, header, from_offset, find, in_thread)
 
 
-async def newest_time(batch: memoryview, header: BatchHeader, from_offset: int, in_thread: InThread) -> int:
+async def max_timestamp_from(batch: memoryview, header: BatchHeader, from_offset: int, in_thread: InThread) -> int:
     """Returns the largest timestamp from `from_offset` onward, or -1 if there are no such records."""
 
     def find(times: TimestampsAndOffsets) -> int:

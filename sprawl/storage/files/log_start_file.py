@@ -19,7 +19,7 @@ from sprawl.storage.files.segment import base_offset_of, file_name
 _START_FILE: Final = "log-start-offset"
 """File with the log start offset, if DeleteRecords has moved it past the first offset in the segments."""
 _TIER_FILE: Final = "log-start-in-tier"
-"""File with the log's start at the time when its first segments moved to the tier. The start may have advanced."""
+"""File with the log start offset at the time when segments first moved to the tier. It may have advanced since."""
 _RESET_FILE: Final = "reset-to"
 
 

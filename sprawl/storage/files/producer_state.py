@@ -131,7 +131,7 @@ class Producer:
         fields = self._batch_fields
         return (fields[_SEQUENCE] + fields[_OFFSET_DELTA] + 1) & 0x7FFFFFFF if len(fields) else 0
 
-    def is_silent_since(self, time_ms: int) -> bool:
+    def is_idle_since(self, time_ms: int) -> bool:
         """Returns True if the last append is known to precede `time_ms`, and no transaction is open."""
         return 0 < self.last_seen_ms < time_ms and self.transaction_start < 0
 

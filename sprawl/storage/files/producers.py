@@ -319,7 +319,7 @@ class ProducerStates:
                 updated = producer.copy()
                 self._producers[producer_id] = updated
                 updated.last_seen_ms = now_ms
-            elif producer.is_silent_since(now_ms - max_idle_ms) and not producer.is_draft:
+            elif producer.is_idle_since(now_ms - max_idle_ms) and not producer.is_draft:
                 del self._producers[producer_id]
 
     def clear(self) -> None:

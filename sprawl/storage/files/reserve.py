@@ -25,7 +25,7 @@ class DiskReserve:
         self._path = f"{directory}/{_FILE}"
 
     @property
-    def given_up(self) -> bool:
+    def is_released(self) -> bool:
         """True if the reserve was released, and there has been no room to recreate it. This survives restarts."""
         return self._size() == 0
 
@@ -41,7 +41,7 @@ class DiskReserve:
         self._files.write_atomic(self._path, _incompressible())
         return True
 
-    def give_up(self) -> bool:
+    def release(self) -> bool:
         """Releases the reserve. Returns False if there is none. Raises `OSError`."""
         if not self._size():
             return False

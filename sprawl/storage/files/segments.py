@@ -116,7 +116,7 @@ class Segments:
         while self.active is not segment:
             self.all.pop().file.close()
 
-    def begin_anew(self, base_offset: int, now_ms: int) -> None:
+    def reset(self, base_offset: int, now_ms: int) -> None:
         """Replaces all segments with one empty segment at `base_offset`. Raises `OSError`."""
         file = self._files.open(f"{self._directory}/{file_name(base_offset)}")
         self.close()

@@ -50,7 +50,7 @@ class TombstoneTally:
             spans[index : index + 2] = [_merge(spans[index], spans[index + 1])]
 
     def after(self, earlier: Sequence[TombstoneSpan]) -> list[TombstoneSpan]:
-        """Returns one span for the removals of all runs, and the spans that this run has kept."""
+        """Returns one span for the tombstones removed so far, and the spans of those that this run has kept."""
         removed = [span for span in earlier if span.is_removed] + self._removed
         return [reduce(_merge, removed), *self._kept] if removed else self._kept
 

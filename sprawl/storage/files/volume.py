@@ -36,7 +36,7 @@ _MIN_PAUSE_SECONDS: Final = 0.001
 _MAX_SLICE_SECONDS: Final = 1.0
 """Time after which the next slice starts anyway, so that one hung file does not stop all background work."""
 _BACKGROUND_SHARE: Final = 0.25
-"""Share of the producers' bytes that background work may always match, so that an import cannot starve it."""
+"""Minimum background I/O, as a fraction of the produced bytes, so that a bulk import cannot starve it."""
 _MAX_SLICE_BYTES: Final = 16 * SLICE_BYTES
 _STARTS_PER_ITERATION: Final = 8
 """Jobs to start per event loop iteration. Writing and fsyncing one log takes about 0.2 ms of the loop."""
@@ -133,7 +133,7 @@ class Volume:
         self._fsync_gauge = PressureGauge()
         self._rotation_gauge = PressureGauge()
         self._sample: asyncio.Future[None] | None = None
-        """The fsync that serves as a sample."""
+        """The fsync whose latency is currently being sampled."""
         self._sample_started_at = 0.0
         self._has_queued = False
         """True once the sample is known to be slow because of the volume, rather than a busy event loop."""
@@ -250,10 +250,10 @@ class Volume:
         self._enqueue(_Waiter(size + REQUEST_BYTES, True, start))
 
     def prepare_append(self, file: File) -> None:
-        """Loads a cold last block as background work, so that a later append does not read it on the event loop."""
+        """Loads a file's last block into the page cache in the background, so that an append does not block on it."""
 
         def start(current: _Slice) -> None:
-            if file.is_end_cold():
+            if file.may_append_block():
                 current.running += 1
                 file.load_end().add_done_callback(partial(end, current))
 
@@ -262,7 +262,7 @@ class Volume:
             if not load.cancelled() and (error := load.exception()) is not None:
                 log_.warning("cannot read the end of %s, so the next write to it may fail: %s", file.path, error)
 
-        if file.is_end_cold():
+        if file.may_append_block():
             self._enqueue(_Waiter(REQUEST_BYTES, False, start))
 
     async def prefetch(self, file: File, position: int, size: int) -> None:

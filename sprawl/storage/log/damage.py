@@ -64,15 +64,15 @@ class LogDamage:
         epoch, start = next(entry for entry in log.epochs.entries if entry[0] > current_epoch)
         log.damaged = f"offset {start} has leader epoch {epoch}, but the partition's newest one is {current_epoch}"
         log.damaged_from = max(start, log.log_start_offset)
-        log.is_cut_short = True
+        log.was_opened_damaged = True
         self.update_markers()
         log_.error("%s is damaged; rejecting new records until it is repaired: %s", log, log.damaged)
 
-    async def healed(self, base_offset: int) -> None:
+    async def mark_repaired(self, base_offset: int) -> None:
         """Records that the damaged segment with this base offset was replaced by an intact one. Raises `OSError`."""
         log = self._log
         log.damaged_segments.discard(base_offset)
-        if log.damaged_segments or log.is_cut_short:
+        if log.damaged_segments or log.was_opened_damaged:
             return
 
         # If a power failure restored the marker file, a torn write after the repair would count as damage.
@@ -99,15 +99,15 @@ class LogDamage:
         log = self._log
         log.damaged = None
         log.damaged_from = -1
-        log.is_cut_short = False
+        log.was_opened_damaged = False
         log.damaged_segments.clear()
         self.update_markers()
         log.owner.log_changed()
 
-    def update_markers(self, *, only_replica_in: int | None = None) -> None:
+    def update_markers(self, *, sole_replica_epoch: int | None = None) -> None:
         """Persists whether the log is damaged, for the next startup.
 
-        `only_replica_in` is the partition's leader epoch, if the partition has no other replica.
+        `sole_replica_epoch` is the partition's leader epoch, if the partition has no other replica.
         """
         log = self._log
         if log.closed:
@@ -119,8 +119,8 @@ class LogDamage:
                 forget_damage(files, log.directory)
             else:
                 mark_damage_found(files, log.directory)
-                if only_replica_in is not None:
-                    mark_no_other_replica(files, log.directory, only_replica_in)
+                if sole_replica_epoch is not None:
+                    mark_no_other_replica(files, log.directory, sole_replica_epoch)
         except OSError as error:
             log_.error("%s: cannot record the damage state of the log for the next start: %s", log, error)
         self._sync.directory_changed()

@@ -64,7 +64,10 @@ class LogFlusher:
         self.log = log
         self.durability = log.config.durability
         self.unstored: Callable[[], None] = lambda: None
-        """Called after a write of records that still need an upload. `stored` reports its completion."""
+        """A callback that requests the upload of newly written records.
+
+        `stored` reports that the upload is complete.
+        """
         self.was_full = False
         """True if the disk has been full since the log was opened.
 
@@ -112,7 +115,7 @@ class LogFlusher:
         if self._may_use_wal and batch_size < LARGE_RUN and self.log.generation.key is not None:
             self._write_ahead.add(self, batch_size)
         else:
-            asyncio.get_running_loop().call_soon(self.end_turn)
+            asyncio.get_running_loop().call_soon(self.write_scheduled)
 
     def config_changed(self) -> None:
         config = self.log.config
@@ -129,7 +132,7 @@ class LogFlusher:
     # -- through the write-ahead log --------------------------------------------------------------------------
 
     def new_entry(self, durability: Durability) -> LoggedBatches | None:
-        """Returns the new batches for a frame with this durability, or None if `end_turn` must write them."""
+        """Returns a WAL entry with the new batches, or None if `write_scheduled` must write them to the segments."""
         log = self.log
         key = log.generation.key
         if key is None or self.writes_directly or self.durability is not durability or not log.is_steady():
@@ -168,7 +171,7 @@ class LogFlusher:
 
     def _begin_background_sync(self) -> asyncio.Future[None]:
         self._is_sync_queued = False
-        return self._sync.soon()
+        return self._sync.request_sync()
 
     def entry_synced(self, key: bytes, offset: int) -> None:
         """Advances the durable offset after the fsync of a WAL entry that ends at `offset`.
@@ -198,7 +201,7 @@ class LogFlusher:
 
     # -- to the segments --------------------------------------------------------------------------------------
 
-    def end_turn(self) -> None:
+    def write_scheduled(self) -> None:
         """Writes everything appended in this event loop iteration straight to the segments."""
         log = self.log
         self._is_scheduled = False
@@ -252,7 +255,7 @@ class LogFlusher:
         if self.durability is not Durability.MEMORY or self._hit_disk_full:
             self.write_logged()
         elif self._write(all_pending=True) and self._sync.records >= self.log.config.flush_messages:
-            self._sync.soon()
+            self._sync.request_sync()
 
     def _write(self, *, all_pending: bool) -> bool:
         """Writes to the segments. Returns False if the log cannot write now."""
@@ -302,20 +305,20 @@ class LogFlusher:
             if is_first or is_catching_up:
                 self._sync_in_background()
             elif log.topic == _METADATA_TOPIC:
-                self._volume.record_baseline(self._sync.soon())
+                self._volume.record_baseline(self._sync.request_sync())
             else:
-                self._volume.record_sync(self._sync.soon(), size)
+                self._volume.record_sync(self._sync.request_sync(), size)
             log.owner.log_written()
             return
 
         log.owner.log_advanced()
         if self._sync.records >= log.config.flush_messages:
-            self._sync.soon()
+            self._sync.request_sync()
 
     def sync_if_due(self, now_ms: int) -> None:
         """Enforces `flush.ms`, which bounds how long writes stay unsynced if the durability requires no fsync."""
         if self.log.truncation.running is None and self._sync.is_due(now_ms, self.log.config.flush_ms):
-            self._sync.soon()
+            self._sync.request_sync()
 
     def became_stable(self, offset: int) -> None:
         """Records the offset up to which an fsync has made the segments stable."""

@@ -113,7 +113,7 @@ class Gathering:
                 self._logs.append(flusher)
             elif size >= _MIN_DIRECT_BYTES:
                 direct_bytes += size
-                loop.call_soon(flusher.end_turn)
+                loop.call_soon(flusher.write_scheduled)
             else:
                 logged_bytes += size
                 self._write_ahead(flusher)

@@ -129,7 +129,6 @@ class Log:
         "generation",
         "high_watermark",
         "index",
-        "is_cut_short",
         "log_end_offset",
         "log_start_offset",
         "make_room",
@@ -139,6 +138,7 @@ class Log:
         "producers",
         "reader",
         "replacement",
+        "retention_hold_offset",
         "round",
         "rules",
         "segments",
@@ -149,7 +149,7 @@ class Log:
         "topic_id",
         "truncation",
         "volume",
-        "waits_from",
+        "was_opened_damaged",
     )
 
     def __init__(
@@ -187,7 +187,7 @@ class Log:
         self.segments = segments
         self.index = state.index
         self.epochs = state.epochs
-        self.waits_from: int | None = 0
+        self.retention_hold_offset: int | None = 0
         """First offset that a group in `sprawl.retention.wait.groups` has not consumed; None if disk space is low."""
         self.producers = state.producers
         self.aborted = state.aborted
@@ -201,7 +201,7 @@ class Log:
         """First damaged offset; -1 for an undamaged log."""
         self.damaged_segments: set[int] = set()
         """Base offsets of the segments in which damage was found since the log was opened."""
-        self.is_cut_short = damaged is not None
+        self.was_opened_damaged = damaged is not None
         """True if the log was already damaged when it was opened.
 
         Either the segments after the damage are not open, or the last batches have an impossible leader epoch.
@@ -443,21 +443,27 @@ class Log:
             self._move_end(end)
 
     def end_at(self, offset: int, producers: ProducerStates) -> None:
-        """Adopts the new end of the files, and the producer states at that offset."""
+        """Updates the in-memory state after a truncation to `offset`.
+
+        `producers` has the producer states at that offset.
+        """
         self.epochs.truncate_end(offset)
         self.producers.restore(producers)
         self.aborted.truncate(offset)
         self.tail.truncate(offset)
-        self._sync.cut(offset)
+        self._sync.truncated(offset)
         self._on_truncated(offset)
 
     def begin_at(self, offset: int, start: int) -> None:
-        """Adopts the one remaining empty segment. The log starts at `start`, in the cloud tier."""
+        """Updates the in-memory state after a reset to `offset`.
+
+        Records from `start` up to there are in the cloud tier.
+        """
         self.epochs.truncate_end(0)
         self.producers.clear()
         self.aborted.clear()
         self.tail.begin_at(offset)
-        self._sync.begin_anew(offset)
+        self._sync.reset(offset)
 
         self.log_start_offset = start
         self.stored_start_offset = start
@@ -505,14 +511,14 @@ class Log:
         if self.failed is not None or self.closed:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self}: {self.failed or 'the log is closed'}")
 
-    def may_replace(self, *, heals: bool) -> bool:
+    def may_replace(self, *, is_repair: bool) -> bool:
         """Returns whether segments may be replaced now. A damaged log allows only a replacement that repairs it."""
         if self.closed or self.failed is not None or self.truncation.running is not None:
             return False
-        return self.damaged is None or heals
+        return self.damaged is None or is_repair
 
     def mark_full(self) -> None:
-        """Marks the log as full."""
+        """Records that the disk is full, so that the log rejects appends."""
         self.full = True
         self._on_full_or_failed(self)
         self.owner.log_changed()

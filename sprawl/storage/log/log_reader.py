@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, TypeVar
 
 from sprawl.base.runtime import Buffer
 from sprawl.storage.files.batches_in_file import BatchesInFile
-from sprawl.storage.files.large_batches import Located
+from sprawl.storage.files.large_batches import TimestampMatch
 from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.files.volume import Volume
 from sprawl.storage.log.log_state import LogState
-from sprawl.storage.log.reading import CutError, LogFiles, LogPart, LogRead
+from sprawl.storage.log.reading import LogFiles, LogPart, LogRead, ReadInvalidatedError
 from sprawl.storage.log.tail import Tail
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
@@ -204,12 +204,12 @@ class LogReader:
 
     # -- by time --------------------------------------------------------------------------------------------
 
-    async def offset_for_timestamp(self, timestamp: int) -> Located | None:
+    async def offset_for_timestamp(self, timestamp: int) -> TimestampMatch | None:
         """Returns the first record whose timestamp is at least `timestamp`."""
         self._log.write_pending()
         return await self._with_retries(lambda: self._files.first_at_or_after(timestamp, self._log.log_start_offset))
 
-    async def max_timestamp_offset(self) -> Located | None:
+    async def max_timestamp_offset(self) -> TimestampMatch | None:
         """Returns the first record with the largest timestamp."""
         self._log.write_pending()
         return await self._with_retries(lambda: self._files.newest(self._log.log_start_offset))
@@ -277,7 +277,10 @@ class LogReader:
     async def batches_at(
         self, segment: Segment, position: int, expected_offset: int
     ) -> tuple[memoryview, list[tuple[int, BatchHeader]]]:
-        """Reads batches for a segment scan, like `LogFiles.batches_at`. Also raises `OSError` and `CutError`."""
+        """Reads batches for a segment scan, like `LogFiles.batches_at`.
+
+        Also raises `OSError` and `ReadInvalidatedError`.
+        """
         try:
             return await self._files.batches_at(segment, position, expected_offset)
         except DamagedError as error:
@@ -295,7 +298,7 @@ class LogReader:
         while True:
             try:
                 return await read()
-            except CutError:
+            except ReadInvalidatedError:
                 continue
             except DamagedError as error:
                 raise self._log.damage.observe(error) from None

@@ -109,21 +109,21 @@ class LogStart:
         if not tiered and log.log_start_offset < expired[0].base_offset:
             self.advance(end)  # records in the tier are older than the segments, so they expire with them
             await self.until_stored()
-        if not self._sync.is_done_with(expired[-1]):
+        if not self._sync.is_synced_through(expired[-1]):
             await self._sync.until_synced()
 
         async with self._state.lock:
             if tiered and not log.closed:
                 await self._write(save_tier_start, log.log_start_offset)
             is_unchanged = log.segments.has(expired) and expired[-1].next_offset == end
-            if not (is_unchanged and log.may_replace(heals=True) and self._sync.is_done_with(expired[-1])):
+            if not (is_unchanged and log.may_replace(is_repair=True) and self._sync.is_synced_through(expired[-1])):
                 return []
 
             log.segments.take_first(len(expired))
         log.checkpoints.is_outdated = True
         for segment in expired:
             log.index.forget_segment(segment.base_offset)
-        self._log_files.cut()
+        self._log_files.invalidate_reads()
         log.tail.forget_before(end)
         if log.aborted.forget_before(end):
             log.index.forget_aborted_before(end)

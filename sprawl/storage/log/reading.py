@@ -17,12 +17,12 @@ from msgspec import Struct
 from sprawl.base.runtime import Buffer, FilePart
 from sprawl.storage.files.batches_in_file import BatchesInFile
 from sprawl.storage.files.epochs import LeaderEpochs
-from sprawl.storage.files.index import LogIndex, SegmentFacts
-from sprawl.storage.files.large_batches import InThread, Located, first_record, newest_time
+from sprawl.storage.files.index import LogIndex, SegmentSummary
+from sprawl.storage.files.large_batches import InThread, TimestampMatch, first_record, max_timestamp_from
 from sprawl.storage.files.segment import DamagedError, Segment, TornError, checked, size_at
 from sprawl.storage.files.segments import Segments
 from sprawl.storage.files.transactions import TransactionIndexEntry
-from sprawl.storage.log.recent_places import RecentPlaces
+from sprawl.storage.log.recent_places import RecentPositions
 from sprawl_protocol.batches import in_a_row
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, newest_timestamp
 
@@ -45,7 +45,7 @@ class LogRead(Struct):
     next_offset: int
     aborted: Sequence[TransactionIndexEntry] = ()
     """Aborted transactions that have records in the batches, wherever their markers are (KIP-98)."""
-    place: tuple[Segment, int] | None = None
+    location: tuple[Segment, int] | None = None
     """Segment and position of the batches; None for those that come from memory or from the cloud tier."""
 
 
@@ -59,7 +59,7 @@ class LogPart:
     aborted: Sequence[TransactionIndexEntry] = ()
 
 
-class CutError(Exception):
+class ReadInvalidatedError(Exception):
     """Segments were removed or truncated during a read, so the result may be stale and the read must be retried."""
 
 
@@ -70,11 +70,11 @@ class LogFiles:
         self._epochs = epochs
         self._in_thread = in_thread
         self._invalidations = 0
-        self.recent = RecentPlaces()
+        self.recent = RecentPositions()
         self._cached_positions: OrderedDict[int, tuple[int, int]] = OrderedDict()
         """The (segment, position) at which recent reads ended, by offset."""
 
-    def cut(self) -> None:
+    def invalidate_reads(self) -> None:
         """Invalidates reads in progress, because segments were removed or truncated."""
         self._invalidations += 1
         self._cached_positions.clear()
@@ -90,7 +90,7 @@ class LogFiles:
             if data is None or len(data) < size:
                 return None
 
-            order = Order(segment, self._epochs, expected_offset)
+            order = BatchOrderCheck(segment, self._epochs, expected_offset)
             found = batches_in(order, segment, data, position, offset, until, max_bytes, minimum_one)
             next_read = self._next_read(found, segment, position, until, minimum_one)
             if next_read is None:
@@ -110,21 +110,21 @@ class LogFiles:
 
     def as_part(self, read: LogRead) -> LogPart | None:
         """Converts batches that were read to a file region, which takes no memory while it waits to be sent."""
-        if read.place is None or read.size < _MIN_REGION_BYTES:
+        if read.location is None or read.size < _MIN_REGION_BYTES:
             return None
-        segment, position = read.place
+        segment, position = read.location
         part = segment.file.part(position, read.size)
         return None if part is None else LogPart([part], read.size, read.next_offset, read.aborted)
 
     async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
-        """Like `read_now`, but waits for the disk. Raises `DamagedError`, `OSError`, `CutError`."""
+        """Like `read_now`, but waits for the disk. Raises `DamagedError`, `OSError`, `ReadInvalidatedError`."""
         segment, position, expected_offset = self._locate(offset)
         needed_bytes = 0
         while True:
             size = min(max(needed_bytes, max_bytes, _MIN_READ_BYTES), segment.size - position)
             data: Buffer = await self._read_bytes(segment, position, size) if size > 0 else b""
 
-            order = Order(segment, self._epochs, expected_offset)
+            order = BatchOrderCheck(segment, self._epochs, expected_offset)
             found = batches_in(order, segment, data, position, offset, until, max_bytes, minimum_one)
             next_read = self._next_read(found, segment, position, until, minimum_one)
             if next_read is None:
@@ -142,7 +142,7 @@ class LogFiles:
             end = segment.next_offset
         else:
             records = (segment.next_offset - segment.base_offset) * max_bytes // max(segment.size, 1)
-            end_position, end = self._index.place_of(segment.base_offset, min(until, offset + records))
+            end_position, end = self._index.position_of(segment.base_offset, min(until, offset + records))
 
         epochs = self._epochs.within(begin, end)
         size = end_position - position
@@ -160,9 +160,9 @@ class LogFiles:
         except (OSError, ValueError):
             if invalidations == self._invalidations:
                 raise
-            raise CutError from None
+            raise ReadInvalidatedError from None
         if invalidations != self._invalidations:
-            raise CutError
+            raise ReadInvalidatedError
         return data
 
     def _locate(self, offset: int) -> tuple[Segment, int, int]:
@@ -171,7 +171,7 @@ class LogFiles:
         cached = self._cached_positions.get(offset)
         if cached is not None and cached[0] == segment.base_offset:
             return segment, cached[1], offset
-        return segment, *self._index.place_of(segment.base_offset, offset)
+        return segment, *self._index.position_of(segment.base_offset, offset)
 
     def _next_read(
         self, found: BatchesRead, segment: Segment, position: int, until: int, minimum_one: bool
@@ -195,7 +195,7 @@ class LogFiles:
         if not len(found.data):
             return LogRead([], 0, offset)
         self._cache_position(found.next_offset, segment, found.position + len(found.data))
-        return LogRead([found.data], len(found.data), found.next_offset, place=(segment, found.position))
+        return LogRead([found.data], len(found.data), found.next_offset, location=(segment, found.position))
 
     def _cache_position(self, offset: int, segment: Segment, position: int) -> None:
         if position >= segment.size and segment is not self._segments.active:
@@ -205,10 +205,10 @@ class LogFiles:
         if len(self._cached_positions) > _MAX_CACHED_POSITIONS:
             self._cached_positions.popitem(last=False)
 
-    async def first_at_or_after(self, timestamp: int, from_offset: int) -> Located | None:
+    async def first_at_or_after(self, timestamp: int, from_offset: int) -> TimestampMatch | None:
         """Returns the first record at or after `from_offset` whose timestamp is at least `timestamp`.
 
-        Raises `DamagedError`, `OSError` or `CutError`, as does `newest`.
+        Raises `DamagedError`, `OSError` or `ReadInvalidatedError`, as does `newest`.
         """
         for segment in list(self._segments):
             if segment.next_offset <= from_offset:
@@ -217,13 +217,13 @@ class LogFiles:
             if segment.max_timestamp < timestamp:
                 continue
 
-            place = self._index.place_before(segment.base_offset, timestamp)
-            found = await self._scan(segment, place, timestamp, from_offset)
+            location = self._index.position_before(segment.base_offset, timestamp)
+            found = await self._scan(segment, location, timestamp, from_offset)
             if found is not None:
                 return found
         return None
 
-    async def newest(self, from_offset: int) -> Located | None:
+    async def newest(self, from_offset: int) -> TimestampMatch | None:
         """Returns the first record with the largest timestamp."""
         best: Segment | None = None
         largest = -1
@@ -243,7 +243,7 @@ class LogFiles:
         if best is None:
             return None
         scan_from = max(best.max_timestamp_base, from_offset) if largest == best.max_timestamp else from_offset
-        return await self._scan(best, self._index.place_of(best.base_offset, scan_from), largest, from_offset)
+        return await self._scan(best, self._index.position_of(best.base_offset, scan_from), largest, from_offset)
 
     async def _load_max_timestamp(self, segment: Segment) -> None:
         """Finds the largest timestamp of a segment that appears to have none.
@@ -254,7 +254,7 @@ class LogFiles:
         if segment.max_timestamp > 0 or segment.lacks_timestamps or segment.is_empty:
             return
 
-        last = self._index.place_of(segment.base_offset, segment.next_offset - 1)
+        last = self._index.position_of(segment.base_offset, segment.next_offset - 1)
         async for _, header, _ in self.walk(segment, last):
             if header.max_timestamp > segment.max_timestamp:
                 segment.max_timestamp = header.max_timestamp
@@ -262,22 +262,24 @@ class LogFiles:
 
         segment.lacks_timestamps = segment.max_timestamp <= 0
         if not segment.lacks_timestamps and segment is not self._segments.active:
-            self._index.write(self._index.closed(segment.base_offset, SegmentFacts.of(segment)))
+            self._index.write(self._index.closed(segment.base_offset, SegmentSummary.of(segment)))
 
     async def _max_timestamp_from(self, segment: Segment, from_offset: int) -> int:
         """Returns a segment's largest timestamp from `from_offset` onward. Its overall maximum may come earlier."""
         largest = -1
-        async for data, header, _ in self.walk(segment, self._index.place_of(segment.base_offset, from_offset)):
+        async for data, header, _ in self.walk(segment, self._index.position_of(segment.base_offset, from_offset)):
             if header.last_offset < from_offset or header.max_timestamp <= largest:
                 continue
             if header.base_offset >= from_offset:
                 largest = header.max_timestamp
             else:
-                largest = max(largest, await newest_time(data, header, from_offset, self._in_thread))
+                largest = max(largest, await max_timestamp_from(data, header, from_offset, self._in_thread))
         return largest
 
-    async def _scan(self, segment: Segment, place: tuple[int, int], timestamp: int, from_offset: int) -> Located | None:
-        async for data, header, _ in self.walk(segment, place):
+    async def _scan(
+        self, segment: Segment, location: tuple[int, int], timestamp: int, from_offset: int
+    ) -> TimestampMatch | None:
+        async for data, header, _ in self.walk(segment, location):
             if header.max_timestamp >= timestamp and header.last_offset >= from_offset:
                 found = await first_record(data, header, timestamp, from_offset, self._in_thread)
                 if found is not None:
@@ -286,19 +288,19 @@ class LogFiles:
 
     async def position_of(self, segment: Segment, offset: int) -> int:
         """Returns the position of the first batch that ends after `offset`. Raises like `first_at_or_after`."""
-        async for _, header, position in self.walk(segment, self._index.place_of(segment.base_offset, offset)):
+        async for _, header, position in self.walk(segment, self._index.position_of(segment.base_offset, offset)):
             if header.next_offset > offset:
                 return position
         return segment.size
 
     async def walk(
-        self, segment: Segment, place: tuple[int, int]
+        self, segment: Segment, location: tuple[int, int]
     ) -> AsyncIterator[tuple[memoryview, BatchHeader, int]]:
         """Yields each batch with its header and position.
 
-        `place` is the first position and the offset expected there.
+        `location` is the first position and the offset expected there.
         """
-        position, expected_offset = place
+        position, expected_offset = location
         while position < segment.size:
             data, batches = await self.batches_at(segment, position, expected_offset)
             for pos, header in batches:
@@ -335,7 +337,7 @@ class LogFiles:
         self, segment: Segment, data: memoryview, position: int, expected_offset: int
     ) -> list[tuple[int, BatchHeader]]:
         found: list[tuple[int, BatchHeader]] = []
-        order = Order(segment, self._epochs, expected_offset)
+        order = BatchOrderCheck(segment, self._epochs, expected_offset)
         remaining = segment.size - position
         pos = 0
 
@@ -367,7 +369,7 @@ def _correct_timestamps(data: memoryview, batches: list[tuple[int, BatchHeader]]
 _OFFSET_SIZE = 8
 
 
-class Order:
+class BatchOrderCheck:
     """Verifies the base offsets and leader epochs of batches, which their checksums do not cover.
 
     It takes batches in segment order, and raises `DamagedError` if one does not fit. Offsets must ascend, although gaps
@@ -443,7 +445,7 @@ class BatchesRead:
 
 
 def batches_in(
-    order: Order,
+    order: BatchOrderCheck,
     segment: Segment,
     data: Buffer,
     position: int,

@@ -39,7 +39,7 @@ class SegmentPart(NamedTuple):
     next_offset: int
 
 
-class RecentPlaces:
+class RecentPositions:
     def __init__(self) -> None:
         self._entries: list[_BatchPosition] = []
 

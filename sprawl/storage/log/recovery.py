@@ -34,7 +34,7 @@ from crc32c import crc32c
 from sprawl.base.runtime import FileSystem
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.epochs import LeaderEpochs
-from sprawl.storage.files.index import Change, Checkpoint, LogIndex, SegmentFacts
+from sprawl.storage.files.index import Change, Checkpoint, LogIndex, SegmentSummary
 from sprawl.storage.files.log_start_file import finish_reset, has_reset
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.segment import (
@@ -71,7 +71,7 @@ class Recovered:
     aborted: AbortedTransactions
     damaged: str | None = None
     """Description of the damage at which the log ends, or None if the log is intact."""
-    cut_bytes: int = 0
+    truncated_bytes: int = 0
     read_bytes: int = 0
 
 
@@ -148,8 +148,8 @@ async def recover(
         # Segments that were created or removed after the last checkpoint may not have durable names.
         await disk.run(files.sync_dir, directory)
 
-    if recovered.cut_bytes:
-        log.warning("%s: removed an incomplete write of %d bytes at the end", directory, recovered.cut_bytes)
+    if recovered.truncated_bytes:
+        log.warning("%s: removed an incomplete write of %d bytes at the end", directory, recovered.truncated_bytes)
     if recovered.damaged:
         log.error(
             "%s: %s; serving the earlier records, and rejecting new ones until it is repaired",
@@ -182,13 +182,13 @@ async def _load_aborted(index: LogIndex, until: int) -> AbortedTransactions:
 
 async def _complete_swaps(files: FileSystem, directory: str, index: LogIndex, segments: list[Segment]) -> None:
     """Finishes the segment replacements that a crash interrupted. Raises `OSError`."""
-    for base, facts in index.swaps().items():
+    for base, summary in index.swaps().items():
         swapped = next((segment for segment in segments if segment.base_offset == base), None)
-        if swapped is None or swapped.file.size != facts.size or await _end_offset_of(swapped) != facts.next_offset:
+        if swapped is None or swapped.file.size != summary.size or await _end_offset_of(swapped) != summary.next_offset:
             continue  # the new file was never installed, or has been truncated since
 
-        index.write(index.closed(base, facts))
-        for leftover in [segment for segment in segments if base < segment.base_offset < facts.next_offset]:
+        index.write(index.closed(base, summary))
+        for leftover in [segment for segment in segments if base < segment.base_offset < summary.next_offset]:
             log.info(
                 "%s: removed duplicate offsets from %d onward, which the previous segment already contains",
                 directory,
@@ -223,10 +223,10 @@ async def _from_checkpoint(
     checkpoint, snapshot = stored
     for segment, next_segment in zip_longest(segments, segments[1:]):
         if segment.base_offset < checkpoint.segment:
-            facts = index.facts(segment.base_offset)
-            if facts is None or facts.size != segment.file.size:
+            summary = index.summary(segment.base_offset)
+            if summary is None or summary.size != segment.file.size:
                 return _RecoveryPoint()
-            if next_segment is not None and facts.next_offset != next_segment.base_offset:
+            if next_segment is not None and summary.next_offset != next_segment.base_offset:
                 return _RecoveryPoint()
         elif segment.base_offset == checkpoint.segment:
             if not await _matches_segment(checkpoint, segment, next_segment):
@@ -380,11 +380,11 @@ class _Recovery:
         return None
 
     def _load_from_index(self, segment: Segment) -> None:
-        facts = self._index.facts(segment.base_offset)
-        assert facts is not None, "checked by _from_checkpoint"
-        segment.next_offset = facts.next_offset
-        segment.max_timestamp = facts.max_timestamp
-        segment.max_timestamp_base = facts.max_timestamp_base
+        summary = self._index.summary(segment.base_offset)
+        assert summary is not None, "checked by _from_checkpoint"
+        segment.next_offset = summary.next_offset
+        segment.max_timestamp = summary.max_timestamp
+        segment.max_timestamp_base = summary.max_timestamp_base
         segment.synced = self._synced_bytes(segment)
 
     def _synced_bytes(self, segment: Segment) -> int:
@@ -399,7 +399,7 @@ class _Recovery:
         """
         position = 0
         if segment.base_offset != self._start.segment or self._start.position == 0:
-            self._changes += self._index.began(segment.base_offset, self._producers.dump())
+            self._changes += self._index.segment_started(segment.base_offset, self._producers.dump())
 
         if segment.base_offset == self._start.segment:
             checkpoint = self._start.checkpoint
@@ -433,8 +433,8 @@ class _Recovery:
             position += used
 
         segment.size = position
-        facts = SegmentFacts.of(segment)
-        self._changes += self._index.closed(segment.base_offset, facts)
+        summary = SegmentSummary.of(segment)
+        self._changes += self._index.closed(segment.base_offset, summary)
 
     def _read_chunk(
         self, segment: Segment, data: memoryview, position: int, next_base: int | None, *, can_read_more: bool
@@ -466,7 +466,7 @@ class _Recovery:
 
             start = position + pos
             if start - segment.last_indexed >= self._interval:
-                self._changes += self._index.place(
+                self._changes += self._index.position_changes(
                     segment.base_offset, header.base_offset, start, segment.max_timestamp
                 )
                 segment.last_indexed = start
@@ -589,7 +589,7 @@ async def _is_batch_at(segment: Segment, position: int) -> bool:
 
 
 async def _checksum_covers_rest(segment: Segment, position: int) -> bool:
-    """Returns True if the checksum of the batch at `position` covers the rest of the file."""
+    """Returns True if the rest of the file, read as one batch from `position`, matches that batch's checksum."""
     end = segment.file.size
     head = bytes(await segment.file.read(position, HEADER_SIZE))
     if len(head) < HEADER_SIZE:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 
 class Round:
-    """A broker's round of changes. It ends with the enclosing `with` block, or with the event loop iteration."""
+    """A broker's deferred callbacks, which run at the end of the enclosing `with` block or event loop iteration."""
 
     def __init__(self) -> None:
         self._callbacks: list[Callable[[], None]] = []

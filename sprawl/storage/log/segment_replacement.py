@@ -13,7 +13,7 @@ After a crash at any point, the log is either the old one or the new one, becaus
 4. Index the new positions, and mark the swap as complete.
 
 After a crash between steps 2 and 3, `recovery.py` removes the remaining segments, whose offsets are within the first
-one's. After a crash before step 4, lookups scan the segment from its start until `mend` has indexed it.
+one's. After a crash before step 4, lookups scan the segment from its start until `reindex_swapped` has indexed it.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from sprawl.base.runtime import Buffer, File
-from sprawl.storage.files.index import Change, Checkpoint, LogIndex, SegmentFacts
+from sprawl.storage.files.index import Change, Checkpoint, LogIndex, SegmentSummary
 from sprawl.storage.files.segment import CLEANED, Segment
 from sprawl.storage.files.volume import SLICE_BYTES
 from sprawl.storage.log.log_state import LogState
@@ -45,7 +45,7 @@ class Replacement:
     """The file that replaces a run of segments, during and after writing."""
 
     segment: Segment
-    places: list[Change] = field(default_factory=list)
+    position_changes: list[Change] = field(default_factory=list)
     markers: set[int] = field(default_factory=set)
     """Offsets of the transaction markers in the file."""
 
@@ -53,7 +53,9 @@ class Replacement:
         """Accounts for the next batch in the file, including its size."""
         segment = self.segment
         if segment.size - segment.last_indexed >= interval:
-            self.places += index.place(segment.base_offset, header.base_offset, segment.size, segment.max_timestamp)
+            self.position_changes += index.position_changes(
+                segment.base_offset, header.base_offset, segment.size, segment.max_timestamp
+            )
             segment.last_indexed = segment.size
         if header.is_control and header.record_count:
             self.markers.add(header.base_offset)
@@ -61,8 +63,8 @@ class Replacement:
         segment.size += header.size
 
     @property
-    def facts(self) -> SegmentFacts:
-        return SegmentFacts.of(self.segment)
+    def summary(self) -> SegmentSummary:
+        return SegmentSummary.of(self.segment)
 
 
 class SegmentReplacement:
@@ -105,11 +107,11 @@ class SegmentReplacement:
         new.segment.file.close()
         self._files.remove(new.segment.file.path)
 
-    async def swap(self, run: Sequence[Segment], new: Replacement, *, heals: bool = False) -> bool:
+    async def swap(self, run: Sequence[Segment], new: Replacement, *, is_repair: bool = False) -> bool:
         """Replaces `run` with the fsynced file `new`. Returns False, and drops `new`, if that is not possible now.
 
-        With `heals`, `run` is a damaged segment and `new` is its repaired copy. After an `OSError`, the log is either
-        unchanged or `failed`.
+        With `is_repair`, `run` is a damaged segment and `new` is its repaired copy. After an `OSError`, the log is
+        either unchanged or `failed`.
 
         An aborted transaction is dropped from the index if its marker is not in `new`, because a consumer would wait
         for the marker and skip the producer's later records. A marker must therefore stay until all records of its
@@ -118,29 +120,29 @@ class SegmentReplacement:
         if await self._void_entries():
             await self._sync.until_synced()
             async with self._state.lock:
-                if await self._prepare(run, new, heals=heals):
-                    await self._install(run, new, heals=heals)
+                if await self._prepare(run, new, is_repair=is_repair):
+                    await self._install(run, new, is_repair=is_repair)
                     return True
 
         self.drop(new)
         return False
 
-    async def _prepare(self, run: Sequence[Segment], new: Replacement, *, heals: bool) -> bool:
+    async def _prepare(self, run: Sequence[Segment], new: Replacement, *, is_repair: bool) -> bool:
         """Durably drops all stored positions in `run` (step 1). Returns False if it cannot be replaced."""
-        if not self._may_swap(run, new.segment, heals=heals):
+        if not self._may_swap(run, new.segment, is_repair=is_repair):
             return False
 
         self._log.write_index()
         base = run[0].base_offset
         self._move_checkpoint_to(run[-1].next_offset)
-        self._index.forget_places(base)
-        if heals:
+        self._index.forget_positions(base)
+        if is_repair:
             self._index.forget_compacted(base)
         self._index.forget_aborted(self._aborted.keep_only(base, new.segment.next_offset, new.markers))
-        self._index.swapping(base, new.facts)
+        self._index.swapping(base, new.summary)
 
         await self._index.flush()
-        return not self._index.broken and self._may_swap(run, new.segment, heals=heals)
+        return not self._index.broken and self._may_swap(run, new.segment, is_repair=is_repair)
 
     def _move_checkpoint_to(self, base_offset: int) -> None:
         """Moves an earlier checkpoint to the start of a segment. All segments before that one must be synced."""
@@ -164,12 +166,12 @@ class SegmentReplacement:
             return False
         return True
 
-    def _may_swap(self, run: Sequence[Segment], new: Segment, *, heals: bool) -> bool:
+    def _may_swap(self, run: Sequence[Segment], new: Segment, *, is_repair: bool) -> bool:
         """Returns whether the log still has exactly these segments, and no fsync of their files is pending."""
         is_unchanged = self._segments.has(run) and run[-1].next_offset == new.next_offset
-        return self._log.may_replace(heals=heals) and is_unchanged and self._sync.is_done_with(run[-1])
+        return self._log.may_replace(is_repair=is_repair) and is_unchanged and self._sync.is_synced_through(run[-1])
 
-    async def _install(self, run: Sequence[Segment], new: Replacement, *, heals: bool) -> None:
+    async def _install(self, run: Sequence[Segment], new: Replacement, *, is_repair: bool) -> None:
         """Renames the new file, removes the old segments, and updates the index (steps 2 to 4)."""
         segment = new.segment
         path = run[0].file.path
@@ -179,7 +181,7 @@ class SegmentReplacement:
             segment.file = self._files.open(path)
             segment.synced = segment.size
             self._segments.replace(run, segment)
-            self._log_files.cut()
+            self._log_files.invalidate_reads()
             self._tail.forget_before(segment.next_offset)
             await self._state.sync_directory()
         except OSError as error:
@@ -193,12 +195,15 @@ class SegmentReplacement:
             self._files.remove(replaced.file.path)
             self._index.forget_segment(replaced.base_offset)
         base = segment.base_offset
-        self._index.write([*new.places, *self._index.closed(base, new.facts), *self._index.swapped(base)])
-        if heals:
-            await self._log.damage.healed(base)
+        self._index.write([*new.position_changes, *self._index.closed(base, new.summary), *self._index.swapped(base)])
+        if is_repair:
+            await self._log.damage.mark_repaired(base)
 
-    async def mend(self, interval: int) -> None:
-        """Indexes the segments whose swap was interrupted by a crash. Raises `DamagedError`, `OSError`, `CutError`."""
+    async def reindex_swapped(self, interval: int) -> None:
+        """Indexes the segments whose swap was interrupted by a crash.
+
+        Raises `DamagedError`, `OSError`, `ReadInvalidatedError`.
+        """
         for base in self._index.swaps():
             segment = self._segments[self._segments.index_for_offset(base)]
             if segment.base_offset != base or segment is self._segments.active:
@@ -208,4 +213,6 @@ class SegmentReplacement:
             scanned = Replacement(Segment(base, segment.file, 0, base))
             async for _, header, _ in self._log_files.walk(segment, (0, base)):
                 scanned.record_batch(header, self._index, interval)
-            self._index.write([*scanned.places, *self._index.closed(base, scanned.facts), *self._index.swapped(base)])
+            self._index.write(
+                [*scanned.position_changes, *self._index.closed(base, scanned.summary), *self._index.swapped(base)]
+            )

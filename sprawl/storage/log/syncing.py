@@ -71,7 +71,7 @@ class LogSync:
     def is_due(self, now_ms: int, flush_ms: int) -> bool:
         return now_ms - self._last_sync_ms >= flush_ms and self.stable_offset < self._segments.active.next_offset
 
-    def is_done_with(self, segment: Segment) -> bool:
+    def is_synced_through(self, segment: Segment) -> bool:
         """Returns True if a segment and all earlier ones are closed and stable, so that no fsync needs them."""
         return segment is not self._segments.active and all(segment is not rolled for rolled in self._rolled)
 
@@ -83,9 +83,9 @@ class LogSync:
     def directory_changed(self) -> None:
         """Records that one of the log's files was created or removed."""
         self._directory_changes += 1
-        self.soon()
+        self.request_sync()
 
-    def soon(self) -> asyncio.Future[None]:
+    def request_sync(self) -> asyncio.Future[None]:
         """Fsyncs everything written so far. The future completes on success, on failure, or when the log is closed."""
         done = self._next_sync
         if done is None:
@@ -97,7 +97,7 @@ class LogSync:
 
     async def until_synced(self) -> None:
         """Waits for an fsync of everything written so far. Later writes do not extend the wait."""
-        await asyncio.shield(self.soon())
+        await asyncio.shield(self.request_sync())
 
     def _start_next(self) -> None:
         """Starts the next fsync, if one is wanted.
@@ -180,12 +180,12 @@ class LogSync:
         done.set_result(None)
         self._on_failure(error)
 
-    def cut(self, offset: int) -> None:
+    def truncated(self, offset: int) -> None:
         """Records that the log was truncated to `offset`, and is fully synced."""
         self.records = 0
         self.stable_offset = min(self.stable_offset, offset)
 
-    def begin_anew(self, offset: int) -> None:
+    def reset(self, offset: int) -> None:
         """Records that the log is empty and starts at `offset`. Its former segments were synced."""
         self.records = 0
         self.stable_offset = offset

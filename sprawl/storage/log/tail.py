@@ -36,7 +36,7 @@ _MAX_PIECE_BYTES: Final = 64 * 1024
 _FIRST_PIECE_BYTES: Final = 1024
 
 
-class Stretch:
+class BatchRange:
     """Batches that are contiguous in memory, with the metadata that their segment keeps about them."""
 
     __slots__ = ("base_offset", "data", "first_timestamp", "max_timestamp", "max_timestamp_base", "next_offset")
@@ -80,7 +80,7 @@ class _Piece:
         """The owning tail. Eviction clears it, so that the piece keeps no deleted log in memory."""
         self._offsets = vec[i64]([base_offset])
         self._positions = vec[i64]([0])
-        """Start of each batch, then the end of the last batch: as offsets, and as positions in `data`."""
+        """The batch boundaries, including the end of the last batch, as offsets and as positions in `data`."""
         self._timestamps = vec[i64]()
         """Largest timestamp of each batch."""
 
@@ -93,32 +93,32 @@ class _Piece:
         self._positions = append(self._positions, self.size)
         self._timestamps = append(self._timestamps, timestamp)
 
-    def batches(self, offset: int) -> Iterator[Stretch]:
+    def batches(self, offset: int) -> Iterator[BatchRange]:
         """Yields each batch from `offset` onward."""
         offsets = self._offsets
         positions = self._positions
         for index in range(_count_below(offsets, offset), len(self._timestamps)):
             data = self.data[positions[index] : positions[index + 1]]
-            yield Stretch(offsets[index], offsets[index + 1], self._timestamps[index], data)
+            yield BatchRange(offsets[index], offsets[index + 1], self._timestamps[index], data)
 
-    def stretch(self, offset: int, until: int) -> Stretch:
+    def batch_range(self, offset: int, until: int) -> BatchRange:
         """Returns the batches from `offset` up to `until` as one stretch. The piece must contain at least one."""
         offsets = self._offsets
         positions = self._positions
         first = _count_below(offsets, offset)
         stop = _count_below(offsets, min(until, self.next_offset))
         data = self.data[positions[first] : positions[stop]]
-        stretch = Stretch(offsets[first], offsets[stop], self._timestamps[first], data)
+        batch_range = BatchRange(offsets[first], offsets[stop], self._timestamps[first], data)
 
-        stretch.first_timestamp = -1
+        batch_range.first_timestamp = -1
         for index in range(first, stop):
             timestamp: int = self._timestamps[index]
-            if stretch.first_timestamp < 0 <= timestamp:
-                stretch.first_timestamp = timestamp
-            if timestamp > stretch.max_timestamp:
-                stretch.max_timestamp = timestamp
-                stretch.max_timestamp_base = offsets[index]
-        return stretch
+            if batch_range.first_timestamp < 0 <= timestamp:
+                batch_range.first_timestamp = timestamp
+            if timestamp > batch_range.max_timestamp:
+                batch_range.max_timestamp = timestamp
+                batch_range.max_timestamp_base = offsets[index]
+        return batch_range
 
     def between(self, offset: int, until: int) -> Buffer:
         """Returns the batches with the offsets from `offset` up to `until`. The piece must contain both."""
@@ -281,7 +281,7 @@ class Tail:
         return piece
 
     def newest(self, offset: int, until: int, max_bytes: int) -> Buffer | None:
-        """Returns all batches from the one containing `offset` up to `until`, or None unless they are here and fit."""
+        """Returns the batches from the one containing `offset` up to `until`, or None if evicted or too large."""
         if not self._pieces or offset < self._min_served_offset:
             return None
 
@@ -328,21 +328,21 @@ class Tail:
         last = self._pieces[-1]
         if size <= last.size:
             return cut(last.memory, last.size - size, last.size)
-        return b"".join([stretch.data for stretch in self._stretches(self.logged_offset, last.next_offset)])
+        return b"".join([batch_range.data for batch_range in self._ranges(self.logged_offset, last.next_offset)])
 
-    def logged(self) -> list[Stretch]:
+    def logged(self) -> list[BatchRange]:
         """Returns the batches that are in the write-ahead log but not in the segments."""
-        return self._stretches(self.written_offset, self.logged_offset)
+        return self._ranges(self.written_offset, self.logged_offset)
 
-    def unwritten(self) -> Iterator[Stretch]:
+    def unwritten(self) -> Iterator[BatchRange]:
         """Yields each batch that is not in the segments."""
         for piece in self._pieces_after(self.written_offset):
             yield from piece.batches(self.written_offset)
 
-    def _stretches(self, offset: int, until: int) -> list[Stretch]:
+    def _ranges(self, offset: int, until: int) -> list[BatchRange]:
         if offset >= until:
             return []
-        return [piece.stretch(offset, until) for piece in self._pieces_after(offset) if piece.base_offset < until]
+        return [piece.batch_range(offset, until) for piece in self._pieces_after(offset) if piece.base_offset < until]
 
     def _pieces_after(self, offset: int) -> list[_Piece]:
         first = len(self._pieces)
@@ -395,7 +395,7 @@ class Tail:
                 break
             self._drop(self._pieces.pop())
 
-        self.unwritten_bytes = sum(len(stretch.data) for stretch in self._stretches(self.written_offset, offset))
+        self.unwritten_bytes = sum(len(batch_range.data) for batch_range in self._ranges(self.written_offset, offset))
 
     def begin_at(self, offset: int) -> None:
         """Drops all batches, because the log is empty and ends at `offset`."""

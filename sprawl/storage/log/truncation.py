@@ -2,7 +2,7 @@
 
     truncate_to          the leader's log diverges at some offset
     reset_to             the leader's log starts after the end of this one
-    begin_behind_tier    all earlier records are in the cloud tier
+    reset_to_tier_end    all earlier records are in the cloud tier
 
 One truncation runs at a time. Meanwhile the log neither accepts nor writes records, and other tasks cannot change its
 segments. The log first voids its entries in the write-ahead log (`wal/generation.py`).
@@ -83,7 +83,7 @@ class Truncation:
             self._state.epochs.truncate_end(target)
         log.truncated()
 
-    async def copy_aside(self, offset: int) -> str:
+    async def export_from(self, offset: int) -> str:
         """Copies the records from `offset` onward to a directory that `topic import` can read, and returns its path.
 
         Raises `ApiError`, `OSError`.
@@ -119,7 +119,7 @@ class Truncation:
         await self._run(lambda: self._reset(offset))
         self._log.truncated()
 
-    async def begin_behind_tier(
+    async def reset_to_tier_end(
         self, offset: int, start: int, epochs: Iterable[tuple[int, int]], producers: ProducerStates
     ) -> None:
         """Drops all local records. The log continues at `offset`, and the cloud tier has the records from `start`.
@@ -277,7 +277,7 @@ class Truncation:
         segment.synced = min(segment.synced, boundary.position)
         if segment.is_empty:
             segment.first_timestamp = -1
-        self._log_files.cut()
+        self._log_files.invalidate_reads()
 
     async def _reset(self, offset: int, start: int | None = None) -> None:
         """Makes the log start and end at `offset`. With `start`, it starts there instead, in the cloud tier."""
@@ -286,7 +286,7 @@ class Truncation:
         if start is not None:
             await self._state.disk.run(save_tier_start, files, directory, start)
 
-        self._writer.begin_anew()
+        self._writer.reset()
         self._index.forget()
         await self._flush_index()
 
@@ -299,8 +299,8 @@ class Truncation:
         try:
             await self._state.disk.run(reset_files)
             await self._sync.until_synced()  # a reader may have found damage meanwhile
-            self._segments.begin_anew(offset, self._state.clock.wall_ms())
-            self._log_files.cut()
+            self._segments.reset(offset, self._state.clock.wall_ms())
+            self._log_files.invalidate_reads()
         except OSError as error:
             raise self._fail_log(error) from None
 

@@ -27,7 +27,7 @@ from sprawl.base.config.topics import Durability
 from sprawl.base.runtime import File, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.interface import is_full
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently, restarting
 from sprawl.storage.files.directories import DELETED, PartitionDirectory
 from sprawl.storage.files.disk_work import DiskWork
@@ -81,7 +81,7 @@ _ROTATION_CONCURRENCY: Final = SLICE_BYTES // REQUEST_BYTES
 
 
 class RotationProgress:
-    """Limits the size of the current WAL segment by how much of the previous one is in fsynced log segments."""
+    """Applies backpressure during a rotation: the new WAL segment may grow only as fast as the old one is flushed."""
 
     def __init__(self, wal_segment_bytes: int) -> None:
         self._wal_segment_bytes = wal_segment_bytes
@@ -97,7 +97,9 @@ class RotationProgress:
 
     @property
     def scheduled_bytes(self) -> int:
-        """Size of the current WAL segment at which the rotation would end just as the next one is due."""
+        """The size that the current WAL segment may have, for the rotation to finish before the next one is
+        due.
+        """
         return self._wal_segment_bytes * self._done // self._total if self._total else self._wal_segment_bytes
 
     @property
@@ -263,7 +265,7 @@ class WriteAheadLog:
             else:
                 direct += _logs_of(entries)
             for flusher in direct:
-                flusher.end_turn()
+                flusher.write_scheduled()
             self._budget.shrink()
 
     def _resume_frames(self) -> None:
@@ -380,7 +382,7 @@ class WriteAheadLog:
                         rotated_at = clock.monotonic()
                     await self._sync_receipts(self._wal_segment)
                 self._rotation_fails = False
-                await set_within(self._rotation_requested, _WRITEBACK_SECONDS)
+                await wait_for_event(self._rotation_requested, _WRITEBACK_SECONDS)
             except (ApiError, OSError) as error:
                 if not self._rotation_fails:
                     log_.error("cannot rotate the write-ahead log, so produce latency may rise; retrying: %s", error)

@@ -13,12 +13,12 @@ from typing import Final
 
 from sprawl.base.config.append_rules import AppendRules
 from sprawl.base.config.topics import TopicConfig
-from sprawl.storage.files.index import Change, SegmentFacts
+from sprawl.storage.files.index import Change, SegmentSummary
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log_state import LogState
-from sprawl.storage.log.recent_places import RecentPlaces
+from sprawl.storage.log.recent_places import RecentPositions
 from sprawl.storage.log.syncing import LogSync
-from sprawl.storage.log.tail import Stretch, Tail
+from sprawl.storage.log.tail import BatchRange, Tail
 from sprawl.storage.wal.write_ahead_frames import LoggedBatches
 
 LARGE_RUN: Final = 64 * 1024
@@ -36,7 +36,7 @@ class LogWriter:
         tail: Tail,
         sync: LogSync,
         roll_jitter_ms: int,
-        recent: RecentPlaces,
+        recent: RecentPositions,
     ) -> None:
         self._segments = state.segments
         self._index = state.index
@@ -79,15 +79,15 @@ class LogWriter:
         """
         run = self._tail.logged() if self._tail.logged_bytes else self._batches_that_fit(config.append_rules)
         active = self._segments.active
-        written = active.file.append([stretch.data for stretch in run])
+        written = active.file.append([batch_range.data for batch_range in run])
         active.modified_ms = self._clock.wall_ms()
 
-        for stretch in run:
+        for batch_range in run:
             if active.size - active.last_indexed >= config.index_interval_bytes:
-                self._index_position(active, stretch.base_offset)
-            active.observe_times(stretch.first_timestamp, stretch.max_timestamp, stretch.max_timestamp_base)
-            active.observe_offsets(stretch.base_offset, stretch.next_offset)
-            active.size += len(stretch.data)
+                self._index_position(active, batch_range.base_offset)
+            active.observe_times(batch_range.first_timestamp, batch_range.max_timestamp, batch_range.max_timestamp_base)
+            active.observe_offsets(batch_range.base_offset, batch_range.next_offset)
+            active.size += len(batch_range.data)
 
         aborted = self._aborted.ended_between(run[0].base_offset, active.next_offset)
         self._changes += map(self._index.aborted, aborted)
@@ -97,7 +97,7 @@ class LogWriter:
         self._index_is_due = self._index_is_due or written >= LARGE_RUN or bool(aborted)
         self._sync.records += active.next_offset - run[0].base_offset
 
-    def _batches_that_fit(self, rules: AppendRules) -> list[Stretch]:
+    def _batches_that_fit(self, rules: AppendRules) -> list[BatchRange]:
         """Returns the waiting batches that fit into the segment, rolling first if the first one does not fit."""
         batches = self._tail.unwritten()
         first = next(batches)
@@ -118,7 +118,7 @@ class LogWriter:
         return run
 
     def _index_position(self, segment: Segment, offset: int) -> None:
-        self._changes += self._index.place(segment.base_offset, offset, segment.size, segment.max_timestamp)
+        self._changes += self._index.position_changes(segment.base_offset, offset, segment.size, segment.max_timestamp)
         segment.last_indexed = segment.size
         self._recent.observe(segment, offset, segment.size, segment.modified_ms)
 
@@ -129,12 +129,12 @@ class LogWriter:
         """
         assert not self._tail.logged_bytes, "logged batches belong to the old segment"
         old = self._segments.active
-        facts = SegmentFacts.of(old)
+        summary = SegmentSummary.of(old)
         now_ms = self._clock.wall_ms()
         self._recent.observe(self._segments.add(old.next_offset, now_ms), old.next_offset, 0, now_ms)
 
-        self._changes += self._index.closed(old.base_offset, facts)
-        self._changes += self._index.began(old.next_offset, self._producers.as_of(old.next_offset).dump())
+        self._changes += self._index.closed(old.base_offset, summary)
+        self._changes += self._index.segment_started(old.next_offset, self._producers.as_of(old.next_offset).dump())
         self._index_is_due = True
         self._sync.rolled(old)
 
@@ -151,6 +151,6 @@ class LogWriter:
             self._changes = []
             self._index.write(changes)
 
-    def begin_anew(self) -> None:
+    def reset(self) -> None:
         """Resets the writer after the log was removed from the index."""
         self._changes.clear()

@@ -127,7 +127,7 @@ class Replay:
             self._contents = WalSegmentContents()
 
     async def _write(self, path: str, entries: Sequence[StoredEntry]) -> str | None:
-        """Writes a log's entries. Returns a description of any damage that the segments cannot make up for."""
+        """Writes a log's WAL entries to its segments. Returns a description of any unrecoverable damage."""
         oldest = min(base_offsets_in(self._files, path), default=0)
         damage = None
         for segment, segment_entries in groupby(entries, key=lambda entry: entry.segment):

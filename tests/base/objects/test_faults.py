@@ -20,7 +20,7 @@ from sprawl.base.objects.errors import Corrupt, NotFound, PreconditionFailed, St
 from sprawl.base.objects.probe import probe
 from sprawl.base.objects.store import ObjectStore, Policy
 from sprawl.base.runtime import Buffer, Runtime
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from tests.base.objects.contract import PART, SCENARIOS, Scenario, keys, pattern, pieces
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulated_runtime import NodeDownError, Simulation
@@ -505,7 +505,7 @@ def test_failed_part_does_not_leave_the_caller_cancelled() -> None:
         store = ObjectStore(LosesUploads(Bucket(), runtime), runtime)
         with pytest.raises(StoreUnavailable):
             await store.put_stream("key", pieces(b"data"), always_in_parts=True)
-        assert not await set_within(asyncio.Event(), 1)
+        assert not await wait_for_event(asyncio.Event(), 1)
 
     with Simulation(1) as world:
         world.run(story(world.driver.runtime))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sprawl.base.runtime.clock import Clock
-from sprawl.base.runtime.own_past import MAX_CLOCK_SKEW_MS, ClockMemory
+from sprawl.base.runtime.own_past import MAX_CLOCK_SKEW_MS, StoredClockState
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS
@@ -45,7 +45,7 @@ def test_without_a_majority_every_clock_is_in_doubt() -> None:
 class LoneClock(Clock):
     """The clock of a node without others. `ahead` is its error, in milliseconds."""
 
-    def __init__(self, ahead: int = 0, memory: ClockMemory | None = None) -> None:
+    def __init__(self, ahead: int = 0, memory: StoredClockState | None = None) -> None:
         self.ahead = ahead
         self.seconds = 0.0
         self.slept = 0
@@ -59,7 +59,7 @@ class LoneClock(Clock):
     def monotonic(self) -> float:
         return self.seconds
 
-    def asleep_ms(self) -> int:
+    def suspended_ms(self) -> int:
         return self.slept
 
     def doubts(self, most_days: float) -> float:
@@ -78,7 +78,7 @@ def test_a_node_alone_lets_nothing_expire_by_a_clock_that_jumps() -> None:
     clock.ahead = 400 * DAY_MS
     assert (clock.in_doubt, clock.expiry_ms(), clock.agreed_ms()) == (True, 0, 1_000 * DAY_MS)
     assert clock.doubts(6) == 6
-    assert (clock.ahead_ms, clock.jumped_likely) == (400 * DAY_MS, False)
+    assert (clock.ahead_ms, clock.has_plausible_jump) == (400 * DAY_MS, False)
     clock.ahead = 0
     assert not clock.in_doubt
     clock.compare([])
@@ -105,7 +105,9 @@ def test_a_suspended_machine_has_the_right_time_at_once_and_a_paused_one_after_a
     assert not clock.in_doubt
     clock.ahead = 6 * HOUR_MS
     clock.compare([])
-    assert (clock.jumped_likely, clock.agreed_ms()) == (True, clock.wall_ms()), "records get the right time at once"
+    assert (clock.has_plausible_jump, clock.agreed_ms()) == (True, clock.wall_ms()), (
+        "records get the right time at once"
+    )
     assert LoneClock(5 * DAY_MS + 6 * HOUR_MS, clock.memory).in_doubt, "a new process knows of it"
     assert 0.25 <= clock.doubts(1) < 0.3
     clock.ahead -= DAY_MS
@@ -122,12 +124,12 @@ def test_a_clock_that_is_wrong_at_boot_is_believed_soon_after_it_was_corrected()
     assert not clock.in_doubt
     clock.ahead = 2 * DAY_MS
     clock.compare([])
-    assert (clock.in_doubt, clock.jumped_likely) == (True, True)
+    assert (clock.in_doubt, clock.has_plausible_jump) == (True, True)
     assert clock.doubts(1) < 0.1
     early = LoneClock(400 * DAY_MS, memory)
-    assert (early.in_doubt, early.jumped_likely) == (True, True), "it may be corrected yet"
+    assert (early.in_doubt, early.has_plausible_jump) == (True, True), "it may be corrected yet"
     again = LoneClock(400 * DAY_MS, early.memory)
-    assert (again.in_doubt, again.jumped_likely) == (True, True)
+    assert (again.in_doubt, again.has_plausible_jump) == (True, True)
     early.ahead = 0
     early.compare([])
     assert not early.in_doubt

@@ -3,7 +3,7 @@
 import asyncio
 from random import Random
 
-from sprawl.base.runtime.pauses import backoff_delay, set_within
+from sprawl.base.runtime.pauses import backoff_delay, wait_for_event
 
 
 def test_pauses_double_up_to_the_limit_however_many_failures_there_are() -> None:
@@ -17,6 +17,6 @@ def test_random_pauses_are_at_least_half_as_long() -> None:
 
 async def test_an_event_ends_the_wait() -> None:
     event = asyncio.Event()
-    assert not await set_within(event, 0.001)
+    assert not await wait_for_event(event, 0.001)
     asyncio.get_running_loop().call_soon(event.set)
-    assert await set_within(event, None)
+    assert await wait_for_event(event, None)

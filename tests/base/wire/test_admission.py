@@ -14,10 +14,10 @@ class Rules(Unlimited):
     def __init__(self, total: int = 100, listener: int = 100, address: int = 100) -> None:
         self.total, self._listener, self._address = total, listener, address
 
-    def of_listener(self, listener: str) -> float:
+    def max_per_listener(self, listener: str) -> float:
         return self._listener if listener == "OUTSIDE" else math.inf
 
-    def of_address(self, _: str) -> float:
+    def max_per_address(self, _: str) -> float:
         return self._address
 
 
@@ -80,18 +80,18 @@ async def test_the_reason_why_clients_wait_is_told_while_they_do(caplog: pytest.
 
 async def test_a_changed_rate_ends_the_waiting_of_connections() -> None:
     class Slow(Rules):
-        def excess_of_listener(self, _: str) -> float:
-            return 3600.0 if self.pace == 1 else 0.0
+        def listener_delay(self, _: str) -> float:
+            return 3600.0 if self.rate_limits == 1 else 0.0
 
     rules = Slow()
-    rules.pace = 1
+    rules.rate_limits = 1
     admission, client, gone = Admission(lambda: rules), Client(), Client()
     assert admission.enter(client)
     assert admission.enter(gone)
     admission.leave(gone)
     admission.admit_waiting()
     assert client.queued
-    rules.pace = 100
+    rules.rate_limits = 100
     admission.admit_waiting()
     assert (client.queued, gone.queued) == (False, True)
 

@@ -19,7 +19,7 @@ from sprawl.base.security.peers import PeerIdentity
 from sprawl.base.wire.admission import ConnectionLimits
 from sprawl.base.wire.connection import Connection
 from sprawl.base.wire.dispatch import Dispatcher, Handler, Later, RequestContext
-from sprawl.base.wire.memory import AnswerMemory, RequestMemory
+from sprawl.base.wire.memory import RequestMemory, ResponseMemory
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -100,7 +100,7 @@ class Harness:
         self.now = 0.0
         self.transport = Transport()
         self.memory = memory or RequestMemory(budget)
-        self.answers = AnswerMemory(1 << 30)
+        self.answers = ResponseMemory(1 << 30)
         self.lost: list[Connection] = []
         self.connection = Connection(
             1,

@@ -39,7 +39,7 @@ class Consumer:
         return self.made[-1] if self.possible else None
 
     def answer(self, context: RequestContext, request: Any) -> Response:
-        takes = context.connection.takes_files
+        takes = context.connection.supports_file_regions
         self.took.append(takes is not None and takes())
         return HeartbeatResponse()
 

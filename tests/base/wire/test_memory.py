@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import ConnectionState
-from sprawl.base.wire.memory import AnswerMemory, AnswerRecords, ArrivingRequest, RequestMemory
+from sprawl.base.wire.memory import ArrivingRequest, FetchedRecordsMemory, RequestMemory, ResponseMemory
 from sprawl_protocol.framing import GROWTH
 
 
@@ -45,7 +45,7 @@ def test_every_request_arrives_and_the_budget_is_exceeded_by_one_at_most(
         able = [each for each in sending if not each.arriving.waits]
         assert able or whole, "all wait for each other"
         if whole and (not able or rng.random() < 0.3):
-            memory.give_back(whole.pop(rng.randrange(len(whole))))
+            memory.release(whole.pop(rng.randrange(len(whole))))
         else:
             sender = rng.choice(able)
             if sender.send():
@@ -71,23 +71,23 @@ def test_a_connection_that_is_lost_lets_the_next_one_go_on() -> None:
 
 
 def test_answers_get_smaller_the_more_memory_they_take() -> None:
-    memory = AnswerMemory(1000)
+    memory = ResponseMemory(1000)
     assert memory.room == 500
-    first, second = AnswerRecords(memory), AnswerRecords(memory)
+    first, second = FetchedRecordsMemory(memory), FetchedRecordsMemory(memory)
     first.add(500)
     assert memory.room == 250
-    assert not memory.short
+    assert not memory.is_low
     second.add(700)  # one batch is always given
     assert memory.room == 0
-    assert memory.short
+    assert memory.is_low
     first.clear()
     second.clear()
     assert memory.taken == 0
 
 
 async def test_records_are_granted_memory_in_the_order_of_their_requests() -> None:
-    memory = AnswerMemory(1000)
-    first, second, third = (AnswerRecords(memory) for _ in range(3))
+    memory = ResponseMemory(1000)
+    first, second, third = (FetchedRecordsMemory(memory) for _ in range(3))
     assert await first.reserve(400, 0)
     first.add(900)
     assert memory.taken == 900, "records take the place of their reservation"
@@ -103,14 +103,14 @@ async def test_records_are_granted_memory_in_the_order_of_their_requests() -> No
 
 
 async def test_a_fetch_that_gives_up_leaves_its_memory_to_others() -> None:
-    memory = AnswerMemory(1000)
+    memory = ResponseMemory(1000)
     memory.take(1000)
-    gone, late, last = (AnswerRecords(memory) for _ in range(3))
+    gone, late, last = (FetchedRecordsMemory(memory) for _ in range(3))
     cancelled = asyncio.ensure_future(gone.reserve(500, 10))
     assert not await late.reserve(500, 0.001)
     waiting = asyncio.ensure_future(last.reserve(500, 10))
     await asyncio.sleep(0)
-    memory.give_back(500)
+    memory.release(500)
     cancelled.cancel()
     with pytest.raises(asyncio.CancelledError):
         await cancelled
@@ -119,8 +119,8 @@ async def test_a_fetch_that_gives_up_leaves_its_memory_to_others() -> None:
 
 
 async def test_a_fetch_that_holds_records_does_not_wait_for_memory() -> None:
-    memory = AnswerMemory(100)
-    first, second = AnswerRecords(memory), AnswerRecords(memory)
+    memory = ResponseMemory(100)
+    first, second = FetchedRecordsMemory(memory), FetchedRecordsMemory(memory)
     first.add(50)
     second.add(50)
     reserving = asyncio.create_task(first.reserve(10, 3600))

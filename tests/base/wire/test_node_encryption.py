@@ -20,7 +20,7 @@ from sprawl.base.wire.certificates import Certificates
 from sprawl.base.wire.client import ClientError, NotConnectedError, NotListeningError
 from sprawl.base.wire.dispatch import ConnectionState, Dispatcher, Handler, RequestContext
 from sprawl.base.wire.listener import KafkaListener
-from sprawl.base.wire.memory import AnswerMemory, RequestMemory
+from sprawl.base.wire.memory import RequestMemory, ResponseMemory
 from sprawl.base.wire.node_encryption import NodeEncryption
 from sprawl.base.wire.peers import PeerConnections, PeerRefusedError
 from sprawl.broker.handlers.api_versions import ApiVersionsHandlers
@@ -65,7 +65,7 @@ class Cluster:
             dispatcher=Dispatcher(self.routes, unauthenticated=UNAUTHENTICATED),
             limits=ConnectionLimits(),
             memory=RequestMemory(1 << 20),
-            answers=AnswerMemory(1 << 20),
+            response_memory=ResponseMemory(1 << 20),
             ids=itertools.count(1),
             tls=tls,
         )

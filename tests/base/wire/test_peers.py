@@ -22,11 +22,11 @@ from sprawl.base.wire.admission import Admission, ConnectionLimits, Unlimited
 from sprawl.base.wire.client import ClientError, ConnectionLostError, KafkaClient, NotConnectedError, TimedOutError
 from sprawl.base.wire.dispatch import Dispatcher, Handler, RequestContext
 from sprawl.base.wire.listener import KafkaListener
-from sprawl.base.wire.memory import AnswerMemory, RequestMemory
+from sprawl.base.wire.memory import RequestMemory, ResponseMemory
 from sprawl.base.wire.peers import (
+    AUTH_FAILURE_BACKOFF,
     CONNECT_SECONDS,
-    COOL_DOWN,
-    REFUSED_COOL_DOWN,
+    RECONNECT_BACKOFF,
     PeerConnections,
     PeerRefusedError,
     _Channel,
@@ -97,7 +97,7 @@ class Server:
             dispatcher=self.dispatcher,
             limits=ConnectionLimits(),
             memory=RequestMemory(1 << 20),
-            answers=AnswerMemory(1 << 20),
+            response_memory=ResponseMemory(1 << 20),
             ids=itertools.count(1),
             admission=Admission(lambda: self.rules),
         )
@@ -410,7 +410,7 @@ def test_a_node_that_is_back_is_reached_again_and_what_was_lost_may_have_been_do
             assert (await failure(beat(peers, 2))).not_done
             world.two.boot()
             await world.serve()
-            await asyncio.sleep(COOL_DOWN)
+            await asyncio.sleep(RECONNECT_BACKOFF)
             assert await beat(peers, 3) == 3
 
     play(story)
@@ -424,7 +424,7 @@ def test_failed_peer_connection_is_retried_only_after_cool_down() -> None:
             problem = await failure(beat(peers))
             assert isinstance(problem, NotConnectedError)
             assert server.asked == []
-            await asyncio.sleep(COOL_DOWN)
+            await asyncio.sleep(RECONNECT_BACKOFF)
             assert await beat(peers, 2) == 2
 
     play(story)
@@ -438,9 +438,9 @@ def test_a_refusal_holds_for_longer_than_a_failure() -> None:
             world.two.kill()
             world.two.boot()
             await world.serve()
-            await asyncio.sleep(COOL_DOWN)
+            await asyncio.sleep(RECONNECT_BACKOFF)
             assert isinstance(await failure(beat(peers)), PeerRefusedError)
-            await asyncio.sleep(REFUSED_COOL_DOWN)
+            await asyncio.sleep(AUTH_FAILURE_BACKOFF)
             assert await beat(peers, 2) == 2
 
     play(story)
@@ -507,7 +507,7 @@ def test_a_node_that_cannot_be_reached_fails_within_the_time_for_connecting() ->
             assert (await failure(beat(peers))).not_done
             assert world.simulation.now - began == pytest.approx(CONNECT_SECONDS, rel=0.01)
             world.simulation.links.heal()
-            await asyncio.sleep(COOL_DOWN)
+            await asyncio.sleep(RECONNECT_BACKOFF)
             assert await beat(peers, 2) == 2
 
     play(story)

@@ -6,10 +6,10 @@ from statistics import median
 import pytest
 
 from sprawl.base.wire.produce_window import (
+    ACTIVITY_SECONDS,
     HEAVY_BYTES,
     LIGHT_DELAYED,
     MAX_WAIT_SECONDS,
-    MEMORY_SECONDS,
     NO_LIGHT_PRODUCERS,
     WindowSize,
 )
@@ -53,7 +53,7 @@ def test_import_regains_its_throughput_after_a_distant_follower_joins():
         heavy = broker.client(REQUEST, 30)
         await broker.measure()
         broker.path.latency = 0.06
-        await asyncio.sleep(MEMORY_SECONDS)
+        await asyncio.sleep(ACTIVITY_SECONDS)
         await broker.measure()
         assert heavy.throughput > 0.75 * BANDWIDTH
 
@@ -82,7 +82,7 @@ def test_limit_ends_after_the_quiet_producer_has_stopped():
         await asyncio.sleep(2)
         assert heavy.in_flight <= 2
         quiet.is_stopped = True
-        await asyncio.sleep(MEMORY_SECONDS + 1)
+        await asyncio.sleep(ACTIVITY_SECONDS + 1)
         assert heavy.in_flight >= 9
 
     simulated(story)

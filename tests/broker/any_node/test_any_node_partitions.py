@@ -8,7 +8,7 @@ from typing import Any
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import ANONYMOUS
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.broker.handlers.served_by import EveryNode, PartitionLeaders, idempotent
 from sprawl.broker.routing.isolation import Isolation
 from sprawl_protocol.messages import (
@@ -53,7 +53,7 @@ async def test_produce_keeps_order_after_request_forwarded_to_several_nodes() ->
     )
     handle = PartitionLeaders(idempotent).route(append, forwarder)
     sent = [produce(p0=b"first", p1=b"elsewhere"), produce(p0=b"second")]
-    await asyncio.gather(*map(answer_of, sent))
+    await asyncio.gather(*map(response_of, sent))
     assert appended.index(b"first") < appended.index(b"second")
     assert isinstance(produce(p0=b"third"), ProduceResponse), "answered at once"
 
@@ -64,4 +64,4 @@ async def test_a_request_to_all_nodes_is_answered_while_they_are_fenced() -> Non
 
     forwarder: Any = SimpleNamespace(node_id=0, any_node=True, ask=ask, alive=list)
     handle = EveryNode("groups").route(lambda context, request: ListGroupsResponse(), forwarder)
-    assert isinstance(await answer_of(handle(CONTEXT, ListGroupsRequest())), ListGroupsResponse)
+    assert isinstance(await response_of(handle(CONTEXT, ListGroupsRequest())), ListGroupsResponse)

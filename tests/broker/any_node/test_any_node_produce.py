@@ -11,7 +11,7 @@ import pytest
 
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.client import ConnectionLostError, NotConnectedError
-from sprawl.base.wire.dispatch import ConnectionState, Hangup, Later, RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, Hangup, Later, RequestContext, response_of
 from sprawl.broker.any_node.produce import AnyNodeProduce
 from sprawl.broker.any_node.relay import Answered
 from sprawl.broker.handlers.forwarder import NOBODY
@@ -96,7 +96,7 @@ def idempotent(value: bytes) -> bytearray:
 
 
 async def error_of(outcome: Later) -> int:
-    response = await answer_of(outcome)
+    response = await response_of(outcome)
     assert isinstance(response, ProduceResponse)
     return response.responses[0].partition_responses[0].error_code
 
@@ -230,7 +230,7 @@ async def test_a_refused_batch_without_acks_ends_its_connection() -> None:
     outcome = partition.produce(batch_of(b"first"), acks=0)
     partition.sent.get_nowait().answer(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     with pytest.raises(Hangup, match="TOPIC_AUTHORIZATION_FAILED"):
-        await answer_of(outcome)
+        await response_of(outcome)
 
 
 async def test_batch_that_was_not_appended_is_retried_alone_before_later_ones() -> None:

@@ -13,7 +13,7 @@ from uuid import UUID
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.client import ConnectionLostError
 from sprawl.base.wire.dispatch import ConnectionState, Handler, RequestContext
-from sprawl.base.wire.memory import AnswerMemory
+from sprawl.base.wire.memory import ResponseMemory
 from sprawl.broker.any_node.shares import AnyNodeShares
 from sprawl.broker.routing.isolation import Isolation
 from sprawl_protocol.errors import ErrorCode
@@ -61,7 +61,7 @@ class Links:
 
 class Member:
     def __init__(self, links: Links, node: Shared) -> None:
-        self.memory = AnswerMemory(1 << 24)
+        self.memory = ResponseMemory(1 << 24)
         self._shares = AnyNodeShares(node.handlers, cast(Any, links), self.memory)
         self.context = RequestContext(2, "client", "", ANONYMOUS, "PLAINTEXT", 1)
         self.epoch = 0

@@ -13,7 +13,7 @@ from sprawl.broker.diskless.replica import DisklessReplica
 from sprawl.broker.diskless.tail_copy import TailCopy, write_now
 from sprawl.broker.diskless.writer import JournalWriter
 from sprawl.broker.partitions.replica import ReplicaEvents
-from sprawl.broker.partitions.unified_log import Beginning
+from sprawl.broker.partitions.unified_log import ResumePoint
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.log.log import Log
 from sprawl_protocol.errors import ApiError
@@ -53,7 +53,7 @@ def test_a_copy_leaves_room_for_producers_while_the_store_is_slow() -> None:
             holds_lease=lambda: True,
             events=ReplicaEvents(),
         )
-        standing = PartitionStanding("1-1-aa/1", Beginning(0, (), ProducerStates()), 0, 0)
+        standing = PartitionStanding("1-1-aa/1", ResumePoint(0, (), ProducerStates()), 0, 0)
         copy = TailCopy(replica, standing, 5, lambda log: writer.begin(2, log))
 
         async def whole() -> None:

@@ -10,7 +10,7 @@ from typing import Any
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.security.access import Principal
-from sprawl.base.wire.dispatch import ConnectionState, Dispatcher, Handler, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, Dispatcher, Handler, response_of
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.server.features import INSTALLED_FEATURES
@@ -85,7 +85,7 @@ class GuardedBroker:
         frame = b"".join(frame_request(1, "test", request, number))[4:]
         pending = self.dispatcher.dispatch(memoryview(frame), connection)
         try:
-            outcome = pending.encode(await answer_of(pending.outcome))
+            outcome = pending.encode(await response_of(pending.outcome))
         except ApiError as refusal:
             outcome = pending.encode(pending.refusal(refusal))
         assert outcome, "an answer was expected"

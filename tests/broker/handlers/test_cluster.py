@@ -7,7 +7,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.base.security.access import ANONYMOUS, Operation
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.cluster.controller.brokers import BrokerRegistration
 from sprawl.cluster.metadata.image import ListenerImage
 from sprawl_protocol.api import ApiKey
@@ -60,7 +60,7 @@ def test_controller_listener_describes_each_node_with_such_a_listener() -> None:
         )
         context = RequestContext(2, "client", "127.0.0.1", ANONYMOUS, "CONTROLLER", 1, to_controller=True)
         request = DescribeClusterRequest(endpoint_type=2, include_fenced_brokers=True)
-        answer = await answer_of(served.routes[ApiKey.DESCRIBE_CLUSTER](context, request))
+        answer = await response_of(served.routes[ApiKey.DESCRIBE_CLUSTER](context, request))
         assert isinstance(answer, DescribeClusterResponse)
         assert 2 not in served.member.quorum.voters.ids
         assert [(each.broker_id, each.port) for each in answer.brokers] == [(2, 9093)]

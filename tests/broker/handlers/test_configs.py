@@ -11,7 +11,7 @@ import pytest
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.security.access import ANONYMOUS, Operation
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.cluster.controller.config_changes import ConfigOperation
 from sprawl.cluster.controller.config_descriptions import ConfigSource
 from sprawl.cluster.metadata.image import ConfigKind
@@ -100,7 +100,9 @@ def test_the_settings_of_many_topics_are_encoded_before_the_response_is_framed(v
         asked = [DescribeConfigsResource(resource_type=2, resource_name=name) for name in ("topic", *["none"] * 130)]
         context = RequestContext(version, "client", "127.0.0.1", ANONYMOUS, "PLAINTEXT", 1)
         handler = served.routes[ApiKey.DESCRIBE_CONFIGS]
-        answer: Any = await answer_of(handler(context, DescribeConfigsRequest(resources=asked, include_synonyms=True)))
+        answer: Any = await response_of(
+            handler(context, DescribeConfigsRequest(resources=asked, include_synonyms=True))
+        )
         answer.throttle_time_ms = 7
         answer.results[0].configs = []  # which must not be read again
         plain = DescribeConfigsResponse.parse(answer.encode(version), version)

@@ -9,7 +9,7 @@ import pytest
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import AllowAll, Principal
-from sprawl.base.wire.dispatch import ConnectionState, answer_of, close_unstarted
+from sprawl.base.wire.dispatch import ConnectionState, close_unstarted, response_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
@@ -58,7 +58,7 @@ class Reader:
             session_epoch=self._epoch,
             topics=[FetchTopic(topic="orders", partitions=named)],
         )
-        answer = await answer_of(self.handlers.fetch(self.connection.of_request(12, "test"), request))
+        answer = await response_of(self.handlers.fetch(self.connection.of_request(12, "test"), request))
         if self._epoch >= 0:
             self._session_id = answer.session_id
             self._epoch += 1
@@ -136,7 +136,7 @@ async def test_rows_without_news_are_kept_until_the_partition_or_the_version_cha
         partitions[0].delete_records(1)
         for version in (12, 12, 11, 11):
             context = reader.connection.of_request(version, "test")
-            answer = await answer_of(reader.handlers.fetch(context, request_of([(0, 1), (1, 0)])))
+            answer = await response_of(reader.handlers.fetch(context, request_of([(0, 1), (1, 0)])))
             rows = FetchResponse.parse(answer.encode(version), version).responses[0].partitions
             assert [(row.high_watermark, row.log_start_offset) for row in rows] == [(1, 1), (0, 0)]
 
@@ -152,10 +152,10 @@ async def test_records_of_an_unanswered_fetch_come_with_the_next_one(tmp_path, e
         unanswered = reader.handlers.fetch(context, greedy)
         if ending == "cancelled":
             unanswered.cancel()
-        answer = await answer_of(reader.handlers.fetch(context, request_of([], session_id=session, session_epoch=2)))
+        answer = await response_of(reader.handlers.fetch(context, request_of([], session_id=session, session_epoch=2)))
         assert [offsets_in(row) for row in answer.responses[0].partitions if row.records] == [[0]]
         if ending == "superseded":
-            assert not (await answer_of(unanswered)).responses
+            assert not (await response_of(unanswered)).responses
 
 
 async def test_a_first_batch_beyond_its_limit_is_not_starved_by_a_busy_partition(tmp_path):
@@ -165,11 +165,11 @@ async def test_a_first_batch_beyond_its_limit_is_not_starved_by_a_busy_partition
         for led in partitions[:2]:
             await send(led).wait()
         request = request_of([(0, 0), (1, 0)], session_epoch=0, max_bytes=1)
-        first = await answer_of(reader.handlers.fetch(context, request))
+        first = await response_of(reader.handlers.fetch(context, request))
         assert [offsets_in(row) for row in first.responses[0].partitions] == [[0], []]
         await send(partitions[0]).wait()
         request = request_of([(0, 1)], session_id=first.session_id, session_epoch=1, max_bytes=1)
-        second = await answer_of(reader.handlers.fetch(context, request))
+        second = await response_of(reader.handlers.fetch(context, request))
         assert [row.partition_index for row in second.responses[0].partitions if row.records] == [1]
 
 
@@ -180,9 +180,9 @@ async def test_news_of_a_dropped_partition_does_not_keep_a_fetch_busy(tmp_path):
         await send(partitions[0]).wait()
         context = reader.connection.of_request(12, "test")
         waiting = reader.handlers.fetch(context, request_of([(1, 0)], min_bytes=1, max_wait_ms=60_000))
-        assert not waiting.session.has_news
+        assert not waiting.session.has_changes
         await send(partitions[1]).wait()
-        assert offsets_in((await answer_of(waiting)).responses[0].partitions[0]) == [0]
+        assert offsets_in((await response_of(waiting)).responses[0].partitions[0]) == [0]
 
 
 async def test_a_fetch_that_is_woken_while_its_client_disconnects_releases_its_memory(tmp_path):

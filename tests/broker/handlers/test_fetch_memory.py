@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from sprawl.base.runtime.real.file_parts import RealFilePart
-from sprawl.base.wire.memory import AnswerMemory
+from sprawl.base.wire.memory import ResponseMemory
 from sprawl.broker.partitions.partition import Partition
 from sprawl_protocol.records import Record, build_batch, headers, read_header
 from tests.broker.handlers.test_fetch_waits import Consumer
@@ -30,10 +30,10 @@ async def test_while_memory_is_short_large_batches_are_sent_from_their_file(in_m
         await write(one, LARGE)
         if not in_memory:
             one.log.tail.clear()
-        memory = AnswerMemory(LARGE)
+        memory = ResponseMemory(LARGE)
         memory.take(LARGE)
         consumer = Consumer(one, memory=memory)
-        consumer.takes_files = True
+        consumer.supports_file_regions = True
         (size,) = await asyncio.wait_for(consumer.fetch(min_bytes=1, of_each=1000), 10)
         assert LARGE < size < 2 * LARGE
         (records,) = consumer.records
@@ -43,9 +43,11 @@ async def test_while_memory_is_short_large_batches_are_sent_from_their_file(in_m
         assert [header.base_offset for _, header in headers(records.read())] == [0]
 
 
-@pytest.mark.parametrize("takes_files", [None, False, True])
+@pytest.mark.parametrize("supports_file_regions", [None, False, True])
 @pytest.mark.parametrize("state", ["in memory", "in files", "memory is low"])
-async def test_only_the_first_batch_of_a_response_exceeds_its_limits(takes_files, state: str, tmp_path: Path) -> None:
+async def test_only_the_first_batch_of_a_response_exceeds_its_limits(
+    supports_file_regions, state: str, tmp_path: Path
+) -> None:
     async with partition(tmp_path / "a") as first, partition(tmp_path / "b") as second:
         for led in (first, second):
             for _ in range(8):
@@ -53,11 +55,11 @@ async def test_only_the_first_batch_of_a_response_exceeds_its_limits(takes_files
             if state != "in memory":
                 led.log.tail.clear()
         batch = first.log.size_bytes // 8
-        memory = AnswerMemory(100 * LARGE)
+        memory = ResponseMemory(100 * LARGE)
         if state == "memory is low":
             memory.take(80 * LARGE)
         consumer = Consumer(first, second, memory=memory, max_bytes=1 << 30)
-        consumer.takes_files = takes_files
+        consumer.supports_file_regions = supports_file_regions
         assert await consumer.fetch(min_bytes=1, max_bytes=batch + 100_000, of_each=1 << 30) == [batch, 0]
         assert await consumer.fetch(min_bytes=1, max_bytes=1 << 30, of_each=100_000) == [batch, 0]
         assert await consumer.fetch(min_bytes=1, max_bytes=1 << 30, of_each=batch) == [batch, batch]
@@ -67,14 +69,14 @@ async def test_without_files_a_large_batch_waits_for_memory_and_a_small_one_does
     async with partition(tmp_path / "a") as large, partition(tmp_path / "b") as small:
         await write(large, LARGE)
         await write(small, 100)
-        memory = AnswerMemory(2 * LARGE)
+        memory = ResponseMemory(2 * LARGE)
         memory.take(2 * LARGE)
         assert await asyncio.wait_for(Consumer(small, memory=memory).fetch(min_bytes=1), 10) != [0]
         waiting = asyncio.ensure_future(Consumer(large, memory=memory).fetch(min_bytes=1))
         while not memory._waiting:
             await asyncio.sleep(0)
         assert not waiting.done()
-        memory.give_back(2 * LARGE)
+        memory.release(2 * LARGE)
         (size,) = await asyncio.wait_for(waiting, 10)
         assert size > LARGE
         assert memory.taken == 0

@@ -10,7 +10,7 @@ import pytest
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import AllowAll, Principal
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic
 from sprawl_protocol.records import Record, build_batch, read_header
@@ -32,7 +32,7 @@ def fetch(partitions, max_wait_ms=0):
         topics=[FetchTopic(topic="orders", partitions=wanted)],
     )
     context = RequestContext(11, "test", "", Principal("User", "one"), "PLAINTEXT", 0)
-    return asyncio.ensure_future(answer_of(handlers.fetch(context, request)))
+    return asyncio.ensure_future(response_of(handlers.fetch(context, request)))
 
 
 async def turns_of(fetching):

@@ -8,7 +8,7 @@ from uuid import UUID
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import AllowAll, Principal
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
@@ -42,7 +42,7 @@ async def verdict_by(router: Any, version: int = 11) -> int:
     wanted = FetchPartition(partition=0, fetch_offset=100, partition_max_bytes=1000)
     request = FetchRequest(max_bytes=1000, session_epoch=-1, topics=[FetchTopic(topic="orders", partitions=[wanted])])
     context = RequestContext(version, "test", "", Principal("User", "one"), "PLAINTEXT", 0)
-    answer = await answer_of(handlers.fetch(context, request))
+    answer = await response_of(handlers.fetch(context, request))
     assert isinstance(answer, FetchResponse)
     return answer.responses[0].partitions[0].error_code
 

@@ -12,8 +12,8 @@ import pytest
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import AllowAll, Principal
-from sprawl.base.wire.dispatch import ConnectionState, RequestContext, answer_of
-from sprawl.base.wire.memory import AnswerMemory
+from sprawl.base.wire.dispatch import ConnectionState, RequestContext, response_of
+from sprawl.base.wire.memory import ResponseMemory
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl.broker.partitions.open_partitions import OpenPartitions
 from sprawl.broker.partitions.partition import Partition
@@ -46,10 +46,10 @@ class Router:
 
 
 class Consumer:
-    takes_files: bool | None = None
+    supports_file_regions: bool | None = None
     """True if the connection can send parts of files; None if it is known that it cannot."""
 
-    def __init__(self, *partitions: Partition, memory: AnswerMemory | None = None, max_bytes: int = 1 << 20) -> None:
+    def __init__(self, *partitions: Partition, memory: ResponseMemory | None = None, max_bytes: int = 1 << 20) -> None:
         sessions = FetchSessions(10, 60.0, random.Random(1))
         self._partitions = partitions
         self.open_partitions = OpenPartitions()
@@ -74,9 +74,11 @@ class Consumer:
         )
         context = RequestContext(12, "test", "", Principal("User", "one"), "PLAINTEXT", 0)
         connection = ConnectionState("", Principal("User", "one"), "PLAINTEXT", 0)
-        connection.takes_files = None if self.takes_files is None else lambda: self.takes_files is True
+        connection.supports_file_regions = (
+            None if self.supports_file_regions is None else lambda: self.supports_file_regions is True
+        )
         context.connection = connection
-        answer = await answer_of(self._handlers.fetch(context, request))
+        answer = await response_of(self._handlers.fetch(context, request))
         assert isinstance(answer, FetchResponse)
         self.records = [each.records for topic in answer.responses for each in topic.partitions]
         return [len(each or b"") for each in self.records]
@@ -106,7 +108,7 @@ async def test_a_fetch_asks_a_tier_that_does_not_answer_only_once(tmp_path: Path
         one.log.roll()
         await one.log.start.drop_segments(one.log.log_end_offset, tiered=True)
         tier = SlowTier()
-        one.whole_log.cold = cast(Any, tier)
+        one.unified_log.remote_log = cast(Any, tier)
         assert await asyncio.wait_for(Consumer(one).fetch(min_bytes=1), 10) == [0]
         assert tier.reads == 1
 
@@ -129,7 +131,7 @@ async def test_a_fetch_is_answered_at_once_when_the_nodes_own_limit_is_reached(t
     async with partition(tmp_path) as one:
         size = await filled(one, 10)
         assert await Consumer(one, max_bytes=size).fetch(min_bytes=1 << 20) == [size]
-        assert await Consumer(one, memory=AnswerMemory(2 * size)).fetch(min_bytes=1 << 20) == [size]
+        assert await Consumer(one, memory=ResponseMemory(2 * size)).fetch(min_bytes=1 << 20) == [size]
 
 
 async def test_a_fetch_of_nothing_is_answered_at_once() -> None:
@@ -139,7 +141,7 @@ async def test_a_fetch_of_nothing_is_answered_at_once() -> None:
 async def test_a_fetch_with_too_little_waits_for_more_and_reads_each_record_once(tmp_path: Path) -> None:
     async with partition(tmp_path / "a") as a, partition(tmp_path / "b") as b:
         size = await filled(a, 2)
-        memory = AnswerMemory(1 << 20)
+        memory = ResponseMemory(1 << 20)
         fetching = asyncio.ensure_future(Consumer(a, b, memory=memory).fetch(min_bytes=5 * size))
         reads = []
         for one in (b, a, b):

@@ -14,7 +14,7 @@ import pytest
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import AllowAll, Principal
 from sprawl.base.security.peers import PeerIdentity
-from sprawl.base.wire.dispatch import Later, RequestContext, answer_of
+from sprawl.base.wire.dispatch import Later, RequestContext, response_of
 from sprawl.broker.handlers.fetch import FetchHandlers, FollowerFetch
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl.broker.partitions.partition import Partition
@@ -116,7 +116,7 @@ class Follower:
         return await self.take(self.begin(offsets, max_wait_ms))
 
     async def take(self, fetch: Any) -> dict[UUID, int]:
-        answer = await answer_of(fetch)
+        answer = await response_of(fetch)
         assert isinstance(answer, FetchResponse)
         self._session = (answer.session_id, self._session[1] + 1)
         self.errors = [each.error_code for topic in answer.responses for each in topic.partitions]
@@ -202,9 +202,9 @@ async def test_a_follower_stays_in_sync_while_its_fetches_name_no_partition(tmp_
         await follower.fetch({})
         send(led)
         now = 509.0
-        assert led.replica.wanted_isr(10.0, lambda *_: True) is None, "it had everything nine seconds ago"
+        assert led.replica.proposed_isr(10.0, lambda *_: True) is None, "it had everything nine seconds ago"
         now = 511.0
-        assert led.replica.wanted_isr(10.0, lambda *_: True) == (1,)
+        assert led.replica.proposed_isr(10.0, lambda *_: True) == (1,)
 
 
 async def test_a_follower_that_stops_fetching_one_partition_falls_behind_in_it(tmp_path: Path) -> None:
@@ -215,7 +215,7 @@ async def test_a_follower_that_stops_fetching_one_partition_falls_behind_in_it(t
         send(led)
         now = 111.0
         await follower.fetch({})
-        assert led.replica.wanted_isr(10.0, lambda *_: True) == (1,)
+        assert led.replica.proposed_isr(10.0, lambda *_: True) == (1,)
 
 
 def lead(epoch: int = 3, replicas: tuple[int, ...] = (1, 2), isr: tuple[int, ...] = (1, 2)) -> Callable[..., None]:
@@ -259,7 +259,7 @@ async def test_a_follower_that_may_not_join_yet_costs_nothing_more(tmp_path: Pat
         before = polls.count
         await follower.fetch({})
         assert polls.count == before
-        assert led.replica.wanted_isr(10.0, lambda *_: True) == (1, FOLLOWER)
+        assert led.replica.proposed_isr(10.0, lambda *_: True) == (1, FOLLOWER)
 
 
 async def test_all_partitions_are_looked_at_if_the_follower_has_registered_again(tmp_path: Path) -> None:

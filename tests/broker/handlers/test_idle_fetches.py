@@ -13,7 +13,7 @@ import pytest
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import ANONYMOUS, Operation
-from sprawl.base.wire.dispatch import Later, RequestContext, answer_of
+from sprawl.base.wire.dispatch import Later, RequestContext, response_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl.broker.partitions.partition import Partition
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
@@ -61,11 +61,11 @@ class Consumer:
         if session is not None:
             if self._thorough:
                 session.set_parameters(None)
-            self.polls += len({*(due.place.partition for due in session.due), *self._changed})
+            self.polls += len({*(due.position.partition for due in session.due), *self._changed})
         return self._handlers.fetch(RequestContext(VERSION, "test", "", ANONYMOUS, "PLAINTEXT", 0), request)
 
     async def poll(self, max_wait_ms: int = 1, isolation_level: int = 0) -> FetchResponse:
-        return self.take(await asyncio.wait_for(answer_of(self.begin(max_wait_ms, isolation_level)), 60))
+        return self.take(await asyncio.wait_for(response_of(self.begin(max_wait_ms, isolation_level)), 60))
 
     def take(self, response: Any) -> FetchResponse:
         """Continues behind the records of a response."""
@@ -136,7 +136,7 @@ async def test_a_record_ends_a_poll(tmp_path: Path, at: int) -> None:
         poll = consumer.begin(LONG_MS)
         assert isinstance(poll, Later)
         await send(partitions[at]).wait()
-        response = consumer.take(await asyncio.wait_for(answer_of(poll), 60))
+        response = consumer.take(await asyncio.wait_for(response_of(poll), 60))
         assert [each.partition_index for each in response.responses[0].partitions] == [at]
 
 

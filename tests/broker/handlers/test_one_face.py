@@ -9,7 +9,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.base.security.access import ANONYMOUS
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.broker.routing.endpoints import AdvertisedAddress, Endpoints
 from sprawl.broker.routing.leader_hints import LeaderHints
 from sprawl.cluster.controller.brokers import BrokerRegistration
@@ -180,7 +180,7 @@ def test_java_is_told_every_broker_and_the_true_leaders() -> None:
         java = replace(context(), software_name="apache-kafka-java")
 
         async def ask(request: Any) -> Any:
-            return await answer_of(served.routes[request.API_KEY](java, request))
+            return await response_of(served.routes[request.API_KEY](java, request))
 
         assert [each.broker_id for each in (await served.ask(DescribeClusterRequest())).brokers] == [1]
         assert set(endpoints(served).routes(java).shown) == {1, 2, 3}

@@ -6,7 +6,7 @@ import random
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import Principal
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
@@ -49,7 +49,7 @@ async def test_produce_checks_an_allowed_topic_once_and_refuses_each_batch_of_an
         rights = Rights(("ann", "orders"))
         handlers = unguarded.produce_handlers(Router([led]), rights, lambda: 1)
         request = ProduceRequest(acks=1, topic_data=[batches_for("orders", 5), batches_for("secrets", 2)])
-        orders, secrets = (await answer_of(handlers.produce(context_of("ann"), request))).responses
+        orders, secrets = (await response_of(handlers.produce(context_of("ann"), request))).responses
         assert [answer.base_offset for answer in orders.partition_responses] == [0, 1, 2, 3, 4]
         assert [answer.error_code for answer in secrets.partition_responses] == [
             ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -63,7 +63,7 @@ async def test_produce_request_with_many_batches_lets_others_run(tmp_path):
         request = ProduceRequest(acks=1, topic_data=[batches_for("orders", 3 * ITEMS_PER_ITERATION)])
         outcome = handlers.produce(context_of("ann"), request)
         assert led.log.log_end_offset < ITEMS_PER_ITERATION
-        (orders,) = (await answer_of(outcome)).responses
+        (orders,) = (await response_of(outcome)).responses
         assert [answer.base_offset for answer in orders.partition_responses] == list(range(3 * ITEMS_PER_ITERATION))
 
 
@@ -83,7 +83,7 @@ class Session:
             session_epoch=self._epoch,
             topics=[FetchTopic(topic="orders", partitions=places)],
         )
-        response = await answer_of(self._handlers.fetch(context_of(user), request))
+        response = await response_of(self._handlers.fetch(context_of(user), request))
         self._id = response.session_id
         self._epoch += 1
         (data,) = response.responses[0].partitions

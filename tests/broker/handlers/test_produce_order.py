@@ -11,7 +11,7 @@ import pytest
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.security.access import ANONYMOUS, AllowAll
-from sprawl.base.wire.dispatch import ConnectionState, Hangup, RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, Hangup, RequestContext, response_of
 from sprawl.broker.partitions.open_partitions import OpenPartitions
 from sprawl.broker.partitions.waiting import Appended
 from sprawl_protocol.compression import Codec
@@ -82,7 +82,7 @@ def connection() -> ConnectionState:
 
 async def test_produce_requests_of_one_connection_are_handled_in_order() -> None:
     node, one, other = Node(), connection(), connection()
-    answers = [asyncio.ensure_future(answer_of(node.send(one, count))) for count in (LARGE, 2, LARGE + 1, 3)]
+    answers = [asyncio.ensure_future(response_of(node.send(one, count))) for count in (LARGE, 2, LARGE + 1, 3)]
     await asyncio.sleep(0)
     node.send(other, 7)
     assert node.taken == [7]
@@ -97,10 +97,10 @@ async def test_produce_requests_of_one_connection_are_handled_in_order() -> None
 async def test_partitions_of_a_request_are_answered_one_by_one() -> None:
     node = Node()
     node.may_work.set()
-    refused = (await answer_of(node.send(connection(), LARGE, SMALL, LARGE, key=None))).responses[0]
+    refused = (await response_of(node.send(connection(), LARGE, SMALL, LARGE, key=None))).responses[0]
     assert [each.error_code for each in refused.partition_responses] == [ErrorCode.INVALID_RECORD] * 3
     assert len(refused.partition_responses[0].record_errors) == LARGE
-    taken = (await answer_of(node.send(connection(), SMALL, LARGE, SMALL))).responses[0]
+    taken = (await response_of(node.send(connection(), SMALL, LARGE, SMALL))).responses[0]
     assert [(each.index, each.base_offset) for each in taken.partition_responses] == [(0, 0), (1, 1), (2, 1001)]
 
 
@@ -108,13 +108,13 @@ async def test_other_tasks_run_between_the_batches_of_a_long_request() -> None:
     node = Node()
     answer = node.send(connection(), *[200] * 50)
     assert 0 < len(node.taken) < 50
-    await answer_of(answer)
+    await response_of(answer)
     assert node.taken == [200] * 50
 
 
 async def test_queued_records_of_disconnected_producer_are_appended_only_with_acks_0() -> None:
     node = Node()
-    answers = [asyncio.ensure_future(answer_of(node.send(connection(), LARGE + acks, acks=acks))) for acks in (1, 0)]
+    answers = [asyncio.ensure_future(response_of(node.send(connection(), LARGE + acks, acks=acks))) for acks in (1, 0)]
     await asyncio.sleep(0)
     for answer in answers:
         answer.cancel()
@@ -130,21 +130,21 @@ async def test_a_refusal_without_an_answer_closes_the_connection() -> None:
     node = Node()
     node.may_work.set()
     with pytest.raises(Hangup, match="has no key"):
-        await answer_of(node.send(connection(), LARGE, key=None, acks=0))
+        await response_of(node.send(connection(), LARGE, key=None, acks=0))
 
 
 async def test_a_client_pauses_after_a_batch_that_becomes_too_large(monkeypatch: pytest.MonkeyPatch) -> None:
     node, client = Node(), connection()
     monkeypatch.setattr("sprawl_protocol.produced.MAX_DECOMPRESSED", 4 << 20)
     node.may_work.set()
-    refused = (await answer_of(node.send(client, 1, key=bytes(5 << 20), codec=Codec.ZSTD))).responses[0]
+    refused = (await response_of(node.send(client, 1, key=bytes(5 << 20), codec=Codec.ZSTD))).responses[0]
     assert refused.partition_responses[0].error_code == ErrorCode.MESSAGE_TOO_LARGE
     assert client.mute_seconds > 0
 
 
 async def test_requests_of_a_lost_connection_are_dropped_in_their_turn() -> None:
     node, client = Node(), connection()
-    answers = [asyncio.ensure_future(answer_of(node.send(client, count))) for count in (LARGE, 2, 3)]
+    answers = [asyncio.ensure_future(response_of(node.send(client, count))) for count in (LARGE, 2, 3)]
     await asyncio.sleep(0)
     answers[1].cancel()
     await asyncio.gather(answers[1], return_exceptions=True)
@@ -155,7 +155,7 @@ async def test_requests_of_a_lost_connection_are_dropped_in_their_turn() -> None
 
 async def test_many_waiting_requests_are_appended_in_several_turns() -> None:
     node, client = Node(), connection()
-    answers = [asyncio.ensure_future(answer_of(node.send(client, count))) for count in (LARGE, *range(1, 30))]
+    answers = [asyncio.ensure_future(response_of(node.send(client, count))) for count in (LARGE, *range(1, 30))]
     await asyncio.sleep(0)
     node.may_work.set()
     async with asyncio.timeout(60):

@@ -12,7 +12,7 @@ import pytest
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.security.access import ANONYMOUS, AllowAll
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.broker.handlers import produce
 from sprawl.broker.partitions.open_partitions import OpenPartitions
 from sprawl.broker.partitions.waiting import Appended, Commit
@@ -64,7 +64,7 @@ class Node:
             acks=-1, timeout_ms=0, topic_data=[TopicProduceData(name="orders", partition_data=data)]
         )
         context = RequestContext(12, "test", "", ANONYMOUS, "PLAINTEXT", 0)
-        answer: Any = await answer_of(self.handlers.produce(context, request))
+        answer: Any = await response_of(self.handlers.produce(context, request))
         return [each.error_code for each in answer.responses[0].partition_responses]
 
 

@@ -9,7 +9,7 @@ from typing import Any, cast
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import ANONYMOUS, AllowAll
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
 from sprawl.broker.handlers.producers import ProducerHandlers
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
@@ -54,7 +54,7 @@ async def fetch(led: Partition, isolation: int, offset: int = 0, *, wait_ms: int
         session_epoch=-1,
         topics=[FetchTopic(topic="orders", partitions=[wanted])],
     )
-    answer = await answer_of(handlers.fetch(RequestContext(12, "test", "", ANONYMOUS, "PLAINTEXT", 0), request))
+    answer = await response_of(handlers.fetch(RequestContext(12, "test", "", ANONYMOUS, "PLAINTEXT", 0), request))
     assert isinstance(answer, FetchResponse)
     return answer.responses[0].partitions[0]
 
@@ -125,7 +125,7 @@ async def test_records_of_the_tier_come_with_the_tiers_aborted_transactions(tmp_
         cold = bytes((await led.read(0, 1 << 20, 2, minimum_one=True)).buffers[0])
         led.log.roll()
         await led.log.start.drop_segments(1, tiered=True)
-        led.whole_log.cold = cast(Any, Tier())
+        led.unified_log.remote_log = cast(Any, Tier())
         found = await fetch(led, COMMITTED)
         assert (found.records, aborted(found)) == (cold, [(7, 0)])
         assert led.log.aborted_transactions(0, 2) == []

@@ -16,7 +16,7 @@ from sprawl.base.reporting.client_counters import ClientCounters
 from sprawl.base.reporting.consumer_traffic import ConsumerTraffic
 from sprawl.base.security.access import ANONYMOUS, AllowAll
 from sprawl.base.wire.dispatch import RequestContext
-from sprawl.base.wire.memory import AnswerMemory
+from sprawl.base.wire.memory import ResponseMemory
 from sprawl.broker.handlers.share_fetch import ShareFetchHandlers
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.pending.read_scheduler import ReadScheduler
@@ -103,7 +103,7 @@ class Shared:
             clock,
             1 << 20,
             cast(Any, Hints()),
-            AnswerMemory(1 << 24),
+            ResponseMemory(1 << 24),
             ReadScheduler(),
             in_thread,
             self.old_rights,

@@ -10,7 +10,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.base.security.access import ANONYMOUS, Operation
-from sprawl.base.wire.dispatch import ConnectionState, Hangup, RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, Hangup, RequestContext, response_of
 from sprawl.broker.partitions.open_partitions import OpenPartitions
 from sprawl.broker.partitions.partition import Partition
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -59,7 +59,7 @@ def batch(producer: int = 7, sequence: int = 0, *, transactional: bool = True) -
 
 
 async def outcome(answer: Any) -> tuple[ErrorCode, int]:
-    (found,) = (await answer_of(answer)).responses[0].partition_responses
+    (found,) = (await response_of(answer)).responses[0].partition_responses
     return ErrorCode(found.error_code), found.base_offset
 
 
@@ -68,7 +68,7 @@ async def test_a_producers_batches_stay_in_order_while_the_coordinator_is_asked(
         coordinator = Coordinator()
         coordinator.may_answer.clear()
         node = Node(led, coordinator)
-        answers = [asyncio.ensure_future(answer_of(node.send(batch(sequence=n)))) for n in range(3)]
+        answers = [asyncio.ensure_future(response_of(node.send(batch(sequence=n)))) for n in range(3)]
         while not coordinator.asked:
             await asyncio.sleep(0)
         assert await outcome(node.send(batch(9, transactional=False), name=None)) == (ErrorCode.NONE, 0), "others pass"
@@ -92,7 +92,7 @@ async def test_a_request_that_wants_no_answer_waits_for_the_coordinator_too(tmp_
             await asyncio.sleep(0)
         refusing = Node(led, Coordinator(ErrorCode.TRANSACTION_ABORTABLE))
         with pytest.raises(Hangup, match="TRANSACTION_ABORTABLE"):
-            await answer_of(refusing.send(batch(8), acks=0))
+            await response_of(refusing.send(batch(8), acks=0))
 
 
 async def test_a_request_has_batches_of_one_producer(tmp_path: Path) -> None:

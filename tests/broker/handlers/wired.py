@@ -8,7 +8,7 @@ from uuid import UUID
 
 from sprawl.base.security.access import ANONYMOUS, Operation, Requester, Resource, ResourceType, Scope
 from sprawl.base.security.peers import PeerIdentity
-from sprawl.base.wire.dispatch import Handler, RequestContext, answer_of
+from sprawl.base.wire.dispatch import Handler, RequestContext, response_of
 from sprawl_protocol.message import Request, Response
 from tests.broker.groups.fakes import Coordinating
 
@@ -61,7 +61,7 @@ async def ask(
     software: str = "",
 ) -> Any:
     context = RequestContext(version, client_id, "127.0.0.1", ANONYMOUS, "PLAINTEXT", 1, software, peer=peer)
-    response = await answer_of(handler(context, type(request).parse(request.encode(version), version)))
+    response = await response_of(handler(context, type(request).parse(request.encode(version), version)))
     assert isinstance(response, Response)
     return type(request).RESPONSE.parse(response.encode(version), version)
 

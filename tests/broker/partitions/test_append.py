@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from sprawl.broker.partitions.append import ProducerChecks, check_import
+from sprawl.broker.partitions.append import ValidationBudget, check_import
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.waiting import Appended
 from sprawl_protocol.compression import Codec
@@ -27,7 +27,7 @@ def checked(check):
 
 
 def produce(led: Partition, data: bytes | bytearray) -> Appended:
-    batch, header = checked(unguarded.check_produce(data, led, 12, NOW, ProducerChecks()))
+    batch, header = checked(unguarded.check_produce(data, led, 12, NOW, ValidationBudget()))
     return led.append(batch, header, all_replicas=False)
 
 
@@ -83,22 +83,22 @@ LONG_CHECKS = {
 async def test_a_long_check_is_left_to_a_thread(tmp_path: Path, kind: str) -> None:
     async with partition(tmp_path) as led:
         data = LONG_CHECKS[kind]()
-        check = unguarded.check_produce(data, led, 12, NOW, ProducerChecks())
+        check = unguarded.check_produce(data, led, 12, NOW, ValidationBudget())
         assert callable(check)
         assert check()[0] == data
 
 
 async def test_only_few_records_are_compressed_on_the_loop(tmp_path: Path) -> None:
     async with partition(tmp_path, compression_type="zstd") as led:
-        assert not callable(unguarded.check_produce(sent(), led, 12, NOW, ProducerChecks()))
+        assert not callable(unguarded.check_produce(sent(), led, 12, NOW, ValidationBudget()))
         large = build_batch([Record(0, NOW, None, bytes(50_000))], compression=Codec.GZIP)
-        assert callable(unguarded.check_produce(large, led, 12, NOW, ProducerChecks()))
+        assert callable(unguarded.check_produce(large, led, 12, NOW, ValidationBudget()))
 
 
 @pytest.mark.parametrize("count", [3, 400])
 async def test_good_batches_earn_a_connection_no_trust(tmp_path: Path, count: int) -> None:
     async with partition(tmp_path) as led:
-        checks, good = ProducerChecks(), sent((NOW,) * count)
+        checks, good = ValidationBudget(), sent((NOW,) * count)
         for _ in range(70):
             checked(unguarded.check_produce(good, led, 12, NOW, checks))
             with pytest.raises(ApiError, match="not valid"):
@@ -107,12 +107,12 @@ async def test_good_batches_earn_a_connection_no_trust(tmp_path: Path, count: in
 
 async def test_many_batches_of_one_request_end_its_turn(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
-        checks = ProducerChecks()
+        checks = ValidationBudget()
         data = build_batch([Record(0, NOW, b"k", b"v" * 100)] * 200, compression=Codec.GZIP)
         turn_over = []
         for _ in range(10):
             assert not callable(unguarded.check_produce(data, led, 12, NOW, checks))
-            turn_over.append(checks.is_turn_over)
+            turn_over.append(checks.is_exhausted)
         assert (turn_over[0], turn_over[-1]) == (False, True)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.broker.partitions.fetch_requests import FetchPace, FetchRequests, fetch_key
+from sprawl.broker.partitions.fetch_requests import FetchRequests, ReplicaFetchSettings, fetch_key
 from sprawl_protocol.messages import FetchRequest
 from tests.storage.conftest import TOPIC_ID
 
@@ -12,7 +12,9 @@ MANY = range(1_000)
 
 
 def begun() -> FetchRequests:
-    requests = FetchRequests(2, FetchPace(max_wait_ms=500, min_bytes=1, max_bytes=1 << 20, partition_max_bytes=1 << 20))
+    requests = FetchRequests(
+        2, ReplicaFetchSettings(max_wait_ms=500, min_bytes=1, max_bytes=1 << 20, partition_max_bytes=1 << 20)
+    )
     for index in MANY:
         requests.fetch_from(fetch_key(TOPIC_ID, index), 0, leader_epoch=1, last_fetched_epoch=1, start=0)
     return requests
@@ -50,7 +52,7 @@ def test_a_partition_that_is_left_out_for_a_moment_stays_in_the_session() -> Non
     requests.request(broker_epoch=7)
     requests.answered(session_id=5)
     for index in (0, 999):
-        requests.leave_out(fetch_key(TOPIC_ID, index))
+        requests.remove(fetch_key(TOPIC_ID, index))
         requests.fetch_from(fetch_key(TOPIC_ID, index), 1, leader_epoch=1, last_fetched_epoch=1, start=0)
     request = requests.request(broker_epoch=7)
     assert named(request)[0] == 0
@@ -61,8 +63,8 @@ def test_a_partition_that_is_left_out_for_a_moment_stays_in_the_session() -> Non
 def test_answers_do_not_count_for_partitions_that_the_leader_was_not_asked_for() -> None:
     requests = begun()
     requests.request(broker_epoch=7)
-    assert requests.asked(fetch_key(TOPIC_ID, 0)).fetch_offset == 0
-    assert requests.asked(fetch_key(TOPIC_ID, 999)) is None
+    assert requests.requested_position(fetch_key(TOPIC_ID, 0)).fetch_offset == 0
+    assert requests.requested_position(fetch_key(TOPIC_ID, 999)) is None
 
 
 def test_a_leader_that_keeps_no_session_is_told_all_at_once() -> None:

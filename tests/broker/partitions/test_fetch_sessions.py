@@ -38,13 +38,13 @@ class Client:
             forgotten_topics_data=[ForgottenTopic(topic="orders", partitions=forgotten or [])],
         )
         found = self.sessions.of(request, by_topic_id=by_topic_id, now=self.now)
-        found.is_answering = False
+        found.has_pending_fetch = False
         return found
 
 
 def due(session: FetchSession) -> list[tuple[int, int]]:
     """Partitions to look at, with their offsets."""
-    return [(each.place.partition, each.place.fetch_offset) for each in session.due]
+    return [(each.position.partition, each.position.fetch_offset) for each in session.due]
 
 
 @pytest.fixture

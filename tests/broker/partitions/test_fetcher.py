@@ -12,7 +12,7 @@ import pytest
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.wire.produce_window import ProduceWindow
-from sprawl.broker.partitions.fetch_requests import FetchPace
+from sprawl.broker.partitions.fetch_requests import ReplicaFetchSettings
 from sprawl.broker.partitions.fetcher import ReplicaFetcher, ReplicaFetchers, append_fetched
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica import ReplicaEvents
@@ -218,9 +218,9 @@ class CountingThrottle(ReplicationThrottle):
 
     polls = 0
 
-    def holds(self, partition: Partition) -> bool:
+    def is_throttled(self, partition: Partition) -> bool:
         self.polls += 1
-        return super().holds(partition)
+        return super().is_throttled(partition)
 
 
 async def test_a_fetch_costs_nothing_for_partitions_without_changes(tmp_path: Path) -> None:
@@ -246,7 +246,10 @@ async def test_the_leader_is_told_of_a_log_start_that_retention_has_moved(tmp_pa
     leader = Quiet(9, move_start)
     throttle = ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)
     fetchers = ReplicaFetchers(
-        1, lambda node: ReplicaFetcher(1, node, leader, clock, lambda: 7, throttle, FetchPace(), ProduceWindow())
+        1,
+        lambda node: ReplicaFetcher(
+            1, node, leader, clock, lambda: 7, throttle, ReplicaFetchSettings(), ProduceWindow()
+        ),
     )
     async with partition(tmp_path, (1, 2), (1, 2), events=ReplicaEvents(log_changed=fetchers.log_changed)) as found:
         send(found)
@@ -267,7 +270,7 @@ class BriefThrottle(ReplicationThrottle):
     def state(self) -> tuple[bool, bool]:
         return self.exhausted, False
 
-    def holds(self, partition: Partition) -> bool:
+    def is_throttled(self, partition: Partition) -> bool:
         held, self.exhausted = self.exhausted, False
         return held
 
@@ -287,7 +290,7 @@ async def following(
 ) -> AsyncIterator[Leader]:
     clock = RealRuntime().clock
     throttle = throttle or ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)
-    fetcher = ReplicaFetcher(1, 2, leader, clock, lambda: 7, throttle, FetchPace(), ProduceWindow())  # type: ignore[arg-type]
+    fetcher = ReplicaFetcher(1, 2, leader, clock, lambda: 7, throttle, ReplicaFetchSettings(), ProduceWindow())  # type: ignore[arg-type]
     for follower in (found, *others):
         fetcher.add(follower)
     running = asyncio.create_task(fetcher.run())

@@ -15,7 +15,7 @@ def seconds_in_sync(follower_offset):
         now = tick / 10
         end, offset = int(now * RECORDS_PER_SECOND), max(int(follower_offset(now)), 0)
         insync.fetched(2, 7, offset, end, now)
-        if insync.wanted(
+        if insync.proposed_isr(
             high_watermark=offset, epoch_start=0, leader_end=end, lag=LAG_SECONDS, now=now, eligible=lambda *_: True
         ):
             return now

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from sprawl.broker.partitions.insync import NO_ROOM, InSync
+from sprawl.broker.partitions.insync import DISK_FULL_EPOCH, InSync
 from sprawl.broker.partitions.replica import ReplicaEvents
 from sprawl_protocol.messages import FetchRequest
 from sprawl_protocol.records import Record, build_batch, stamp
@@ -25,12 +25,12 @@ ROOM = 7
     [
         ((ROOM, 9), (ROOM, 9), True, 2, (2, 3)),
         ((ROOM, 9), (ROOM, 8), True, 2, None),
-        ((ROOM, 9), (NO_ROOM, 9), True, 1, (2,)),
-        ((ROOM, 9), (NO_ROOM, 9), True, 2, None),
-        ((NO_ROOM, 9), (NO_ROOM, 9), True, 1, None),
-        ((ROOM, 8), (NO_ROOM, 8), False, 2, (1, 2)),
-        ((ROOM, 8), (NO_ROOM, 9), False, 2, None),
-        ((ROOM, 8), (NO_ROOM, 8), False, 3, None),
+        ((ROOM, 9), (DISK_FULL_EPOCH, 9), True, 1, (2,)),
+        ((ROOM, 9), (DISK_FULL_EPOCH, 9), True, 2, None),
+        ((DISK_FULL_EPOCH, 9), (DISK_FULL_EPOCH, 9), True, 1, None),
+        ((ROOM, 8), (DISK_FULL_EPOCH, 8), False, 2, (1, 2)),
+        ((ROOM, 8), (DISK_FULL_EPOCH, 9), False, 2, None),
+        ((ROOM, 8), (DISK_FULL_EPOCH, 8), False, 3, None),
     ],
     ids=[
         "a full leader leaves",
@@ -49,7 +49,7 @@ def test_isr_keeps_followers_with_disk_space_while_leader_disk_is_full(
     insync = InSync(1, (1, 2, 3), (1, 2, 3), 0, 0.0)
     for follower, (epoch, end) in ((2, second), (3, third)):
         insync.fetched(follower, epoch, end, 9, 0.0)
-    assert insync.with_room(leader_end=9, leader_is_full=full, min_isr=min_isr) == wanted
+    assert insync.without_full_disks(leader_end=9, leader_is_full=full, min_isr=min_isr) == wanted
 
 
 async def test_a_leader_that_gives_up_its_partition_acknowledges_nothing_alone(tmp_path: Path) -> None:
@@ -73,7 +73,7 @@ async def test_a_refused_write_is_a_reason_to_look_for_another_leader(tmp_path: 
         send(led)
         led.log.write_pending()
         assert due == [led.replica]
-        assert led.replica.wanted_isr(10.0, lambda *_: True) == (2,)
+        assert led.replica.proposed_isr(10.0, lambda *_: True) == (2,)
 
 
 class Listener(Sender):
@@ -91,7 +91,7 @@ async def test_a_follower_says_that_its_disk_is_full(tmp_path: Path) -> None:
         leader = Listener(b"")
         async with following(found, leader):
             await asyncio.wait_for(leader.asked, 30)
-        assert leader.epoch == NO_ROOM
+        assert leader.epoch == DISK_FULL_EPOCH
 
 
 async def test_a_follower_with_a_full_disk_still_learns_that_records_were_deleted(tmp_path: Path) -> None:

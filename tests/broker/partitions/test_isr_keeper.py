@@ -42,7 +42,7 @@ async def test_a_follower_joins_only_while_it_has_all_committed_records(tmp_path
 
             insync = None
 
-            def wanted_isr(self, *_: Any) -> None:
+            def proposed_isr(self, *_: Any) -> None:
                 if led.log.log_end_offset == 1:
                     asyncio.get_running_loop().call_soon(produce)
 
@@ -91,7 +91,7 @@ async def test_a_follower_joins_while_producers_never_pause(tmp_path: Path) -> N
             led.log.write_pending()
             led.replica.fetched_by(FOLLOWER, BROKER_EPOCH, offset)
             keeper.due(led.replica)
-            return led.replica.wanted_isr(10.0, lambda *_: True)
+            return led.replica.proposed_isr(10.0, lambda *_: True)
 
         assert fetch(0) is None
         assert fetch(1) is None
@@ -210,7 +210,7 @@ async def test_thousands_of_changes_take_several_requests() -> None:
                 pending=None, is_complete=False, partition_epoch=0, followers={FOLLOWER: follower}
             )
 
-        def wanted_isr(self, *_: Any) -> tuple[int, ...] | None:
+        def proposed_isr(self, *_: Any) -> tuple[int, ...] | None:
             return (1, FOLLOWER) if self.insync.pending is None else None
 
         def expect_joining(self, *_: Any) -> bool:
@@ -246,21 +246,21 @@ async def test_a_leader_that_is_being_removed_drops_a_silent_follower_at_once(tm
         led.log.write_pending()
         seconds = 20.0
         led.replica.fetched_by(3, BROKER_EPOCH, 1)
-        assert led.replica.wanted_isr(10.0, lambda *_: True) == (1, 3)
+        assert led.replica.proposed_isr(10.0, lambda *_: True) == (1, 3)
         led.replica.fetched_by(4, BROKER_EPOCH, 1)
-        assert led.replica.wanted_isr(10.0, lambda *_: True) == (1, 3), "the new replica ends this leadership"
+        assert led.replica.proposed_isr(10.0, lambda *_: True) == (1, 3), "the new replica ends this leadership"
 
 
 @on_virtual_time
 async def test_all_leaders_are_looked_at_while_one_has_news_all_the_time() -> None:
     """A follower that stays outside of an ISR is news with each fetch. Other followers may lag meanwhile."""
-    busy, quiet = (Mock(insync=None, wanted_isr=Mock(return_value=None)) for _ in range(2))
+    busy, quiet = (Mock(insync=None, proposed_isr=Mock(return_value=None)) for _ in range(2))
     busy.expect_joining = lambda _: False
     keeper = IsrKeeper(1, lambda: [busy, quiet], Mock(), lambda _: BROKER_EPOCH, lag=10.0)
     running = asyncio.create_task(keeper.run())
     for _ in range(12):
         keeper.due(busy)
         await asyncio.sleep(1)
-    assert quiet.wanted_isr.call_count == 2
+    assert quiet.proposed_isr.call_count == 2
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)

@@ -240,10 +240,10 @@ async def test_a_new_leader_epoch_begins_at_the_log_end(tmp_path: Path) -> None:
         await send(led).wait()
         led.lead(image(5))
         await send(led).wait()
-        assert led.whole_log.epoch_end(3) == (3, 1)
-        assert led.whole_log.epoch_end(4) == (3, 1)
-        assert led.whole_log.epoch_end(5) == (5, 2)
-        assert led.whole_log.epoch_end(9) == (-1, -1)
+        assert led.unified_log.epoch_end(3) == (3, 1)
+        assert led.unified_log.epoch_end(4) == (3, 1)
+        assert led.unified_log.epoch_end(5) == (5, 2)
+        assert led.unified_log.epoch_end(9) == (-1, -1)
 
 
 async def test_records_are_committed_once_every_replica_in_sync_has_them(tmp_path: Path) -> None:
@@ -281,7 +281,7 @@ async def test_a_replica_that_joins_counts_before_the_controller_has_said_yes(tm
     async with partition(tmp_path, (1, 2), (1,)) as led:
         assert led.replica.insync is not None
         led.replica.fetched_by(2, 1, 0)
-        assert led.replica.wanted_isr(10.0, lambda *_: True) == (1, 2)
+        assert led.replica.proposed_isr(10.0, lambda *_: True) == (1, 2)
         led.replica.insync.pending = (1, 2)
         commit = send(led)
         await led.replica.until_durable()

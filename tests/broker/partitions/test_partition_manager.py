@@ -88,7 +88,7 @@ async def test_partitions_beyond_the_open_files_wait_and_are_no_damage(
 ) -> None:
     monkeypatch.setattr("sprawl.broker.partitions.manager._RETRY_SECONDS", 0.01)
     disk, free = Disk(tmp_path / "data"), False
-    monkeypatch.setattr(type(disk.runtime.files), "may_open_many", lambda _: free)
+    monkeypatch.setattr(type(disk.runtime.files), "has_spare_descriptors", lambda _: free)
     async with disk.manager() as logs:
         partitions = unguarded.partition_manager(
             1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset()

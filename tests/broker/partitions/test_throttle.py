@@ -37,9 +37,9 @@ class World:
 
     def waits(self, partition: Copied, size: int) -> float:
         """Seconds until it may be fetched again."""
-        self.throttle.took(partition, size)  # type: ignore[arg-type]
+        self.throttle.record_fetched(partition, size)  # type: ignore[arg-type]
         start = self.now
-        while self.throttle.holds(partition):  # type: ignore[arg-type]
+        while self.throttle.is_throttled(partition):  # type: ignore[arg-type]
             self.now += 0.25
         return self.now - start
 
@@ -66,23 +66,23 @@ def test_without_a_rate_nothing_waits() -> None:
 
 def test_follower_continues_once_throttle_is_removed() -> None:
     world = World(rate=1)
-    world.throttle.took(Copied("*"), 5000)  # type: ignore[arg-type]
+    world.throttle.record_fetched(Copied("*"), 5000)  # type: ignore[arg-type]
     world.rate = UNLIMITED
-    assert not world.throttle.holds(Copied("*"))  # type: ignore[arg-type]
+    assert not world.throttle.is_throttled(Copied("*"))  # type: ignore[arg-type]
 
 
 def test_a_raised_rate_counts_at_once_for_what_was_copied_before() -> None:
     world = World(rate=10)
-    world.throttle.took(Copied("*"), 900_000)  # type: ignore[arg-type]
+    world.throttle.record_fetched(Copied("*"), 900_000)  # type: ignore[arg-type]
     world.now += 4
-    assert world.throttle.holds(Copied("*"))  # type: ignore[arg-type]
+    assert world.throttle.is_throttled(Copied("*"))  # type: ignore[arg-type]
     world.rate = 100_000
     assert world.waits(Copied("*"), 0) <= 4.0
 
 
 def test_all_copies_share_one_rate() -> None:
     world = World(rate=1000)
-    world.throttle.took(Copied("*", index=1), 2000)  # type: ignore[arg-type]
+    world.throttle.record_fetched(Copied("*", index=1), 2000)  # type: ignore[arg-type]
     assert world.waits(Copied("*", index=2), 1000) == 2.0
 
 
@@ -109,7 +109,7 @@ class Giving:
 
     def waits(self, partition: Led, follower: int, size: int) -> float:
         """Seconds until the follower is given more."""
-        self.throttle.gave(partition, follower, size)  # type: ignore[arg-type]
+        self.throttle.record_sent(partition, follower, size)  # type: ignore[arg-type]
         start = self.now
         while not self.throttle.room(partition, follower):  # type: ignore[arg-type]
             self.now += 0.25
@@ -130,13 +130,13 @@ def test_replication_throttle_ignores_in_sync_followers() -> None:
     world = Giving(rate=1000)
     assert world.waits(Led("*"), 2, 50_000) == 0.0
     assert world.waits(Led("*"), 3, 900) == 0.0
-    world.throttle.gave(Led("*"), 3, 50_000)  # type: ignore[arg-type]
+    world.throttle.record_sent(Led("*"), 3, 50_000)  # type: ignore[arg-type]
     assert world.waits(Led("*"), 2, 0) == 0.0
 
 
 def test_leader_sends_at_full_rate_once_throttle_is_removed() -> None:
     world = Giving(rate=1)
-    world.throttle.gave(Led("*"), 3, 5000)  # type: ignore[arg-type]
+    world.throttle.record_sent(Led("*"), 3, 5000)  # type: ignore[arg-type]
     world.rate = UNLIMITED
     assert world.throttle.room(Led("*"), 3) == UNLIMITED  # type: ignore[arg-type]
 

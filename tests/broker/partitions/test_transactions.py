@@ -172,7 +172,7 @@ async def test_a_follower_has_the_same_transactions(tmp_path: Path) -> None:
         for buffer in found.buffers:
             copy = memoryview(bytearray(buffer))
             other.log.append_replicated(copy, headers(copy))
-        other.replica.take_offsets(led.high_watermark, 0)
+        other.replica.adopt_leader_offsets(led.high_watermark, 0)
         assert other.readable_until(READ_COMMITTED) == led.readable_until(READ_COMMITTED) == 4
         assert list(other.log.aborted) == list(led.log.aborted)
         assert len(led.log.aborted) == 2

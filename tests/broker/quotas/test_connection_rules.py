@@ -38,12 +38,12 @@ def test_limits_apply_to_one_listener_and_to_hosts_by_name() -> None:
     async def ask(world: Simulation) -> None:
         here, friend = world.node("here"), world.node("friend")
         rules = ConnectionRules(config, lambda: config, ClientQuotas(Windows(), Windows()), here.runtime)
-        assert (rules.of_listener("OUT"), rules.of_listener("IN")) == (7, 2**31 - 1)
-        late = [max(rules.excess_of_listener(name) for _ in range(12)) for name in ("IN", "OUT")]
+        assert (rules.max_per_listener("OUT"), rules.max_per_listener("IN")) == (7, 2**31 - 1)
+        late = [max(rules.listener_delay(name) for _ in range(12)) for name in ("IN", "OUT")]
         assert (late[0], late[1] > 0) == (0, True)
         await asyncio.sleep(1)  # virtual time, in which the host is found
-        assert [rules.of_address(each) for each in ("2001:db8::1", "10.0.0.77", "10.9.9.9")] == [8, 6, 5]
-        assert rules.of_address(friend.address) == 9
+        assert [rules.max_per_address(each) for each in ("2001:db8::1", "10.0.0.77", "10.9.9.9")] == [8, 6, 5]
+        assert rules.max_per_address(friend.address) == 9
         await rules.close()
 
     with Simulation(1) as world:
@@ -90,4 +90,4 @@ def test_limits_that_cannot_be_are_refused(setting: dict[str, str]) -> None:
 def test_quotas_apply_to_an_address_however_it_is_spelled() -> None:
     spelled = frozenset([("ip", "2001:0DB8:0:0:0:0:0:1")])
     limits = QuotaLimits({spelled: {QuotaKey.CONNECTIONS: 5.0}, frozenset([("ip", None)]): {QuotaKey.CONNECTIONS: 9.0}})
-    assert (limits.of_address("2001:db8::1"), limits.of_address("10.0.0.1")) == (5, 9)
+    assert (limits.max_per_address("2001:db8::1"), limits.max_per_address("10.0.0.1")) == (5, 9)

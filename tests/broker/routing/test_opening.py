@@ -13,7 +13,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.base.security.access import ANONYMOUS, AllowAll
-from sprawl.base.wire.dispatch import ConnectionState, RequestContext, answer_of
+from sprawl.base.wire.dispatch import ConnectionState, RequestContext, response_of
 from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
 from sprawl.broker.partitions.manager import PartitionManager
 from sprawl.broker.routing.router import Router
@@ -70,7 +70,7 @@ class Node:
         answer = self._producing.produce(context, request)
 
         async def outcome() -> tuple[int, int]:
-            response: Any = await answer_of(answer)
+            response: Any = await response_of(answer)
             first, *_ = response.responses[0].partition_responses
             return first.error_code, first.base_offset
 

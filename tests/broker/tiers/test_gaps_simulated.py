@@ -69,7 +69,7 @@ def test_neither_a_fetch_nor_a_timestamp_lookup_skips_a_gap():
         records, error = await world.read_from(0, gap.stop)
         assert (records[-1][0], error) == (gap.start - 1, ErrorCode.KAFKA_STORAGE_ERROR)
         with pytest.raises(ApiError) as raised:
-            await world.cluster.members[1].machine.run(world.leader.whole_log.offset_for_timestamp(times[gap[-1]]))
+            await world.cluster.members[1].machine.run(world.leader.unified_log.offset_for_timestamp(times[gap[-1]]))
         assert raised.value.code is ErrorCode.KAFKA_STORAGE_ERROR
 
         await world.until(lambda: world.tiering(1).report.risks)

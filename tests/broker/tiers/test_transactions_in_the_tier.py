@@ -117,7 +117,7 @@ def test_a_replica_that_begins_behind_the_tier_knows_the_transactions_that_are_o
         beginning = await tier.beginning()
         assert beginning.offset < end
         assert beginning.producers[7].transaction_start == 0
-        await tier.log.truncation.begin_behind_tier(beginning.offset, 0, beginning.epochs, beginning.producers)
+        await tier.log.truncation.reset_to_tier_end(beginning.offset, 0, beginning.epochs, beginning.producers)
         assert tier.log.last_stable_offset(beginning.offset) == 0, "the marker has not come yet"
         for batch in tier.written[beginning.offset :]:
             tier.log.append_replicated(memoryview(batch), headers(batch))

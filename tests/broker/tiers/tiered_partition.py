@@ -15,7 +15,7 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.partitions.unified_log import Beginning
+from sprawl.broker.partitions.unified_log import ResumePoint
 from sprawl.broker.tiers.bucket.former_objects import FormerObjects
 from sprawl.broker.tiers.catalog.catalog import Catalog
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
@@ -84,7 +84,7 @@ class TieredPartition:
         self.written: list[bytes] = []
         self._runtime = runtime
         timeouts = ReadTimeouts(5.0, 5.0)
-        partition.whole_log.cold = TieredRecords(
+        partition.unified_log.remote_log = TieredRecords(
             (TOPIC, 0), self.catalogs, self.fetching, Readers(), lambda: timeouts, lambda _: True
         )
 
@@ -117,10 +117,10 @@ class TieredPartition:
         tiered = [each for each in self.log.segments if each.next_offset <= self.catalog.end_offset]
         await self.log.start.drop_segments(max(len(tiered) - keep, 0), tiered=True)
 
-    async def beginning(self) -> Beginning:
+    async def beginning(self) -> ResumePoint:
         """Returns the beginning for an empty replica."""
-        assert self.partition.whole_log.cold is not None
-        while (found := self.partition.whole_log.cold.beginning_now()) is None:
+        assert self.partition.unified_log.remote_log is not None
+        while (found := self.partition.unified_log.remote_log.resume_point_now()) is None:
             await asyncio.sleep(0.01)
         return found
 

@@ -85,7 +85,7 @@ def test_a_voter_does_not_vote_for_the_one_whose_disk_was_lost() -> None:
         for number, directory in enumerate([UUID(int=99), mine.directory_id, NO_ID]):
             asked = AskForVote(ReplicaKey(mine.node_id, directory), 10 + number, 10, 1 << 20, pre_vote=False)
             request = requests.vote_request(quorum.image.cluster_id, candidate, asked)
-            answer = requests.vote_answer(await quorum.service.vote(request))
+            answer = requests.vote_decision(await quorum.service.vote(request))
             assert answer is not None
             answers.append((int(answer.error), answer.granted))
         await member.stop()
@@ -247,8 +247,8 @@ def test_metadata_observer_sees_every_batch_and_its_failure_is_contained() -> No
 
     async def run() -> None:
         member = await start(node.runtime)
-        member.quorum.witness(broken)
-        member.quorum.witness(seen.append)
+        member.quorum.subscribe_to_batches(broken)
+        member.quorum.subscribe_to_batches(seen.append)
         for name in ("one", "two"):
             before = member.quorum.image
             await member.create(name)
@@ -353,7 +353,7 @@ def test_the_partitions_of_a_broker_change_some_at_a_time(monkeypatch: pytest.Mo
         await controller.create_topics([WantedTopic("orders", partitions=9, replication_factor=2)])
         before, sizes = _led_by(9, quorum.image), list[int]()
         assert before > 3
-        quorum.witness(lambda step: sizes.append(len(step.batch.records)))
+        quorum.subscribe_to_batches(lambda step: sizes.append(len(step.batch.records)))
         left = await controller.brokers.heartbeat(Heartbeat(9, epoch, quorum.image.offset, wants_to_leave=True))
         assert left.may_leave
         assert _led_by(9, quorum.image) == 0
@@ -404,7 +404,7 @@ def test_a_restarted_broker_never_finds_itself_a_leader(monkeypatch: pytest.Monk
         await controller.brokers.heartbeat(Heartbeat(9, epoch, quorum.image.offset))
         await controller.create_topics([WantedTopic("orders", partitions=9, replication_factor=2)])
         assert _led_by(9, quorum.image) > 3
-        quorum.witness(lambda step: images.append(step.before))
+        quorum.subscribe_to_batches(lambda step: images.append(step.before))
         epoch = await controller.brokers.register(replace(other, incarnation=UUID(int=10)))
         registered = [each for each in (*images, quorum.image) if each.brokers[9].epoch == epoch]
         assert [_led_by(9, each) for each in registered] == [0] * len(registered)

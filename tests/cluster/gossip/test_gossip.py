@@ -19,7 +19,7 @@ from sprawl.base.security.peers import PeerIdentity
 from sprawl.base.wire.admission import ConnectionLimits
 from sprawl.base.wire.dispatch import Dispatcher, Handler
 from sprawl.base.wire.listener import KafkaListener
-from sprawl.base.wire.memory import AnswerMemory, RequestMemory
+from sprawl.base.wire.memory import RequestMemory, ResponseMemory
 from sprawl.broker.handlers.api_versions import ApiVersionsHandlers
 from sprawl.broker.handlers.login import LoginHandlers
 from sprawl.broker.handlers.node_logins import NodeLogins
@@ -74,7 +74,7 @@ class Party:
             dispatcher=Dispatcher(routes),
             limits=ConnectionLimits(),
             memory=RequestMemory(1 << 24),
-            answers=AnswerMemory(1 << 24),
+            response_memory=ResponseMemory(1 << 24),
             ids=itertools.count(1),
         )
         await listener.open()

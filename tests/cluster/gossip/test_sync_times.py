@@ -20,22 +20,22 @@ async def test_meter_knows_the_sync_that_has_not_ended():
     now = 1.0
     meter.timed(second)
     now = 3.0
-    assert (meter.ended, meter.longest_open) == (0, 3.0)
+    assert (meter.ended, meter.oldest_in_flight) == (0, 3.0)
     first.set_result(None)
     await asyncio.sleep(0)
-    assert (meter.ended, meter.seconds, meter.longest_open) == (1, 3.0, 2.0)
+    assert (meter.ended, meter.seconds, meter.oldest_in_flight) == (1, 3.0, 2.0)
     second.cancel()
     await asyncio.sleep(0)
-    assert (meter.ended, meter.longest_open) == (1, None)
+    assert (meter.ended, meter.oldest_in_flight) == (1, None)
 
 
 async def test_real_files_are_timed(tmp_path):
     runtime = RealRuntime()
     file = runtime.files.open(str(tmp_path / "file"), create=True)
     sync = file.sync()
-    assert runtime.files.syncs.longest_open is not None
+    assert runtime.files.syncs.oldest_in_flight is not None
     await sync
-    assert (runtime.files.syncs.ended, runtime.files.syncs.longest_open) == (1, None)
+    assert (runtime.files.syncs.ended, runtime.files.syncs.oldest_in_flight) == (1, None)
     file.close()
     runtime.close()
 
@@ -48,10 +48,10 @@ def test_digest_carries_the_sync_time_or_says_that_it_is_unknown():
 def gauge_after(*intervals: tuple[int, float, float | None, float]) -> float | None:
     """An interval has ended syncs, their mean time, the age of an open sync, and the lag of the event loop."""
     gauge, ended, seconds = SyncGauge(), 0, 0.0
-    for count, mean, longest_open, loop_lag in intervals:
+    for count, mean, oldest_in_flight, loop_lag in intervals:
         ended += count
         seconds += count * mean
-        gauge.sample(ended, seconds, longest_open, loop_lag)
+        gauge.sample(ended, seconds, oldest_in_flight, loop_lag)
     return None if gauge.sync_ms is None else round(gauge.sync_ms)
 
 

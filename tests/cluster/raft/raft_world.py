@@ -19,7 +19,7 @@ from sprawl.cluster.raft.decisions import (
     Lead,
     Persist,
     StopLeading,
-    VoteAnswer,
+    VoteDecision,
 )
 from sprawl.cluster.raft.raft import Raft, RaftTimeouts, Role
 
@@ -161,8 +161,8 @@ class World:
     def resign_if_removed(self, node: int) -> None:
         """Resigns as `MetadataQuorum` does."""
         raft, log = self.replicas[node].raft, self.replicas[node].log
-        in_charge = raft.role is Role.LEADER and raft.high_watermark > raft.epoch_start
-        if in_charge and log.voters_settled and key(node) not in log.voters:
+        is_active_controller = raft.role is Role.LEADER and raft.high_watermark > raft.epoch_start
+        if is_active_controller and log.voters_settled and key(node) not in log.voters:
             raft.resign("no longer a voter", self.now)
             self.carry_out(node)
 
@@ -182,7 +182,7 @@ class World:
         self.carry_out(target)
         self.send(target, source, lambda: self.voted(source, target, asked, answer))
 
-    def voted(self, source: int, target: int, asked: AskForVote, answer: VoteAnswer) -> None:
+    def voted(self, source: int, target: int, asked: AskForVote, answer: VoteDecision) -> None:
         self.replicas[source].raft.vote_answered(key(target), asked, answer, self.now)
         self.carry_out(source)
 
@@ -224,7 +224,7 @@ class World:
         else:
             assert answer.outcome is FetchOutcome.READ
             came = log.copy_from(other.log, self.rng.randint(1, 4))
-            me.raft.leader_heard(leader, epoch, other.raft.high_watermark, self.now, caught_up=not came)
+            me.raft.leader_responded(leader, epoch, other.raft.high_watermark, self.now, caught_up=not came)
         self.carry_out(node)
 
     def propose(self, node: int) -> None:

@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from sprawl.base.wire.dispatch import answer_of
+from sprawl.base.wire.dispatch import response_of
 from sprawl.cluster.raft.idle_fetch import IdleFetch
 from sprawl_protocol.messages import FetchResponse
 
@@ -27,7 +27,7 @@ def begin(waiting: Waiting, seconds: float) -> IdleFetch:
 @pytest.mark.parametrize(("seconds", "news", "session_id"), [(0.0, False, 1), (LONG, True, 2)], ids=["none", "news"])
 async def test_a_fetch_ends_in_time_or_with_news(seconds: float, news: bool, session_id: int) -> None:
     waiting: Waiting = {}
-    answering = asyncio.ensure_future(answer_of(begin(waiting, seconds)))
+    answering = asyncio.ensure_future(response_of(begin(waiting, seconds)))
     await asyncio.sleep(0)
     if news:
         for wake in list(waiting):

@@ -109,7 +109,7 @@ def test_search_in_a_wrong_store_is_no_all_clear():
 def test_records_that_were_set_aside_are_found():
     async def story(world):
         await fill(world, 1, PLAIN | COMPACTED)
-        aside = await world.cluster.up[0].machine.run(world.leader.log.truncation.copy_aside(0))
+        aside = await world.cluster.up[0].machine.run(world.leader.log.truncation.export_from(0))
         await tombstones(world)
         await asyncio.sleep(15)
         (values,) = (await search(world)).values

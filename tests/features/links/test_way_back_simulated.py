@@ -75,7 +75,9 @@ class Moved:
         """Pauses a follower, so that the source takes records and does not commit them."""
         leader = (await self.at_source.leaders(TOPIC))[0]
         follower = next(
-            each for each in self.source.up if each.name != leader and not each.node.services.quorum.in_charge
+            each
+            for each in self.source.up
+            if each.name != leader and not each.node.services.quorum.is_active_controller
         )
         follower.machine.pause()
         return follower
@@ -160,7 +162,7 @@ def test_a_slow_question_to_a_leader_holds_up_no_other_one() -> None:
 
     async def story(moved: Moved) -> None:
         leader = (await moved.at_copy.leaders(TOPIC))[0]
-        assert not any(each.node.services.quorum.in_charge for each in moved.copy.up if each.name == leader)
+        assert not any(each.node.services.quorum.is_active_controller for each in moved.copy.up if each.name == leader)
         for member in moved.source.up:
             member.machine.pause()
         await moved.send(moved.at_copy, b"late")

@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from sprawl.base.runtime import Buffer, Runtime
-from sprawl.base.runtime.http_get import HttpAnswer
+from sprawl.base.runtime.http_get import HttpResult
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.schemas.compiled import CompiledSchemas
 from sprawl.base.schemas.registry import SchemaRegistry
@@ -43,7 +43,7 @@ class RegistryHere:
     def __init__(self, schemas: Mapping[str, KnownSchema]) -> None:
         self._schemas = schemas
 
-    async def get(self, target: str) -> HttpAnswer:
+    async def get(self, target: str) -> HttpResult:
         match unquote(urlsplit(target).path).split("/")[1:]:
             case ["schemas", _, name] if name in self._schemas:
                 assert "subject=orders-" in target, "the same id may be another schema in another context"
@@ -56,10 +56,10 @@ class RegistryHere:
                 return self._found({"schema": "", "id": max(map(int, self._schemas))})
             case ["subjects", *text, "versions", "1"]:
                 return self._found({"schema": "/".join(text)})
-        return HttpAnswer(404, b"")
+        return HttpResult(404, b"")
 
-    def _found(self, answer: Any) -> HttpAnswer:
-        return HttpAnswer(200, json.dumps(answer).encode())
+    def _found(self, answer: Any) -> HttpResult:
+        return HttpResult(200, json.dumps(answer).encode())
 
 
 def schemas_here(schemas: Mapping[str, KnownSchema], runtime: Runtime) -> CompiledSchemas:

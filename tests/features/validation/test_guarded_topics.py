@@ -17,7 +17,7 @@ import pytest
 from sprawl.admin.http.declarations import Caller
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.security.access import ANONYMOUS
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.broker.registry.service import OwnRegistry
 from sprawl.cluster.metadata.features import SUPPORTED
 from sprawl.features.validation.feature import ValidationFeature
@@ -71,7 +71,7 @@ class Shop:
         )
         _, routes, listeners = self.api.world.built
         context = RequestContext(9, "till", "127.0.0.1", ANONYMOUS, listeners.name, 1)
-        answer: Any = await answer_of(routes[ApiKey.PRODUCE](context, request))
+        answer: Any = await response_of(routes[ApiKey.PRODUCE](context, request))
         return answer.responses[0].partition_responses[0]
 
     async def refusal(self, *values: bytes | None, **options: Any) -> str:

@@ -33,10 +33,10 @@ def quorum(voters, margin=None, seconds=None):
     }
 
 
-def clock(ahead_ms, memory=None, jumped_likely=False):
+def clock(ahead_ms, memory=None, has_plausible_jump=False):
     return {
         "services.runtime.clock": SimpleNamespace(
-            in_doubt=True, jumped_likely=jumped_likely, ahead_ms=ahead_ms, memory=memory
+            in_doubt=True, has_plausible_jump=has_plausible_jump, ahead_ms=ahead_ms, memory=memory
         )
     }
 
@@ -84,7 +84,7 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("ControllerStalled", {"services.quorum": SimpleNamespace(is_stalled=False)}, {}),
         ("ControllerStalled", {"services.quorum": STALLED}, {"broker 2": 12}),
         ("ClockWrong", clock(90_000), {"node": 90}),
-        ("ClockWrong", clock(90_000, jumped_likely=True), {}),
+        ("ClockWrong", clock(90_000, has_plausible_jump=True), {}),
         ("DiskFull", {"services.logs.full": True, "free_bytes()": 0}, {"node": 0}),
         ("DiskNearlyFull", {"free_bytes()": 4, "total_bytes()": 100}, {"node": 0.04}),
         ("DiskNearlyFull", {"free_bytes()": 50, "total_bytes()": 100}, {}),

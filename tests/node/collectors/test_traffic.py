@@ -15,7 +15,7 @@ import pytest
 from sprawl.base.reporting.metrics import OTHER, Registry
 from sprawl.base.security.access import ANONYMOUS, AllowAll
 from sprawl.base.security.peers import PeerIdentity
-from sprawl.base.wire.dispatch import Later, RequestContext, answer_of, close_unstarted
+from sprawl.base.wire.dispatch import Later, RequestContext, close_unstarted, response_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl.node.collectors.traffic import SAMPLED, Traffic
@@ -144,12 +144,12 @@ async def test_follower_fetches_are_counted_as_replication_bytes(tmp_path: Path)
         handlers = fetch_handlers(router, sessions, AllowAll(), TestClock(), 1 << 20, traffic=world.traffic.by_topic)
         places = [FetchPartition(partition=at, fetch_offset=9 * at, partition_max_bytes=1000) for at in (0, 1)]
         request = FetchRequest(topics=[FetchTopic(topic="orders", partitions=places)])
-        await answer_of(handlers.fetch(context(), request))
+        await response_of(handlers.fetch(context(), request))
         assert world.value("kafka_server_brokertopicmetrics_bytesout_total", 'topic="orders"') == size
         assert world.value("kafka_server_brokertopicmetrics_totalfetchrequests_total", 'topic="orders"') == 2
         assert world.value("kafka_server_brokertopicmetrics_failedfetchrequests_total", 'topic="orders"') == 1
         request.replica_id = 2
-        await answer_of(handlers.fetch(context(PeerIdentity(2, "d", "c")), request))
+        await response_of(handlers.fetch(context(PeerIdentity(2, "d", "c")), request))
         assert world.value("kafka_server_brokertopicmetrics_bytesout_total", 'topic="orders"') == size
         assert world.value("kafka_server_brokertopicmetrics_replicationbytesout_total", "") == size
 

@@ -10,11 +10,11 @@ from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import ConnectionState
 from sprawl.base.wire.memory import (
     INITIAL_WINDOW,
-    MEMORY_SECONDS,
-    AnswerMemory,
-    AnswerRecords,
+    MEMORY_WAIT_SECONDS,
     ArrivingRequest,
+    FetchedRecordsMemory,
     RequestMemory,
+    ResponseMemory,
 )
 from sprawl.broker.any_node.pieces import PieceReservation, PieceWindows
 from sprawl.broker.reading.budget import ReadBudget
@@ -61,7 +61,7 @@ def test_a_request_of_any_size_gets_request_memory():
                 assert memory.taken <= 3 * BUDGET, "only one request may exceed the budget"
                 await traffic.work(HOLD_SECONDS)
             finally:
-                memory.give_back(size)
+                memory.release(size)
 
         # A request has up to three steps. The bound is the time for all clients' requests in sequence.
         await traffic.run(request, clients=CLIENTS, seconds=1, gap=HOLD_SECONDS, bound=3 * CLIENTS * HOLD_SECONDS)
@@ -72,17 +72,17 @@ def test_a_request_of_any_size_gets_request_memory():
 
 def test_a_fetch_of_any_size_gets_response_memory():
     async def story(traffic):
-        memory = AnswerMemory(BUDGET)
+        memory = ResponseMemory(BUDGET)
 
         async def fetch(client):
             size = random_size(traffic, client)
-            timeout = traffic.rng.choice([0, HOLD_SECONDS]) if client % 4 == 2 else MEMORY_SECONDS
-            records = AnswerRecords(memory)
+            timeout = traffic.rng.choice([0, HOLD_SECONDS]) if client % 4 == 2 else MEMORY_WAIT_SECONDS
+            records = FetchedRecordsMemory(memory)
             must_queue = memory.exhausted
             arrival = traffic.now
             try:
                 if not await records.reserve(size, timeout):
-                    assert timeout < MEMORY_SECONDS
+                    assert timeout < MEMORY_WAIT_SECONDS
                     traffic.record_wait(arrival, "timeout")
                     return
 
@@ -102,7 +102,7 @@ def test_a_fetch_of_any_size_gets_response_memory():
 
 def test_a_hung_leader_does_not_block_relayed_fetches_from_other_leaders():
     async def story(traffic):
-        windows = PieceWindows(AnswerMemory(BUDGET))
+        windows = PieceWindows(ResponseMemory(BUDGET))
         hung = [PieceReservation(windows, leader=9) for _ in range(CLIENTS)]
         reserving = asyncio.gather(*(reservation.reserve(BUDGET, BUDGET // 8) for reservation in hung))
 

@@ -7,11 +7,11 @@ from functools import partial
 import pytest
 
 from sprawl.base.security.access import ANONYMOUS
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl.base.wire.pacing import LONGEST_ROUND, Pacer, ProducerPace
 from sprawl.broker.partitions.waiting import Appended
 from sprawl.broker.pending.append_queue import AppendQueue, Wait
-from sprawl.broker.pending.produce_answer import ProduceAnswer
+from sprawl.broker.pending.produce_answer import PendingProduce
 from sprawl.broker.pending.read_scheduler import WAIT_LIMIT_SECONDS, ReadScheduler
 from sprawl.broker.pending.request_timeouts import RequestTimeouts
 from sprawl_protocol.errors import ErrorCode
@@ -119,7 +119,7 @@ def test_cold_reads_pass_waiting_producers_and_every_produce_outcome_balances_th
             topic = TopicProduceData(name="orders", partition_data=partitions)
             request = ProduceRequest(acks=rng.choice([0, 1, -1]), timeout_ms=50, topic_data=[topic])
             context = RequestContext(9, "", "", ANONYMOUS, "", client)
-            answer = ProduceAnswer(context, request, timeouts, scheduler, None)
+            answer = PendingProduce(context, request, timeouts, scheduler, None)
             for _ in partitions:
                 if request.acks and rng.random() < 0.1:
                     answer.reject_batch(InjectedError())
@@ -127,7 +127,7 @@ def test_cold_reads_pass_waiting_producers_and_every_produce_outcome_balances_th
                     answer.batches.append(random_commit())
             scheduler.produced(rng.randrange(max_size))
 
-            if response := await answer_of(answer.outcome()):
+            if response := await response_of(answer.outcome()):
                 rows = response.responses[0].partition_responses
                 traffic.reached.update(ErrorCode(row.error_code).name for row in rows)
 

@@ -6,7 +6,7 @@ import gc
 import pytest
 
 from sprawl.base.wire.client import KafkaClient
-from sprawl.base.wire.memory import AnswerMemory, RequestMemory
+from sprawl.base.wire.memory import RequestMemory, ResponseMemory
 from sprawl.broker.any_node.relay import NodeRelays
 from sprawl.broker.pending.read_scheduler import ReadScheduler
 from sprawl_protocol.errors import ErrorCode
@@ -24,7 +24,7 @@ PRODUCERS = 6
 def controls(monkeypatch):
     """Collects the flow controls that brokers create. The garbage collector is off, because it would hide leaks."""
     created = []
-    for kind in (NodeRelays, AnswerMemory, RequestMemory, ReadScheduler):
+    for kind in (NodeRelays, ResponseMemory, RequestMemory, ReadScheduler):
 
         def create(control, *arguments, initialize=kind.__init__):
             initialize(control, *arguments)

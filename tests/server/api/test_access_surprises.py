@@ -13,7 +13,7 @@ from sprawl.admin.operations.access.acl_reasons import explain
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.security.access import ANONYMOUS, Operation, Principal, topic
 from sprawl.base.security.acl import AccessQuestion
-from sprawl.base.wire.dispatch import RequestContext, answer_of
+from sprawl.base.wire.dispatch import RequestContext, response_of
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request
 from sprawl_protocol.messages import CreateDelegationTokenRequest, FetchPartition, FetchRequest, FetchTopic
@@ -97,7 +97,7 @@ async def ask_as_member(api: Asked, request: Request, version: int, *groups: str
     _, routes, listeners = api.world.built
     ann = Principal("User", "ann", groups=frozenset(groups))
     context = RequestContext(version, "app", "127.0.0.1", ann, listeners.name, 1)
-    return await answer_of(routes[request.API_KEY](context, request))
+    return await response_of(routes[request.API_KEY](context, request))
 
 
 async def test_a_fetch_session_loses_the_rights_of_a_group_with_the_next_login(tmp_path: Path) -> None:

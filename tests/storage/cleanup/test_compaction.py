@@ -351,7 +351,7 @@ async def test_compaction_waits_a_day_for_the_table_of_a_topic(
         begins = [segment.base_offset for segment in log.segments]
         assert len(begins) > 3
         now = max(segment.newest_ms for segment in log.segments) + age_ms
-        work = due(log, log.durable_offset, now, lacking=begins[2])
+        work = due(log, log.durable_offset, now, table_end_offset=begins[2])
         assert work is not None and work.until == (begins[2] if waits else begins[-1])
 
 
@@ -423,9 +423,9 @@ async def test_recovery_completes_interrupted_segment_replacement(disk: Disk, in
         until, left = log.segments.active.base_offset, [path.name for path in disk.segments]
         active = log.segments.active.file.path.rsplit("/", 1)[1]
         for segment in log.segments.all[:-1]:
-            facts = log.index.facts(segment.base_offset)
+            facts = log.index.summary(segment.base_offset)
             assert facts is not None
-            log.index.forget_places(segment.base_offset)
+            log.index.forget_positions(segment.base_offset)
             log.index.swapping(segment.base_offset, facts)
     if not indexed:
         shutil.rmtree(disk.path / "index.rocksdb")
@@ -439,7 +439,7 @@ async def test_recovery_completes_interrupted_segment_replacement(disk: Disk, in
         assert await contents(log) == newest(pairs, until)
         assert [path.name for path in disk.segments] == left
         assert bool(log.index.swaps()) == indexed
-        await log.replacement.mend(100)
+        await log.replacement.reindex_swapped(100)
         assert not log.index.swaps()
         assert await contents(log) == newest(pairs, until)
     assert not list((disk.path / "orders-0").glob("*.cleaned"))

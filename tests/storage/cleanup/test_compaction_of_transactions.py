@@ -57,7 +57,7 @@ class MemoryLog:
             left += [bytes(each) for each in compactor.finish()]
             self.batches[at : at + run] = [*left, *[b""] * (len(some) - len(left))]
             assert len(left) <= len(some)
-            self.aborted = [each for each in self.aborted if each not in compactor.forgettable]
+            self.aborted = [each for each in self.aborted if each not in compactor.expired_aborts]
         self.batches = [each for each in self.batches if each]
         ends = [0, *(header.next_offset for _, header in self.found())]
         assert [header.base_offset for _, header in self.found()] == ends[:-1], "offsets have no gaps"

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from sprawl.base.runtime.cooperative import without_thread
-from sprawl.storage.cleanup.walking import Pace, whole_batches
+from sprawl.storage.cleanup.walking import IoThrottler, whole_batches
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import Record, build_batch, headers
 from tools.simulated_runtime import Simulation
@@ -17,10 +17,10 @@ SEGMENT = b"".join(build_batch([Record(0, 1000, None, b"x" * 50)], base_offset=o
 
 def test_the_pace_is_kept_on_average() -> None:
     async def story() -> None:
-        pace, clock = Pace(lambda: 1000.0), world.driver.runtime.clock
+        pace, clock = IoThrottler(lambda: 1000.0), world.driver.runtime.clock
         began = clock.monotonic()
         for _ in range(100):
-            await pace.keep(50)
+            await pace.throttle(50)
         assert 4.9 <= clock.monotonic() - began <= 5.1
 
     with Simulation(1) as world:
@@ -30,9 +30,9 @@ def test_the_pace_is_kept_on_average() -> None:
 def test_a_pace_far_too_slow_can_be_corrected_meanwhile() -> None:
     async def story() -> None:
         rate = 1.0
-        pace, clock = Pace(lambda: rate), world.driver.runtime.clock
+        pace, clock = IoThrottler(lambda: rate), world.driver.runtime.clock
         began = clock.monotonic()
-        waiting = asyncio.create_task(pace.keep(1_000_000))
+        waiting = asyncio.create_task(pace.throttle(1_000_000))
         await asyncio.sleep(10.0)
         assert not waiting.done()
         rate = 1e9

@@ -114,7 +114,7 @@ def test_a_store_that_is_behind_gets_one_position_for_each_mebibyte() -> None:
 
     def noted_of(positions: range) -> int:
         index.write([])
-        return sum(bool(index.place(0, position, position, 5)) for position in positions)
+        return sum(bool(index.position_changes(0, position, position, 5)) for position in positions)
 
     disk.stores[0].is_behind = True
     assert noted_of(range(0, 3 << 20, 4096)) == 3

@@ -10,7 +10,7 @@ from sprawl.base.runtime.real import RealRuntime
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.segment import DamagedError, base_offset_of, file_name
 from sprawl.storage.files.segments import Segments
-from sprawl.storage.log.reading import BatchesRead, Order, batches_in
+from sprawl.storage.log.reading import BatchesRead, BatchOrderCheck, batches_in
 from sprawl_protocol.records import Record, build_batch, read_header, stamp
 from tests.storage.conftest import config
 
@@ -40,7 +40,7 @@ def in_bytes(
 ) -> BatchesRead:
     (segment,) = segments_at(directory, 0)
     segment.size, segment.next_offset = len(of), 6
-    order = Order(segment, LeaderEpochs([(0, 0)]), 2 * (position // SIZE))
+    order = BatchOrderCheck(segment, LeaderEpochs([(0, 0)]), 2 * (position // SIZE))
     return batches_in(order, segment, data, position, offset, until, room, minimum_one=True)
 
 

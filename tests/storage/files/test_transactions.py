@@ -238,7 +238,7 @@ async def test_a_restored_log_has_no_open_transactions(disk: Disk) -> None:
         await written(log)
         states = ProducerStates.load(log.producers.dump())
         states.end_open_transactions()
-        await log.truncation.begin_behind_tier(2, 0, [(0, 0)], states)
+        await log.truncation.reset_to_tier_end(2, 0, [(0, 0)], states)
         assert log.last_stable_offset(2) == 2
         assert log.producers.check(sent(1, 1)) is None, "the producer goes on with its sequence"
 

@@ -10,7 +10,7 @@ import pytest
 from sprawl.base.runtime import Buffer, File
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.storage.log.log import Log
-from sprawl.storage.log.reading import CutError, LogFiles
+from sprawl.storage.log.reading import LogFiles, ReadInvalidatedError
 from sprawl_protocol.records import Record, build_batch, headers, stamp
 from tests.storage.conftest import Disk, append, written
 
@@ -36,7 +36,7 @@ class Counted:
 
     def place_of(self, segment: int, offset: int) -> tuple[int, int]:
         self.lookups += 1
-        return self._index.place_of(segment, offset)
+        return self._index.position_of(segment, offset)
 
 
 class Slow:
@@ -74,7 +74,7 @@ async def test_a_reader_that_goes_on_looks_nothing_up(disk: Disk) -> None:
         while offset < 80:
             offset = (await files.read(offset, 500, 80, True)).next_offset
         assert counted.lookups == 1
-        files.cut()
+        files.invalidate_reads()
         await files.read(40, 500, 80, True)
         assert counted.lookups == 2
 
@@ -103,9 +103,9 @@ async def test_a_read_while_segments_go_is_begun_anew(disk: Disk) -> None:
         log.segments[0].file = slow  # type: ignore[assignment]
         reading = asyncio.create_task(files.read(0, 1_000, 80, True))
         await slow.asked.wait()
-        files.cut()
+        files.invalidate_reads()
         slow.answer.set()
-        with pytest.raises(CutError):
+        with pytest.raises(ReadInvalidatedError):
             await reading
         assert (await files.read(0, 1_000, 80, True)).next_offset > 0
 

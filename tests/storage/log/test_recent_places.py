@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, cast
 
 from sprawl.storage.files.segment import Segment
-from sprawl.storage.log.recent_places import RecentPlaces
+from sprawl.storage.log.recent_places import RecentPositions
 
 KB = 1024
 MINUTE = 60_000
@@ -16,7 +16,7 @@ def segment(base: int = 0) -> Segment:
     return Segment(base, cast(Any, None), 0, base)
 
 
-def write(places: RecentPlaces, to: Segment, batches: int, size: int, now_ms: int = 0) -> None:
+def write(places: RecentPositions, to: Segment, batches: int, size: int, now_ms: int = 0) -> None:
     """Writes batches of ten records."""
     for _ in range(batches):
         places.observe(to, to.next_offset, to.size, now_ms)
@@ -25,7 +25,7 @@ def write(places: RecentPlaces, to: Segment, batches: int, size: int, now_ms: in
 
 
 def test_a_part_leads_from_one_place_to_another() -> None:
-    places, file = RecentPlaces(), segment()
+    places, file = RecentPositions(), segment()
     write(places, file, 100, 64 * KB)
     part = places.part(0, 1024 * KB, ALL, 0)
     assert part is not None
@@ -36,7 +36,7 @@ def test_a_part_leads_from_one_place_to_another() -> None:
 
 
 def test_only_readable_records_are_in_a_part() -> None:
-    places, file = RecentPlaces(), segment()
+    places, file = RecentPositions(), segment()
     write(places, file, 8, 256 * KB)
     assert places.part(0, ALL, 9, 0) is None
     for until, size in ((10, 256), (39, 768), (80, 2048), (ALL, 2048)):
@@ -47,17 +47,17 @@ def test_only_readable_records_are_in_a_part() -> None:
 
 
 def test_parts_begin_at_places_only() -> None:
-    places, file = RecentPlaces(), segment()
+    places, file = RecentPositions(), segment()
     write(places, file, 40, 64 * KB)
     assert places.part(10, ALL, ALL, 0) is None
     assert places.next_after(10) == 40
     assert places.next_after(199) == 200
     assert places.next_after(200) is None, "only a megabyte follows"
-    assert RecentPlaces().next_after(0) is None
+    assert RecentPositions().next_after(0) is None
 
 
 def test_a_part_ends_with_its_segment() -> None:
-    places, first = RecentPlaces(), segment()
+    places, first = RecentPositions(), segment()
     write(places, first, 3, 256 * KB)
     second = segment(30)
     write(places, second, 3, 256 * KB)
@@ -71,7 +71,7 @@ def test_a_part_ends_with_its_segment() -> None:
 
 
 def test_old_batches_are_read_and_verified() -> None:
-    places, file = RecentPlaces(), segment()
+    places, file = RecentPositions(), segment()
     write(places, file, 4, 256 * KB, now_ms=MINUTE)
     assert places.part(0, ALL, ALL, 6 * MINUTE) is not None
     assert places.part(0, ALL, ALL, 6 * MINUTE + 1) is None
@@ -79,7 +79,7 @@ def test_old_batches_are_read_and_verified() -> None:
 
 
 def test_the_oldest_places_are_forgotten() -> None:
-    places, file = RecentPlaces(), segment()
+    places, file = RecentPositions(), segment()
     write(places, file, 3000, 256 * KB)
     assert places.part(0, ALL, ALL, 0) is None
     assert places.part(29_990, ALL, ALL, 0) is not None
@@ -88,7 +88,7 @@ def test_the_oldest_places_are_forgotten() -> None:
 
 
 def test_a_slow_log_does_not_gather_places_that_are_too_old_to_be_used() -> None:
-    recent, segment = RecentPlaces(), Segment(0, None, size=1000 << 20, next_offset=1000)
+    recent, segment = RecentPositions(), Segment(0, None, size=1000 << 20, next_offset=1000)
     for minute in range(1000):
         recent.observe(segment, minute, minute << 20, minute * 60_000)
     assert [place.offset for place in recent._entries] == list(range(994, 1000))

@@ -71,7 +71,7 @@ async def test_a_replica_can_begin_where_the_tier_ends(disk: Disk) -> None:
         append(log, epoch=1, producer_id=7, producer_epoch=0, base_sequence=0)
         await written(log)
         producers.restore(log.producers)
-        await log.truncation.begin_behind_tier(500, 20, [(1, 20), (4, 300), (9, 500)], producers)
+        await log.truncation.reset_to_tier_end(500, 20, [(1, 20), (4, 300), (9, 500)], producers)
         assert (log.log_start_offset, log.local_start_offset, log.log_end_offset) == (20, 500, 500)
         assert log.last_epoch == 4
         assert 7 in log.producers

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
-from sprawl.base.wire.produce_window import MEMORY_SECONDS
+from sprawl.base.wire.produce_window import ACTIVITY_SECONDS
 from tools.bench.replay.client import ReplayLoad, ReplayResult, replay
 from tools.bench.replay.volume import disk_writes
 from tools.bench.versus_kafka.contenders import Contender
@@ -144,7 +144,7 @@ def imports(target: ReplayTarget, count: int = 1) -> Iterator[Round]:
     load = replace(IMPORT, producers=count)
 
     def measure(seconds: float) -> Figures:
-        time.sleep(MEMORY_SECONDS + 1)  # until the quiet producer of the last round no longer counts
+        time.sleep(ACTIVITY_SECONDS + 1)  # until the quiet producer of the last round no longer counts
         lone = target.replay(archive, load, seconds / 4)
         target.flush()
         idle = target.replay(payments, QUIET, seconds / 4)

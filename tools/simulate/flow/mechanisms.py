@@ -60,7 +60,7 @@ def _is_pacer_idle(broker: Services) -> bool:
 
 def _is_memory_active(broker: Services) -> bool:
     requests = request_memory(broker)
-    return requests.exhausted or requests.contended or broker.listeners.answers.short
+    return requests.exhausted or requests.contended or broker.listeners.answers.is_low
 
 
 def _is_memory_idle(broker: Services) -> bool:

@@ -39,7 +39,7 @@ MUTANTS: Final = (
     Mutant(
         "disconnect-leaks-request-memory",
         f"{_PIPELINE}.close",
-        "self._memory.give_back(pending.size)",
+        "self._memory.release(pending.size)",
         "pass",
         story="flow",
         world={"mechanism": "turns"},

@@ -38,7 +38,7 @@ MUTANTS: Final = (
     ),
     _bug(
         "reassignment-skips-the-drain",
-        f"{_REPLICA}.wanted_isr",
+        f"{_REPLICA}.proposed_isr",
         "self._is_ready_for_transfer()",
         "True",
         steps=["reassign"],

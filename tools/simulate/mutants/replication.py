@@ -17,7 +17,7 @@ from tools.simulate.mutants.worlds import (
 from tools.simulate.planting import Mutant
 
 _PARTITION: Final = "sprawl.broker.partitions.partition:Partition"
-_WAITING: Final = "sprawl.broker.partitions.waiting:WaitingRoom"
+_WAITING: Final = "sprawl.broker.partitions.waiting:PartitionWaiters"
 _INSYNC: Final = "sprawl.broker.partitions.insync:InSync"
 _FETCHER: Final = "sprawl.broker.partitions.fetcher:ReplicaFetcher"
 _DELTA: Final = "sprawl.cluster.metadata.delta:_Delta"
@@ -230,7 +230,7 @@ MUTANTS: Final = (
     Mutant(
         "divergence-not-told",
         "sprawl.broker.handlers.fetch:_diverged",
-        "if epoch == place.last_fetched_epoch and end_offset >= place.fetch_offset:",
+        "if epoch == position.last_fetched_epoch and end_offset >= position.fetch_offset:",
         "if True:",
         kinds=(FaultKind.SPLIT,),
         world=FAILOVERS,
@@ -253,7 +253,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "isr-joined-too-early",
-        f"{_INSYNC}.wanted",
+        f"{_INSYNC}.proposed_isr",
         "state.end_offset >= minimum",
         "state.end_offset >= 0",
         kinds=(FaultKind.SPLIT,),

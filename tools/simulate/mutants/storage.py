@@ -24,7 +24,7 @@ MUTANTS: Final = (
     Mutant(
         "sound-directory-is-refused-as-a-copy",
         "sprawl.storage.files.directory_stamps:DirectoryStamps._store",
-        "self._path, wanted.pack()",
+        "self._path, contents.pack()",
         "self._path, self._stored.pack()",
         kinds=(FaultKind.CRASH,),
         world={**FAILOVERS, "pause": 2.0},

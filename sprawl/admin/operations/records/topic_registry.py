@@ -16,7 +16,7 @@ from sprawl.admin.operations.records.record_reading import Reader, StartPosition
 from sprawl.admin.operations.records.record_schemas import RecordSchemas
 from sprawl.base.contract.schemas import RestRequest
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.http_get import HttpAnswer
+from sprawl.base.runtime.http_get import HttpResult
 from sprawl.base.security.access import ANONYMOUS, AllowAll
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.registry.rest import RegistryApi
@@ -56,7 +56,7 @@ class NodesRegistry:
     def __init__(self, cluster: HttpQueries) -> None:
         self._cluster = cluster
 
-    async def get(self, target: str) -> HttpAnswer:
+    async def get(self, target: str) -> HttpResult:
         """Raises `OSError`."""
         try:
             answer = await self._cluster.http("GET", f"/v1/schema-registry{target}", answer=object)
@@ -64,8 +64,8 @@ class NodesRegistry:
             status = {NOT_FOUND: 404, DENIED: 403}.get(problem.exit_code)
             if status is None:
                 raise OSError(str(problem)) from None
-            return HttpAnswer(status, b"")
-        return HttpAnswer(200, json.dumps(answer).encode())
+            return HttpResult(status, b"")
+        return HttpResult(200, json.dumps(answer).encode())
 
 
 class TopicRegistry:
@@ -78,7 +78,7 @@ class TopicRegistry:
         self._state = RegistryState()
         self._reader: Reader | None = None
 
-    async def get(self, target: str) -> HttpAnswer:
+    async def get(self, target: str) -> HttpResult:
         """Reads what the topic has by now. Raises `OSError`."""
         try:
             if self._reader is None:
@@ -92,7 +92,7 @@ class TopicRegistry:
         path, _, query = target.partition("?")
         access = SubjectAccess(AllowAll(), RegistryCaller(ANONYMOUS))  # the user has read the whole topic
         answer = RegistryApi(self._state, "", "").answer(RestRequest("GET", path, query), access)
-        return HttpAnswer(answer.status, answer.body.encode())
+        return HttpResult(answer.status, answer.body.encode())
 
     def _apply(self, key: bytes, value: bytes | bytearray | memoryview | None, timestamp: int) -> None:
         try:

@@ -23,7 +23,7 @@ MessageHandler = Callable[[Any, bytearray], None]
 
 _STDIN: Final = 0
 _EXIT_TIMEOUT_SECONDS: Final = 5.0
-"""Seconds in which the child must end once its socket is closed."""
+"""The timeout for the child process to exit after its socket is closed."""
 
 
 class ChildProcess:

@@ -17,7 +17,7 @@ from asyncio_dgram.aio import DatagramServer, Protocol
 log = logging.getLogger("sprawl.runtime.real.datagrams")
 
 LIMIT: Final = 4096
-"""Datagrams that may wait for `receive`; at 1,400 bytes each this is under 6 MB."""
+"""The capacity of the receive queue. At 1,400 bytes per datagram, it takes less than 6 MB."""
 _IPV4_MAPPED_PREFIX: Final = "::ffff:"
 """The prefix of an IPv4 address on a dual-stack socket."""
 
@@ -55,7 +55,7 @@ class RealDatagram:
 
 
 class _BoundedProtocol(Protocol):
-    """asyncio-dgram's protocol, with a limit on the datagrams and errors that wait."""
+    """asyncio-dgram's protocol, with bounded queues for datagrams and errors."""
 
     def __init__(self, received: asyncio.Queue[Any], errors: asyncio.Queue[Any], drained: asyncio.Event) -> None:
         super().__init__(received, errors, drained)

@@ -64,7 +64,7 @@ class RealFileSystem:
     def absolute(self, path: str) -> str:
         return os.path.abspath(path)  # noqa: PTH100 - Path.resolve would follow symbolic links
 
-    def may_open_many(self) -> bool:
+    def has_spare_descriptors(self) -> bool:
         maximum, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         try:
             next_descriptor = os.open("/", os.O_RDONLY | os.O_CLOEXEC)

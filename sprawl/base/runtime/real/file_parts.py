@@ -41,7 +41,10 @@ class RealFilePart:
         self._remaining = size
         self._truncations = file.truncations
         self._cached = True
-        """True until the first send, which follows so soon that the page cache need not be checked again."""
+        """True if the range is assumed to be in the page cache.
+
+        That holds until the first send, because it was just checked.
+        """
 
     def __del__(self) -> None:
         if hasattr(self, "_file"):

@@ -30,7 +30,7 @@ R = TypeVar("R")
 _REWRITE_CHUNK: Final = 4 * 1024 * 1024
 _MAX_INLINE_READ_BYTES: Final = 4 * 1024 * 1024
 """Reads beyond this size are copied in a thread, even if the page cache has the data."""
-_COLD_NANOSECONDS: Final = 15 * 10**9
+_EVICTION_NANOSECONDS: Final = 15 * 10**9
 """The idle time after which a file's last block may have been evicted. Busy logs write more often than this."""
 _IOV_MAX: Final = os.sysconf("SC_IOV_MAX") if hasattr(os, "sysconf") else 1024
 _NOWAIT: Final[int | None] = getattr(os, "RWF_NOWAIT", None)
@@ -108,12 +108,12 @@ class RealFile:
         self._size += total
         return total
 
-    def is_end_cold(self) -> bool:
+    def may_append_block(self) -> bool:
         """Estimates from the time since the last write whether the last block has left the page cache.
 
         It does not probe, because even a read with RWF_NOWAIT can block while ext4 loads the file's extent tree.
         """
-        return not self._closed and self._size > 0 and time.time_ns() - self._written_ns > _COLD_NANOSECONDS
+        return not self._closed and self._size > 0 and time.time_ns() - self._written_ns > _EVICTION_NANOSECONDS
 
     def load_end(self) -> asyncio.Future[object]:
         self._check_open()

@@ -24,7 +24,7 @@ _SCHEDULER_STATISTICS: Final = Path("/proc/thread-self/schedstat")
 
 @dataclass(frozen=True, slots=True)
 class LoopTimes:
-    """Totals of the loop's thread, in seconds."""
+    """Cumulative times of the event loop's thread, in seconds."""
 
     wall: float
     cpu: float

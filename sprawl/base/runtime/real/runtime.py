@@ -84,7 +84,7 @@ class RealRuntime:
     async def in_long_request_thread(self, work: Callable[[], R]) -> R:
         return await self._long_request_workers.run(work)
 
-    async def run_command(self, arguments: Sequence[str], given: bytes, timeout: float) -> int:
+    async def run_command(self, arguments: Sequence[str], stdin: bytes, timeout: float) -> int:
         """Runs an operator's command without a shell, and with a timeout.
 
         It inherits the broker's standard output, so background processes that it leaves running block nothing.
@@ -95,7 +95,7 @@ class RealRuntime:
         try:
             async with asyncio.timeout(timeout):
                 with contextlib.suppress(ConnectionError):  # it may ignore its input
-                    child.stdin.write(given)
+                    child.stdin.write(stdin)
                     await child.stdin.drain()
                 child.stdin.close()
                 return await child.wait()
@@ -120,7 +120,7 @@ class RealClock(Clock):
 
     monotonic = staticmethod(time.monotonic)
 
-    def asleep_ms(self) -> int:
+    def suspended_ms(self) -> int:
         if not hasattr(time, "CLOCK_BOOTTIME"):
             return 0
         return (time.clock_gettime_ns(time.CLOCK_BOOTTIME) - time.monotonic_ns()) // 1_000_000

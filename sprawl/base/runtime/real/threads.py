@@ -31,7 +31,7 @@ class WorkThreads:
         self._closed = False
 
     def run(self, work: Callable[[], R], done: Callable[[], None] = _no_op) -> asyncio.Future[R]:
-        """Runs `work` even if its caller is cancelled. Then calls `done`, in the thread."""
+        """Runs `work` and then `done` in a pool thread, even if the caller is cancelled."""
         if self._closed:
             raise RuntimeError("the threads are closed")
 

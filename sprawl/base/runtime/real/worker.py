@@ -20,7 +20,7 @@ from sprawl.base.runtime.interface import Buffer
 from sprawl.base.runtime.real.threads import WorkThreads
 
 LENGTH_BYTES: Final = 4
-LOW: Final = 10
+DEFAULT_NICE: Final = 10
 """A worker's nice increment, which gives it a tenth of the broker's CPU time if both are busy.
 
 At 19, a busy broker would starve it. Linux wakes the broker within 0.1 ms while a worker computes. That would take 1 ms
@@ -51,7 +51,7 @@ class WorkerProcess:
 
     @classmethod
     async def start(
-        cls, function: str, memory_bytes: int, nice: int = LOW, resident_bytes: int | None = None
+        cls, function: str, memory_bytes: int, nice: int = DEFAULT_NICE, resident_bytes: int | None = None
     ) -> WorkerProcess:
         """Starts a worker. See `Runtime.start_worker`. Raises `OSError`."""
         command = [sys.executable, "-P", "-m", "sprawl.base.runtime.real.worker_process", function, str(memory_bytes)]

@@ -1,4 +1,4 @@
-"""Runs a function from bytes to bytes as a process with a memory limit.
+"""The entry point of a worker process, which serves requests under a memory limit.
 
     python -m sprawl.base.runtime.real.worker_process module:name MEMORY
 

@@ -72,7 +72,7 @@ class RetentionWaits:
             [partition async for partition in cooperatively(self._named_partitions())],
         )
         for partition in set(former).difference(self._waiting):
-            partition.log.waits_from = 0  # for the next setting, which may name other groups
+            partition.log.retention_hold_offset = 0  # for the next setting, which may name other groups
         groups = {group for partition in self._waiting for group in partition.config.sprawl_retention_wait_groups}
         self._check_disk()
         self._positions = {group: await self._positions_of(group) for group in sorted(groups)}
@@ -80,7 +80,7 @@ class RetentionWaits:
             place, config = (partition.topic_id, partition.index), partition.config
             offsets = [self._positions.get(group, {}).get(place, 0) for group in config.sprawl_retention_wait_groups]
             gives_way = self._is_filling and not config.remote_storage_enable
-            partition.log.waits_from = None if gives_way else min(offsets, default=0)
+            partition.log.retention_hold_offset = None if gives_way else min(offsets, default=0)
 
     def _named_partitions(self) -> Iterator[Partition]:
         image: MetadataImage = self._cluster.image

@@ -34,7 +34,7 @@ from sprawl.broker.tiers.catalog.segments import SegmentName, TierSegment, is_du
 from sprawl.cluster.calls.node_calls import NodeCalls
 from sprawl.cluster.metadata.image import TopicIdPartition
 from sprawl.cluster.raft.quorum import MetadataQuorum
-from sprawl.storage.cleanup.walking import Pace
+from sprawl.storage.cleanup.walking import IoThrottler
 
 sample_log = logging.getLogger("sprawl.tiers.rehearsal")
 read_log = logging.getLogger("sprawl.tiers.scrubber")
@@ -72,7 +72,7 @@ class BucketAuditor:
         `repair` gets each damaged segment of a partition that this broker leads, with the cause.
         """
         self._interval_ms = config.sprawl_tier_verify_interval_ms
-        self._pace = Pace(lambda: config.sprawl_tier_verify_bytes_per_second)
+        self._pace = IoThrottler(lambda: config.sprawl_tier_verify_bytes_per_second)
         self._bucket = bucket
         self._clock = bucket.runtime.clock
         self._quorum = quorum
@@ -238,7 +238,7 @@ class BucketAuditor:
 
     async def _on_read(self, size: int) -> None:
         self._bucket.counters.scrubbed_bytes += size
-        await self._pace.keep(size)
+        await self._pace.throttle(size)
 
 
 def _risks_of(findings: Sequence[TierFinding]) -> tuple[BackupRisk, ...]:

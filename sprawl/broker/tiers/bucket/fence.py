@@ -36,7 +36,7 @@ from sprawl.base.objects.marker import MARKER, Marker, can_change_silently, mark
 from sprawl.base.objects.probe import probe, reject_same_place
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, until_first_ends
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.tiers.backup.backup_reading import backed_cluster, newest_backed_cluster
@@ -241,7 +241,7 @@ class BucketFence:
                 log.error("%s: the store is not usable, retrying: %s", self._name, problem)
                 self.problem = problem
             pause = _SHORT_RETRY_SECONDS if isinstance(self.problem, StoreUnavailable) else _RETRY_SECONDS
-            await set_within(self._retry, pause * (0.5 + self._runtime.rng.random()))
+            await wait_for_event(self._retry, pause * (0.5 + self._runtime.rng.random()))
         log.info("%s: %s has passed the store test, and is the cluster's bucket", self._name, self.store.url)
         self.segment_tag = "" if binding is None else binding.segment_tag
         self.problem = None
@@ -391,7 +391,7 @@ class BucketFence:
         image = quorum.image
         if backed is None or image.offset - (backed.metadata_offset or 0) > QUORUM_OFFSETS_SKIPPED // 2:
             return  # `recover-quorum` has compared them
-        is_only_voter = quorum.in_charge and len(quorum.voters) == 1
+        is_only_voter = quorum.is_active_controller and len(quorum.voters) == 1
         # Records written at startup would hide a small gap. The backup cannot have them before a confirmation.
         known_end = quorum.epoch_start if is_only_voter and not self._has_confirmed else image.offset + 1
         is_behind = (backed.metadata_offset or -1) >= known_end

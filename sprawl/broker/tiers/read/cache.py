@@ -156,7 +156,7 @@ class ChunkCache:
             async with self._volume.background(size, is_urgent=True):
                 await file.sync()
 
-    async def put_aside(self, buffers: Sequence[Buffer]) -> FilePart | None:
+    async def spill_to_disk(self, buffers: Sequence[Buffer]) -> FilePart | None:
         """Spools records for a slow client to an unlinked file, which lives as long as the returned part.
 
         Returns None if the disk has too little room beside the cache.

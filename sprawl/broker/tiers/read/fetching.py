@@ -56,7 +56,7 @@ class TierFetching:
         self._cache = cache
         self._runtime = runtime
         self.in_thread = runtime.in_thread
-        self.put_aside = cache.put_aside
+        self.spill_to_disk = cache.spill_to_disk
         self._counters = counters
         self._read_callbacks: list[Callable[[TopicIdPartition, TierSegment, int], None]] = []
         self._found_damaged = found_damaged

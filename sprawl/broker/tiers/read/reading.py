@@ -20,7 +20,7 @@ from sprawl.base.objects.contract import Content
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import FilePart
 from sprawl.base.runtime.tasks import for_each_concurrently
-from sprawl.broker.partitions.unified_log import Beginning
+from sprawl.broker.partitions.unified_log import ResumePoint
 from sprawl.broker.tiers.catalog.catalog import Catalog, Entry
 from sprawl.broker.tiers.catalog.catalogs import Catalogs
 from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
@@ -28,7 +28,7 @@ from sprawl.broker.tiers.catalog.pages import holding
 from sprawl.broker.tiers.read.chunked import Chunks, Missing, beginning_in, read_chunks
 from sprawl.broker.tiers.read.fetching import TierFetching
 from sprawl.cluster.metadata.image import TopicIdPartition
-from sprawl.storage.files.large_batches import Located, first_record
+from sprawl.storage.files.large_batches import TimestampMatch, first_record
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.log.reading import LogRead
 from sprawl_protocol.batches import headers
@@ -195,8 +195,8 @@ class TieredRecords:
             await self._told(for_each_concurrently(pages, read, _AHEAD))
         return [member for entry in chain for member in members.get(entry.segment.id, (entry,))]
 
-    async def put_aside(self, read: LogRead) -> FilePart | None:
-        return await self._fetching.put_aside(read.buffers)
+    async def spill_to_disk(self, read: LogRead) -> FilePart | None:
+        return await self._fetching.spill_to_disk(read.buffers)
 
     def expect(self, offset: int, max_bytes: int) -> None:
         entry = self._segment_now(self._catalogs[self._key].at_or_after(offset), offset)
@@ -238,19 +238,19 @@ class TieredRecords:
 
     # -- by time --------------------------------------------------------------------------------------------
 
-    async def first_at_or_after(self, timestamp: int, from_offset: int) -> Located | None:
+    async def first_at_or_after(self, timestamp: int, from_offset: int) -> TimestampMatch | None:
         try:
             async with asyncio.timeout(self._timeouts().search):
                 return await self._told(self._search(self._catalogs[self._key].chain, timestamp, from_offset))
         except TimeoutError:
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the cloud tier did not respond in time: retry") from None
 
-    async def newest(self, from_offset: int) -> Located | None:
+    async def newest(self, from_offset: int) -> TimestampMatch | None:
         chain = [entry for entry in await self.chain_around([from_offset]) if entry.end_offset > from_offset]
         largest = max((entry.segment.max_timestamp for entry in chain), default=-1)
         return None if largest < 0 else await self.first_at_or_after(largest, from_offset)
 
-    async def _search(self, chain: Sequence[Entry], timestamp: int, from_offset: int) -> Located | None:
+    async def _search(self, chain: Sequence[Entry], timestamp: int, from_offset: int) -> TimestampMatch | None:
         for entry in chain:
             if entry.segment.max_timestamp < timestamp or entry.end_offset <= from_offset:
                 continue
@@ -268,7 +268,7 @@ class TieredRecords:
 
     async def _search_in(
         self, entry: Entry, manifest: Manifest, number: int, timestamp: int, from_offset: int
-    ) -> Located | None:
+    ) -> TimestampMatch | None:
         """Searches from chunk `number` on."""
         for each in range(number, len(manifest.chunks)):
             for batches in await self._having(manifest, partial(beginning_in, manifest, each)):
@@ -285,7 +285,7 @@ class TieredRecords:
 
     # -- for replicas ---------------------------------------------------------------------------------------
 
-    def beginning_now(self) -> Beginning | None:
+    def resume_point_now(self) -> ResumePoint | None:
         catalog = self._catalogs[self._key]
         if not catalog.length or (last := self._segment_now(catalog.chain[-1], catalog.end_offset - 1)) is None:
             return None
@@ -296,11 +296,11 @@ class TieredRecords:
                 return None
             with suppress(ValueError):
                 producers = ProducerStates.load(manifest.producers or b"")
-        return Beginning(last.end_offset, tuple(catalog.epochs()), producers)
+        return ResumePoint(last.end_offset, tuple(catalog.epochs()), producers)
 
-    async def beginning(self) -> Beginning:
+    async def beginning(self) -> ResumePoint:
         """Returns the end of the tiered records. The tier must not be empty. Raises `StoreError`, `ValueError`."""
-        while (found := self.beginning_now()) is None:
+        while (found := self.resume_point_now()) is None:
             try:
                 last = await self._segment(self._catalogs[self._key].chain[-1], self.end_offset - 1)
                 await self._fetching.manifest(self._key, last.segment)

@@ -33,7 +33,7 @@ from sprawl.broker.tiers.catalog.segments import (
 )
 from sprawl.broker.tiers.region.mirror import DueCopy, Mirror
 from sprawl.cluster.metadata.image import TopicIdPartition
-from sprawl.storage.cleanup.walking import Pace
+from sprawl.storage.cleanup.walking import IoThrottler
 
 log = logging.getLogger("sprawl.tiers.mirroring")
 
@@ -51,7 +51,7 @@ class Mirroring:
         self._bucket = bucket
         self._mirror = mirror
         self._runtime = bucket.runtime
-        self._pace = Pace(lambda: bytes_per_second)
+        self._pace = IoThrottler(lambda: bytes_per_second)
         self._turn = asyncio.Lock()
 
     async def run(self) -> None:
@@ -206,7 +206,7 @@ class Mirroring:
     async def _bytes(self, name: str, crc32c: int) -> AsyncIterator[Content]:
         async for piece in stream(self._first, name, crc32c=crc32c):
             async with self._turn:
-                await self._pace.keep(len(piece))
+                await self._pace.throttle(len(piece))
             self._bucket.counters.copied_bytes += len(piece)
             yield piece
 

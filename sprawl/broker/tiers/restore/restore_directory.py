@@ -212,7 +212,7 @@ async def begin_log(log: Log, partition: RestoredPartition, producers: bytes) ->
     states = ProducerStates.load(producers) if producers else ProducerStates()
     # A marker may not have been uploaded, but the manifests list the aborted transactions among the records.
     states.end_open_transactions()
-    await log.truncation.begin_behind_tier(partition.end, partition.start, catalog.epochs(), states)
+    await log.truncation.reset_to_tier_end(partition.end, partition.start, catalog.epochs(), states)
 
 
 async def _fill(

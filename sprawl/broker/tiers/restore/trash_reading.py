@@ -14,7 +14,7 @@ from sprawl.base.objects.store import ObjectStore
 from sprawl.base.objects.streaming import stream
 from sprawl.base.runtime import Buffer
 from sprawl.base.runtime.cooperative import without_thread
-from sprawl.base.runtime.durations import moment_text
+from sprawl.base.runtime.durations import timestamp_text
 from sprawl.broker.tiers.backup.backup_reading import owner_of
 from sprawl.broker.tiers.bucket.trash import TrashMarker, read_trash_markers, trashed_names
 from sprawl.broker.tiers.catalog.segments import LOG
@@ -50,8 +50,8 @@ def trash_rows(notes: Iterable[TrashMarker]) -> list[TrashedRecords]:
             last_offset=max((note.end_offset - 1 for note in segments if note.end_offset), default=None),
             segments=len(segments),
             bytes=sum(note.size for note in segments),
-            first_expiry=moment_text(min(note.until_ms for note in segments)),
-            last_expiry=moment_text(max(note.until_ms for note in segments)),
+            first_expiry=timestamp_text(min(note.until_ms for note in segments)),
+            last_expiry=timestamp_text(max(note.until_ms for note in segments)),
         )
         for (topic, topic_id, partition, reason), segments in sorted(alike.items())
     ]

@@ -344,8 +344,8 @@ class Archiver:
         if self._is_given_up:
             return max(start, here.local_start_offset)
         untiered = untiered_bytes(here.segments.all, catalog.chain)
-        lacking = self._dependencies.unwritten(here)
-        start = start_after_retention(catalog.chain, untiered, config, now_ms, start, lacking, wait_of(here))
+        table_end_offset = self._dependencies.unwritten(here)
+        start = start_after_retention(catalog.chain, untiered, config, now_ms, start, table_end_offset, wait_of(here))
         return min(start, self.partition.high_watermark)
 
     @property
@@ -603,13 +603,13 @@ def start_after_retention(
     config: TopicConfig,
     now_ms: int,
     log_start: int,
-    lacking: int | None = None,
+    table_end_offset: int | None = None,
     wait: GroupWait | None = None,
 ) -> int:
     """Returns the new start of the log; `log_start` if nothing is past retention.
 
-    `untiered`: size of the log past the tier's end. It counts for the log's size, but is not deleted here. `lacking`:
-    the first offset that the topic's table lacks.
+    `untiered`: size of the log past the tier's end. It counts for the log's size, but is not deleted here.
+    `table_end_offset`: the first offset that the topic's table lacks.
     """
     if not config.deletes or not chain:
         return log_start
@@ -622,7 +622,7 @@ def start_after_retention(
         now_ms=now_ms,
         high_watermark=end,
         log_start_offset=log_start,
-        lacking=lacking,
+        table_end_offset=table_end_offset,
         wait=wait,
     )
     return max(log_start, extents[count - 1].next_offset) if count else log_start
@@ -730,10 +730,14 @@ class Archivers:
         sizes = {archiver: archiver.waiting_bytes async for archiver in cooperatively(list(self._archivers.values()))}
         stored = {archiver: list[TierSegment]() for archiver in sorted(sizes, key=sizes.__getitem__) if sizes[archiver]}
         await _each_within(_STOP_UPLOAD_SECONDS, stored, Archiver.store_rest)
-        lacking = [str(archiver.partition) for archiver, segments in stored.items() if archiver.lacks_after(segments)]
-        if lacking:
+        table_end_offset = [
+            str(archiver.partition) for archiver, segments in stored.items() if archiver.lacks_after(segments)
+        ]
+        if table_end_offset:
             log.warning(
-                "stopping while the bucket lacks records of %d partitions, such as %s", len(lacking), lacking[0]
+                "stopping while the bucket lacks records of %d partitions, such as %s",
+                len(table_end_offset),
+                table_end_offset[0],
             )
         await _each_within(_STOP_RECORD_SECONDS, stored, Archiver.announce)
 

@@ -38,10 +38,10 @@ from sprawl.broker.tiers.catalog.manifest import BadSegment, Manifest
 from sprawl.broker.tiers.catalog.segments import LOG, MANIFEST, epochs_of, object_name
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.metadata.image import TopicIdPartition
-from sprawl.storage.cleanup.cleaner import CleanerSettings, compacted, learn_keys, must_stay, retry_seconds
+from sprawl.storage.cleanup.cleaner import CleanerSettings, add_to_key_map, compacted, is_uncleanable, retry_seconds
 from sprawl.storage.cleanup.compaction import Compactor, KeyMap, Rules
 from sprawl.storage.cleanup.log_retention import tombstones_kept_from
-from sprawl.storage.cleanup.walking import Pace
+from sprawl.storage.cleanup.walking import IoThrottler
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.large_batches import cost_of
 from sprawl.storage.files.segment import size_at
@@ -113,7 +113,7 @@ class TierCompaction:
         self._store = store
         self._uploads = uploads
         self._runtime = runtime
-        self._pace = Pace(lambda: settings().bytes_per_second)
+        self._pace = IoThrottler(lambda: settings().bytes_per_second)
         self._run: _CompactionRun | None = None
         self._failures: dict[TopicIdPartition, int] = {}
         self._recheck: dict[TopicIdPartition, float] = {}
@@ -204,7 +204,7 @@ class TierCompaction:
             if not run.newest.has_room_for(header):
                 run.until = header.base_offset
                 return
-            await learn_keys(run.newest, data, header, aborted, self._runtime.in_thread)
+            await add_to_key_map(run.newest, data, header, aborted, self._runtime.in_thread)
 
     async def _rewrite(self, run: _CompactionRun, catalog: Catalog, entry: Entry, partition: Partition) -> None:
         """Writes a segment again, or several small ones as one."""
@@ -227,7 +227,7 @@ class TierCompaction:
             delete_retention_ms=partition.config.delete_retention_ms,
             dated_from=run.dated_from,
             dated_until=min(run.dated_until, run.until),
-            last_of_producers=partition.log.producers.last_offsets(),
+            producer_last_offsets=partition.log.producers.last_offsets(),
             epochs_without_batches=partition.log.producers.epochs_without_batches(),
             stable_end=partition.last_stable_offset,
             tombstones_kept_from=tombstones_kept_from(partition.log),
@@ -312,7 +312,7 @@ class TierCompaction:
         name = object_name(*key, entry.segment) + LOG
         left, step = b"", 0
         async for piece in stream(self._store, name, crc32c=manifest.crc32c):
-            await self._pace.keep(len(piece))
+            await self._pace.throttle(len(piece))
             data = memoryview(left + piece)
             at = 0
             while (size := _size_of_batch(data, at)) is not None:
@@ -359,7 +359,7 @@ def dirty_until(partition: Partition, catalog: Catalog, now_ms: int, lacking: in
             clean += entry.segment.size
             continue
         newest = entry.segment.max_timestamp if entry.segment.max_timestamp >= 0 else entry.since_ms
-        if must_stay(config, now_ms - newest, entry.end_offset, lacking):
+        if is_uncleanable(config, now_ms - newest, entry.end_offset, lacking):
             break
         dirty += entry.segment.size
         until = entry.end_offset

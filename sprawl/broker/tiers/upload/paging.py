@@ -52,7 +52,7 @@ async def turn_pages_on(quorum: MetadataQuorum, catalogs: Catalogs, size: int, i
     while not pages_are_on(quorum.image):
         await quorum.until_leading()
         await sleep(interval)
-        if not quorum.in_charge or brokers_without(quorum.proposed, Capability.CATALOG_PAGES):
+        if not quorum.is_active_controller or brokers_without(quorum.proposed, Capability.CATALOG_PAGES):
             continue
         if any(catalog.pages or 0 < size < catalog.length for catalog in catalogs.all()):
             try:

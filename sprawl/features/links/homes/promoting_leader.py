@@ -168,7 +168,7 @@ class PromotingLeader:
                 "producers, or lower --quiet SECONDS"
             )
         if direct is None:
-            newest = await partition.whole_log.max_timestamp_offset()
+            newest = await partition.unified_log.max_timestamp_offset()
             if newest is not None and newest[1] > self._clock.wall_ms() - quiet * 1000:
                 raise _NotReadyError(
                     "a producer may still write to the source, because the source's newest record is less than "

@@ -108,7 +108,9 @@ class LinkVerifier:
         try:
             while True:
                 await sleep(_EVERY)
-                names = set(self._quorum.image.configured(ConfigKind.LINK)) if self._quorum.in_charge else set()
+                names = (
+                    set(self._quorum.image.configured(ConfigKind.LINK)) if self._quorum.is_active_controller else set()
+                )
                 await self._forget(self._links.keys() - names)
                 for name in sorted(names):
                     link = self._link(name)
@@ -122,7 +124,7 @@ class LinkVerifier:
 
     def alerts(self) -> dict[str, list[LinkFinding]]:
         """Returns the lasting findings of each link for which an operator must act. Only the controller has some."""
-        names = self._quorum.image.configured(ConfigKind.LINK) if self._quorum.in_charge else ()
+        names = self._quorum.image.configured(ConfigKind.LINK) if self._quorum.is_active_controller else ()
         return {
             name: [
                 finding

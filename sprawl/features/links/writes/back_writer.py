@@ -16,7 +16,7 @@ from typing import Final
 from sprawl.base.client.topic_client import LATEST, Leader, error_code, fetch_of, offsets_of
 from sprawl.base.contract.link_calls import LeftBehind
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.partition import Partition
@@ -159,7 +159,7 @@ class BackWriter:
                     self._due.set()
                 await self._scan()
                 await sleep(_PAUSE)
-                await set_within(self._due, _EVERY)
+                await wait_for_event(self._due, _EVERY)
         finally:
             await cancel_all(list(self._sending.values()))
 

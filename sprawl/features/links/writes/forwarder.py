@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 from sprawl.base.client.topic_client import error_code
 from sprawl.base.runtime import Clock
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.dispatch import RequestContext
 from sprawl.broker.partitions.partition import Partition
@@ -168,7 +168,7 @@ class WriteForwarder:
                         self._check_channels()
                     for channel, streams in self._ready_streams().items():
                         self._fill(channel, streams, tasks)
-                    await set_within(self._due, _CHECK_EVERY if self._mirrors or self._channels else None)
+                    await wait_for_event(self._due, _CHECK_EVERY if self._mirrors or self._channels else None)
         finally:
             self._reject_all()
 

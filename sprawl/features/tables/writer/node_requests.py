@@ -53,7 +53,7 @@ class NodeRequests(NodeChannel):
         place = log.reader.batches_in_file(offset, _BYTES_IN_FILE, found.readable_until(READ_COMMITTED))
         if place is None:
             return None
-        found.gave(place.size)
+        found.count_fetch(place.size)
         aborted = [(each.first_offset, each.producer_id) for each in log.aborted_transactions(offset, place.end)]
         return Fetched(partition, offset, aborted, b"", place)
 

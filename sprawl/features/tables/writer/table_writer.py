@@ -18,7 +18,7 @@ from sprawl.base.config.tables import column_types
 from sprawl.base.config.validation import SubjectStrategy
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import Buffer, Runtime
-from sprawl.base.runtime.pauses import Backoff, set_within
+from sprawl.base.runtime.pauses import Backoff, wait_for_event
 from sprawl.base.schemas.compiled import CompiledSchemas
 from sprawl.base.schemas.errors import RegistryError
 from sprawl.base.schemas.framing import RecordPart
@@ -330,7 +330,7 @@ class TableWriter:
                 self.waiting_since = None
             if not fetched and not self._settings.wait_ms:
                 idle = min(max(_POLL_SECONDS, self._settings.lag_seconds / 10), _IDLE_POLL_SECONDS)
-                await set_within(self._hurry, _POLL_SECONDS if self._schedule.has_queries else idle)
+                await wait_for_event(self._hurry, _POLL_SECONDS if self._schedule.has_queries else idle)
         except RegistryError as problem:
             self._mark_waiting()
             if str(problem) != self._registry_problem:

@@ -77,10 +77,10 @@ def test_a_first_read_of_an_old_offset_or_time_takes_one_more_request() -> None:
         assert counters.fetch_requests == 0
         assert (await world.list_offset(times[offset])).offset == offset
         assert counters.fetch_requests == 3, "page, manifest, chunk"
-        cold = world.tiering(1).cold(world.leader.topic_id, 0)
-        read = await world.cluster.members[1].machine.run(cold.read(second.base_offset, 1, offset, True))
+        remote_log = world.tiering(1).remote_log(world.leader.topic_id, 0)
+        read = await world.cluster.members[1].machine.run(remote_log.read(second.base_offset, 1, offset, True))
         assert (read.next_offset, counters.fetch_requests) == (second.base_offset + 1, 6)
-        listed = await world.cluster.members[1].machine.run(cold.chain_around(None))
+        listed = await world.cluster.members[1].machine.run(remote_log.chain_around(None))
         assert 2 * len(listed) == len(objects(world, ROOT))
 
     play(story, {"sprawl.tier.cache.bytes": "0"})

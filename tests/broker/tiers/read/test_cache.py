@@ -89,13 +89,13 @@ async def test_many_at_once_keep_the_budget(tmp_path: Path) -> None:
 
 async def test_records_for_a_slow_client_lie_in_a_file_that_goes_with_them(tmp_path: Path) -> None:
     held = await cache(tmp_path / "cache")
-    part = await held.put_aside([b"records", b" of a client"])
+    part = await held.spill_to_disk([b"records", b" of a client"])
     if part is None:
         pytest.skip("this file system does not tell what is in memory")
     assert part.read() == b"records of a client"
     assert not list((tmp_path / "cache").iterdir())
     full = ChunkCache(RealRuntime(), Volume(time.monotonic), str(tmp_path / "cache"), 1 << 62)
-    assert await full.put_aside([b"records"]) is None, "the disk has no room beside the cache"
+    assert await full.spill_to_disk([b"records"]) is None, "the disk has no room beside the cache"
 
 
 async def test_the_bytes_on_the_disk_are_known_by_topic(tmp_path: Path) -> None:

@@ -53,7 +53,7 @@ async def on_node(world: TieredWorld, work):
         return await work(services(world))
 
     await world.until(lambda: world.cluster.members[1].up and world.cluster.members[1].node and services(world))
-    await world.until(lambda: services(world).quorum.in_charge)
+    await world.until(lambda: services(world).quorum.is_active_controller)
     return await world.cluster.members[1].machine.run(whole())
 
 
