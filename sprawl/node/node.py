@@ -56,7 +56,7 @@ from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl.cluster.metadata.voters import Address, state_in
 from sprawl.cluster.raft.bootstrap import Bootstrap
-from sprawl.cluster.raft.last_contact import save_contacts
+from sprawl.cluster.raft.last_contact import persist_last_contact
 from sprawl.cluster.raft.metadata_log import MetadataLog, metadata_topic_config
 from sprawl.cluster.raft.quorum import MetadataQuorum, QuorumDependencies
 from sprawl.cluster.raft.replica import SnapshotPolicy
@@ -383,7 +383,7 @@ class BrokerNode:
         quorum = await self._start_quorum(directory, network, logs)
         await network.recovery_guard.before_serving(network.peers)
         self._run(network.recovery_guard.run(network.peers), "recovery check")
-        self._run(save_contacts(quorum, self._runtime, self._config.data_dir), "last contact recorder")
+        self._run(persist_last_contact(quorum, self._runtime, self._config.data_dir), "last contact recorder")
         return quorum
 
     def _build_services(

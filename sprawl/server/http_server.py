@@ -88,7 +88,7 @@ class HttpServer:
             lambda: node.certificates.seconds_left() if config.uses_tls else {},
             lambda: node.certificates.refused if config.uses_tls else {},
             lambda: () if node.membership is None else node.membership.members(),
-            lambda: node.certificates.limiting_authorities() if config.uses_tls else {},
+            lambda: node.certificates.earliest_expiring_cas() if config.uses_tls else {},
         )
         self.service: ApiService | None = None
         self.front: HttpFront | None = None

@@ -11,7 +11,7 @@ from sprawl.base.contract.hotspots import HotKey, Hotspot, LoadMeasure, NodePeak
 from sprawl.base.contract.loads import LoadCauseKind as Kind
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import RequestContext
-from sprawl.broker.partitions.client_tally import PartitionTally
+from sprawl.broker.partitions.client_tally import PartitionClientCounters
 from sprawl.intelligence.hotspots.hotspot_causes import explain
 from sprawl.intelligence.hotspots.hotspot_loads import steady_traffic, with_loads
 from sprawl.intelligence.hotspots.hotspot_ranking import far_above
@@ -35,7 +35,7 @@ def hotspots(broker: ModeledBroker, skew: str) -> list[Hotspot]:
     ]
     listed = with_loads(ranking, {1: load}, image(*[1] * len(writer.weights)), {}, 0)[:5]
     for hotspot in listed:
-        name, tally = (TOPIC, hotspot.partition), PartitionTally()
+        name, tally = (TOPIC, hotspot.partition), PartitionClientCounters()
         tally.add(context(writer.client_id, 0), period.partitions[name].bytes_in, writes=True)
         for connection, consumer in enumerate(period.consumers, 1):
             tally.add(context(consumer.client_id, connection), consumer.sizes.get(name, 0), writes=False)

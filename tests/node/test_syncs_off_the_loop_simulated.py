@@ -89,7 +89,7 @@ def test_nodes_with_faults_sync_only_in_threads(monkeypatch):
 
 
 def test_votes_are_on_both_disks_before_they_count(monkeypatch):
-    stored_epochs, vote_answered = [], Raft.vote_answered
+    stored_epochs, on_vote_response = [], Raft.on_vote_response
     in_disk_thread = SimulatedRuntime.in_disk_thread
 
     async def late(runtime, work):
@@ -101,7 +101,7 @@ def test_votes_are_on_both_disks_before_they_count(monkeypatch):
             for node_id in (raft.me.node_id, voter.node_id):
                 on_disk = cluster.members[node_id].node.services.quorum._state._state
                 stored_epochs.append(state_in(on_disk).epoch - answer.epoch)
-        vote_answered(raft, voter, asked, answer, now)
+        on_vote_response(raft, voter, asked, answer, now)
 
     async def elections():
         cluster.start()
@@ -117,7 +117,7 @@ def test_votes_are_on_both_disks_before_they_count(monkeypatch):
         if replica.leading:
             replica.decide(lambda raft, now: raft.resign("for a test", now))
 
-    monkeypatch.setattr(Raft, "vote_answered", counted)
+    monkeypatch.setattr(Raft, "on_vote_response", counted)
     with Simulation(3, strict=False) as world:
         cluster = SimulatedCluster(world, 3)
         world.run(elections(), limit=60)

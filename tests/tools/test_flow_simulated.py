@@ -96,7 +96,7 @@ def test_progress_check_reports_each_mechanism_that_stays_in_use() -> None:
         turns.window._used += 1
         turns.wait(lambda: None)
         turns.pacer._last_slot = inf
-        broker.records.read_scheduler.producer_waits()
+        broker.records.read_scheduler.begin_producer_wait()
         for _ in range(100):  # each one blocks the volume for a second
             broker.logs.volume.sync_in_background(1 << 30, asyncio.get_running_loop().create_future)
         request_memory(broker).take(1)

@@ -56,7 +56,7 @@ class SimulatedNetwork:
         self._fabric = fabric
         self._process = process
 
-    def with_files(self, transport: asyncio.Transport, connection: asyncio.BaseProtocol) -> None:
+    def zero_copy_transport(self, transport: asyncio.Transport, connection: asyncio.BaseProtocol) -> None:
         return None
 
     async def listen(

@@ -68,7 +68,7 @@ class Datagram(Protocol):
 
 
 class FilePart(Protocol):
-    """A byte range of a file, for zero-copy transfer (`Network.with_files`)."""
+    """A byte range of a file, for zero-copy transfer (`Network.zero_copy_transport`)."""
 
     def __len__(self) -> int:
         """Returns the number of bytes that are left."""
@@ -86,7 +86,7 @@ class FilePart(Protocol):
 class FileTransport(Protocol):
     """An `asyncio.Transport` whose `writelines` also accepts a `FilePart`."""
 
-    def lost(self) -> None:
+    def on_connection_lost(self) -> None:
         """Releases the transport's resources. It must be called when the connection is lost."""
 
 
@@ -95,7 +95,9 @@ class Network(Protocol):
     def encrypts(self) -> bool:
         """True if this network implements TLS, which simulated networks do not."""
 
-    def with_files(self, transport: asyncio.Transport, connection: asyncio.BaseProtocol) -> FileTransport | None:
+    def zero_copy_transport(
+        self, transport: asyncio.Transport, connection: asyncio.BaseProtocol
+    ) -> FileTransport | None:
         """Returns a transport for the same connection that also sends parts of files; None if it cannot."""
 
     async def listen(

@@ -134,7 +134,7 @@ class Certificates:
     def faults(self) -> Iterator[str]:
         for name, left in self.seconds_left().items():
             if left <= 0:
-                authority = self.limiting_authorities().get(name)
+                authority = self.earliest_expiring_cas().get(name)
                 certificate = f"the CA {authority}" if authority else "the certificate"
                 yield f"{certificate} of listener {name} has expired, and clients reject it"
         for name, problem in self.refused.items():
@@ -148,7 +148,7 @@ class Certificates:
             for listener in self._listeners
         }
 
-    def limiting_authorities(self) -> dict[str, str]:
+    def earliest_expiring_cas(self) -> dict[str, str]:
         """Returns the name of the CA that expires first, for listeners whose own certificate outlasts it."""
         return {
             listener.name: first.subject.rfc4514_string()

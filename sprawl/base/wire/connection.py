@@ -55,7 +55,6 @@ class Connection(asyncio.BufferedProtocol):
     # A dict takes 1.3 KB more, and there may be 10,000 connections.
     __slots__ = (
         "__weakref__",
-        "_arriving",
         "_at_eof",
         "_dispatcher",
         "_draining",
@@ -71,6 +70,7 @@ class Connection(asyncio.BufferedProtocol):
         "_now",
         "_on_lost",
         "_on_made",
+        "_partial_request",
         "_pending_login",
         "_pipeline",
         "_read_buffer_size",
@@ -80,9 +80,9 @@ class Connection(asyncio.BufferedProtocol):
         "_sent_at",
         "_starting_tls",
         "_transport",
-        "_unread",
-        "_with_files",
+        "_unread_responses",
         "_writing_paused",
+        "_zero_copy_transport",
         "certificate",
         "client_host",
         "client_port",
@@ -107,12 +107,14 @@ class Connection(asyncio.BufferedProtocol):
         on_lost: Callable[[Connection], None],
         scratch: bytearray | None = None,
         log_limiter: LogLimiter | None = None,
-        with_files: Callable[[asyncio.Transport, asyncio.BaseProtocol], FileTransport | None] = lambda *_: None,
+        zero_copy_transport: Callable[[asyncio.Transport, asyncio.BaseProtocol], FileTransport | None] = lambda *_: (
+            None
+        ),
         turns: ProduceTurns | None = None,
     ) -> None:
         """Creates the protocol for an accepted socket.
 
-        See `Network` for `with_files`. All connections of a broker share `turns`.
+        See `Network` for `zero_copy_transport`. All connections of a broker share `turns`.
         """
         self.id = connection_id
         self.client_host = "unknown"
@@ -133,19 +135,19 @@ class Connection(asyncio.BufferedProtocol):
         if limits.before_login is not None:
             self._pending_login = self.state.login = ConnectionLogin(self._logged_in, now() + limits.login_seconds)
 
-        self._arriving = ArrivingRequest(memory, self.state)
-        self._reader = FrameReader(self._limits.max_frame, scratch, self._arriving.grow, memory.allocate)
+        self._partial_request = ArrivingRequest(memory, self.state)
+        self._reader = FrameReader(self._limits.max_frame, scratch, self._partial_request.grow, memory.allocate)
         self._read_buffer_size = 0
         """Size of the buffer for the current read."""
 
         self._transport: asyncio.Transport | None = None
-        self._with_files = with_files
+        self._zero_copy_transport = zero_copy_transport
         self._sends_files = False
         self._sent_at = 0.0
         self._pipeline = Pipeline(self, memory, turns or ProduceTurns(), now)
         self.reading_paused = False
         self._writing_paused = False
-        self._unread = UnreadResponses(response_memory)
+        self._unread_responses = UnreadResponses(response_memory)
         self._receiving = Progress()
 
         self._draining = False
@@ -207,13 +209,13 @@ class Connection(asyncio.BufferedProtocol):
             return True  # `TlsChannel` reads them piece by piece
 
         has_envelopes = self.is_node and self.state.relay_resolver is None
-        transport = None if has_envelopes else self._with_files(self._transport, self)
+        transport = None if has_envelopes else self._zero_copy_transport(self._transport, self)
         if transport is None:
             self.state.supports_file_regions = None
             return False
 
         self._transport = cast("asyncio.Transport", transport)
-        self.state.when_closed(transport.lost)
+        self.state.when_closed(transport.on_connection_lost)
         self._sends_files = True
         return True
 
@@ -246,7 +248,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport = cast(asyncio.Transport, transport)  # uvloop's is no subclass
-        self._arriving.granted = self.update_backpressure
+        self._partial_request.granted = self.update_backpressure
         self.state.start_tls = self._start_tls
         self.state.supports_file_regions = self._enable_file_regions
         self.state.close_when_idle = self.close_when_idle
@@ -274,7 +276,7 @@ class Connection(asyncio.BufferedProtocol):
             if self._last_activity - self._sent_at > _RELAY_RECEIPT_SECONDS:
                 self.send([_RELAY_RECEIPT])
 
-        partial_bytes = self._arriving.requested
+        partial_bytes = self._partial_request.requested
         try:
             frames = self._reader.advance(nbytes)
         except ProtocolError as error:
@@ -285,7 +287,7 @@ class Connection(asyncio.BufferedProtocol):
         if not self._draining:
             self._pipeline.receive(frames, self._last_activity, has_more=nbytes >= self._read_buffer_size)
         if partial_bytes and frames:
-            self._arriving.release()
+            self._partial_request.release()
             self._receiving.end()
         if not self._draining:
             self._pipeline.start_ready_requests()
@@ -306,7 +308,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport = None
         self.state.is_closed = True
         self.state.relay_resolver = None
-        self._arriving.granted = None
+        self._partial_request.granted = None
         self.state.start_tls = None
         self.state.supports_file_regions = None
         self.state.close_when_idle = None
@@ -316,8 +318,8 @@ class Connection(asyncio.BufferedProtocol):
         if self.state.login is not None:
             self.state.login.forget_connection()
 
-        self._arriving.release()
-        self._unread.all_read()
+        self._partial_request.release()
+        self._unread_responses.all_read()
         self._pipeline.close()
 
         callbacks = self.state.at_close
@@ -332,7 +334,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def resume_writing(self) -> None:
         self._writing_paused = False
-        self._unread.all_read()
+        self._unread_responses.all_read()
         self._pipeline.restart_wait(self._now())
         self._pipeline.start_ready_requests()
 
@@ -448,8 +450,8 @@ class Connection(asyncio.BufferedProtocol):
 
         The listener calls it regularly.
         """
-        unread = self._unread
-        arriving = self._arriving
+        unread = self._unread_responses
+        arriving = self._partial_request
         login = self.state.login
         if (
             now - self._last_activity <= self._limits.max_idle
@@ -495,7 +497,7 @@ class Connection(asyncio.BufferedProtocol):
         Waits for a quota, for the connection limit, or for the client to read its responses do not count.
         """
         pipeline = self._pipeline
-        pending, seconds = pipeline.oldest_unanswered(now)
+        pending, seconds = pipeline.most_overdue_request(now)
         if pending is not None:
             api = type(pending.request).__name__.removesuffix("Request")
             return self._waiting_request(api, pending.waits_for(self.state), seconds)
@@ -504,7 +506,7 @@ class Connection(asyncio.BufferedProtocol):
 
         if self._muted is not None or self.queued or self._writing_paused:
             return None
-        if self._arriving.waits:
+        if self._partial_request.waits:
             return self._waiting_request(None, WaitCause.REQUEST_MEMORY, now - self._last_activity)
         if pipeline.received and not pipeline.in_flight:  # only a bug can cause this
             return self._waiting_request(None, WaitCause.OTHER, now - self._last_activity)
@@ -521,7 +523,9 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def _idle(self) -> bool:
-        return bool(self._unread.size) or not (self._pipeline.in_flight or self._pipeline.received or self._muted)
+        return bool(self._unread_responses.size) or not (
+            self._pipeline.in_flight or self._pipeline.received or self._muted
+        )
 
     def __str__(self) -> str:
         return f"client {address(self.client_host, self.client_port)}"
@@ -575,7 +579,7 @@ class Connection(asyncio.BufferedProtocol):
         if buffers and self._transport is not None:
             self._transport.writelines(buffers)
             if self._writing_paused:
-                self._unread.add(buffers)
+                self._unread_responses.add(buffers)
         self._last_activity = self._sent_at = self._now()
         if (self._draining or self._at_eof) and not self._pipeline.in_flight and not self._pipeline.received:
             self._close_drained()
@@ -592,7 +596,7 @@ class Connection(asyncio.BufferedProtocol):
             or self._muted is not None
             or self._draining
             or self._pipeline.queued_for is not None
-            or self._arriving.waits
+            or self._partial_request.waits
             or (bool(self._pipeline.received) and (self.queued or self._writing_paused))
             or self._is_full(waiting)
             or (waiting > 0 and self._memory.exhausted and self.state.peer is None)

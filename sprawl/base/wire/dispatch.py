@@ -100,7 +100,7 @@ class ConnectionState:
     """True once the client has produced with acks=0."""
     waits_for_store: bool = False
     """True if the latest produce request is committed by an object store or another cluster."""
-    leaders_round: float = 0.0
+    leader_pacing_round: float = 0.0
     """The longest pacing round that other brokers have reported since the last response (`pacing.py`)."""
 
     # Routing
@@ -198,7 +198,7 @@ class RequestContext:
     """True if a relayed fetch has a strict size limit, even for its first batch (`broker/any_node/pieces.py`)."""
 
     @property
-    def is_from_a_node(self) -> bool:
+    def is_inter_broker(self) -> bool:
         """True if another broker sent the request, for itself or a client. Such a request is never forwarded again."""
         return self.is_forwarded or self.peer is not None
 
@@ -393,7 +393,7 @@ class Dispatcher:
         try:
             request = served.parse(frame, header.body) if version == header.api_version else ApiVersionsRequest()
         except ReplacementOverflowError as overflow:
-            return _rejected_for_text(bytes(frame[header.body :]), served, correlation_id, overflow)
+            return _reject_oversized_string(bytes(frame[header.body :]), served, correlation_id, overflow)
 
         if api_key == _API_VERSIONS:
             _observe_software(connection, cast("ApiVersionsRequest", request))
@@ -418,7 +418,7 @@ class Dispatcher:
             raise
         except Exception:  # noqa: BLE001 - all are logged
             client = f"client {address(connection.client_host, connection.client_port)}"
-            result = _error_response(request, version, logged_failure(client, request))
+            result = _error_response(request, version, log_handler_failure(client, request))
         return Pending(request, served, correlation_id, result)
 
     def _served_version(self, api_key: int, version: int, client_id: str | None) -> ServedVersion:
@@ -489,13 +489,13 @@ async def response_of(result: Outcome) -> Response | None:
     return await result
 
 
-def logged_failure(client: str, request: Request) -> ApiError:
+def log_handler_failure(client: str, request: Request) -> ApiError:
     """Logs a handler's unexpected exception, and returns the error for its client."""
     log.exception("%s: %s failed; the client gets UNKNOWN_SERVER_ERROR", client, type(request).__name__)
     return ApiError(ErrorCode.UNKNOWN_SERVER_ERROR, "internal error: check the broker's log")
 
 
-def close_unstarted(work: object) -> None:
+def close_unstarted_coroutine(work: object) -> None:
     """Closes a coroutine, or its wrapper, whose task was cancelled before it started.
 
     Otherwise Python warns that it was never awaited. A compiled coroutine must not be closed after it has finished.
@@ -555,7 +555,7 @@ class Pending:
         return _error_response(self.request, self.served.version, error)
 
 
-def _rejected_for_text(
+def _reject_oversized_string(
     body: bytes, served: ServedVersion, correlation_id: int, overflow: ReplacementOverflowError
 ) -> Pending:
     """Rejects a request with an oversized string as INVALID_REQUEST, because a client would retry after a disconnect.

@@ -214,7 +214,7 @@ class KafkaListener:
             self._unregister,
             self._scratch,
             self._log_limiter,
-            self._network.with_files,
+            self._network.zero_copy_transport,
             self._turns,
         )
         if client is not None:

@@ -94,7 +94,7 @@ class ProduceDelay:
     wait: float
     """Time from reading a request to starting it."""
     in_sockets: float
-    """Estimated time in socket backlogs before the read. It is 0 unless many requests meet a backlog."""
+    """Estimated time that a request spent in socket buffers. It is 0 unless many reads found a backlog."""
     pause: float
     paced_producers: int
     """Peak number of connections that were paced simultaneously."""
@@ -145,12 +145,12 @@ class Pacer:
         self._sums.requests += 1
         self._sums.wait += waited
 
-    def pause(self, pace: ProducerPace, arrival: float, now: float, leaders_round: float) -> float:
+    def pause(self, pace: ProducerPace, arrival: float, now: float, leader_pacing_round: float) -> float:
         """Returns the seconds from a response to the producer's next slot.
 
         A round starts at the request's arrival, so a response that takes longer than a round has no pause.
         """
-        length = max(self.round, leaders_round)
+        length = max(self.round, leader_pacing_round)
         if not (length and pace.should_batch and pace.can_be_paced):
             return 0.0
 

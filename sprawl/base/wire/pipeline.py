@@ -24,8 +24,8 @@ from sprawl.base.wire.dispatch import (
     Outcome,
     Pending,
     Postponed,
-    close_unstarted,
-    logged_failure,
+    close_unstarted_coroutine,
+    log_handler_failure,
 )
 from sprawl.base.wire.memory import RequestMemory
 from sprawl.base.wire.pacing import ProducerPace, pauses_silently
@@ -107,7 +107,7 @@ class Pipeline:
     def has_produced(self) -> bool:
         return self._writer is not None
 
-    def oldest_unanswered(self, now: float) -> tuple[Pending | None, float]:
+    def most_overdue_request(self, now: float) -> tuple[Pending | None, float]:
         """Returns the most overdue in-flight request, and the seconds by which it exceeds its intended wait."""
         oldest = None
         longest = 0.0
@@ -173,7 +173,7 @@ class Pipeline:
                 self._start_produce(connection)
             else:
                 self._mark_queued(WaitCause.PRODUCE_TURN)
-                self._turns.wait(self._take_turn)
+                self._turns.wait(self._on_turn_granted)
 
         connection.update_backpressure()
 
@@ -187,21 +187,21 @@ class Pipeline:
         self.queued_for = reason
         self.queued_at = self._now()
 
-    def _take_turn(self) -> None:
+    def _on_turn_granted(self) -> None:
         self.queued_for = None
         self.start_ready_requests()
         if self._share is not None and self.queued_for is None:  # the connection was throttled or closed meanwhile
             self._turns.window.release(self._share, self._now(), is_sample=False)
             self._share = None
 
-    def _take_window(self, share: WindowShare) -> None:
+    def _on_window_granted(self, share: WindowShare) -> None:
         self._share = share
         self.restart_wait(self._now())
-        self._take_turn()
+        self._on_turn_granted()
 
     def _start_produce(self, connection: Connection) -> None:
         """Starts the next request, or queues the connection for the produce window."""
-        began = self._now()
+        started_at = self._now()
         window = self._turns.window
         state = connection.state
         writer = self._writer = self._writer or WindowWriter()
@@ -210,16 +210,16 @@ class Pipeline:
         self._share = None
         is_exempt = state.peer is not None or state.waits_for_store or not writer.expects_responses
         if share is None and not is_exempt:
-            share = window.try_acquire(writer, len(self.received[0]), began)
+            share = window.try_acquire(writer, len(self.received[0]), started_at)
             if share is None:
                 self._mark_queued(WaitCause.PRODUCE_WINDOW)
-                window.wait(writer, len(self.received[0]), self._take_window, self._now)
+                window.wait(writer, len(self.received[0]), self._on_window_granted, self._now)
                 return
 
         overlaps = len(self.received) + len(self.in_flight) > 1
         pending = self._start_next(connection)
         ended = self._now()
-        self._turns.spend(ended - began)
+        self._turns.spend(ended - started_at)
 
         if pending is not None and pending.answer is None and not (state.is_closed or state.waits_for_store):
             pending.admission = share
@@ -239,8 +239,8 @@ class Pipeline:
         batches = 0
         for topic in request.topic_data:
             batches += len(topic.partition_data)
-        self._turns.pacer.starting(pace, began, began - pending.arrival)
-        pace.count(batches, pending.size, ended - began, overlaps, self._has_backlog)
+        self._turns.pacer.starting(pace, started_at, started_at - pending.arrival)
+        pace.count(batches, pending.size, ended - started_at, overlaps, self._has_backlog)
 
     def _start_next(self, connection: Connection) -> Pending | None:
         """Dispatches the oldest received request. Returns None if it was postponed or rejected."""
@@ -279,7 +279,7 @@ class Pipeline:
         if isinstance(outcome, Later):
             self._resume_when_settled(pending, outcome)
         elif outcome is None or isinstance(outcome, Response):
-            self._answer(connection, pending, outcome)
+            self._respond(connection, pending, outcome)
         else:
             self._await_in_task(pending, outcome)
 
@@ -290,12 +290,12 @@ class Pipeline:
     def _await_in_task(self, pending: Pending, work: Awaitable[Response | None]) -> None:
         pending.outcome = work
         task = pending.work = asyncio.ensure_future(self._await(pending, work))
-        task.add_done_callback(lambda _: close_unstarted(pending.outcome))
+        task.add_done_callback(lambda _: close_unstarted_coroutine(pending.outcome))
 
     def _resume(self, pending: Pending, outcome: Outcome) -> None:
         connection = self._connection
         if connection is None:
-            close_unstarted(outcome)
+            close_unstarted_coroutine(outcome)
             return
         self._handle_outcome(connection, pending, outcome)
         if connection.state.mute_seconds:
@@ -326,9 +326,9 @@ class Pipeline:
         except Hangup:
             raise
         except Exception:  # noqa: BLE001 - all are logged
-            return pending.refusal(logged_failure(str(self._connection or "a former client"), pending.request))
+            return pending.refusal(log_handler_failure(str(self._connection or "a former client"), pending.request))
 
-    def _answer(self, connection: Connection, pending: Pending, response: Response | None) -> None:
+    def _respond(self, connection: Connection, pending: Pending, response: Response | None) -> None:
         """Sends a response in order, batched with any others that complete in this event loop iteration."""
         self._leave_window(pending, is_sample=response is not None)
         if type(response) is ProduceResponse and not response.throttle_time_ms:
@@ -362,11 +362,11 @@ class Pipeline:
         pacer = self._turns.pacer
         if state.relay_resolver is not None:
             return -int(pacer.round * 1000)
-        leaders_round = state.leaders_round
-        state.leaders_round = 0.0
+        leader_pacing_round = state.leader_pacing_round
+        state.leader_pacing_round = 0.0
         if self._pace is None:
             return 0
-        return int(pacer.pause(self._pace, pending.arrival, self._now(), leaders_round) * 1000)
+        return int(pacer.pause(self._pace, pending.arrival, self._now(), leader_pacing_round) * 1000)
 
     def _flush(self) -> None:
         self._flush_scheduled = False

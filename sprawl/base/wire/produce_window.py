@@ -60,32 +60,32 @@ class WindowSize:
         self._changed_at = -inf
         self._heavy_byte_seconds = 0.0
         self._heavy_bytes = 0
-        self._unqueued = inf
-        """Commit time of heavy requests without a queue."""
-        self._unqueued_at = -inf
-        self._light_idle = 0.0
+        self._heavy_baseline = inf
+        """The baseline commit time of heavy requests, measured while nothing is queued."""
+        self._heavy_baseline_at = -inf
+        self._light_baseline = 0.0
         """Commit time of light requests without heavy writers; 0 until it is observed."""
         self._light_recent = 0.0
 
     @property
     def delays_light_producers(self) -> bool:
-        return self._light_recent > max(_DELAY_FACTOR * self._light_idle, _TOLERATED_SECONDS)
+        return self._light_recent > max(_DELAY_FACTOR * self._light_baseline, _TOLERATED_SECONDS)
 
     @property
     def overdue_seconds(self) -> float:
-        if self._unqueued == inf:
+        if self._heavy_baseline == inf:
             return _OVERDUE_SECONDS
-        return min(max(_OVERDUE_SECONDS, _OVERDUE_FACTOR * self._unqueued), MAX_WAIT_SECONDS)
+        return min(max(_OVERDUE_SECONDS, _OVERDUE_FACTOR * self._heavy_baseline), MAX_WAIT_SECONDS)
 
     def restart(self) -> None:
         """Starts from the smallest window, which drains the queue and shows the commit time without one."""
         self.limit = HEAVY_BYTES
-        self._unqueued = inf
+        self._heavy_baseline = inf
 
     def record_light(self, seconds: float, *, with_heavy_writers: bool) -> None:
         self._light_recent += (seconds - self._light_recent) / 4
         if not with_heavy_writers:  # follows a decrease quickly, so that an outlier does not raise the tolerance
-            self._light_idle += (seconds - self._light_idle) / (4 if seconds < self._light_idle else 32)
+            self._light_baseline += (seconds - self._light_baseline) / (4 if seconds < self._light_baseline else 32)
 
     def record_heavy(self, size: int, started_at: float, now: float, *, is_delaying: bool) -> None:
         """Records a commit time, weighted by bytes so that small requests do not set the baseline for large ones."""
@@ -98,12 +98,12 @@ class WindowSize:
 
         mean = self._heavy_byte_seconds / self._heavy_bytes
         # Even a lone request can queue behind the imports of other leaders, so a recent minimum is kept.
-        is_outdated = now - self._unqueued_at >= ACTIVITY_SECONDS
-        if mean < self._unqueued or (is_outdated and (self.limit == HEAVY_BYTES or not self.has_overlapped)):
-            self._unqueued = mean
-            self._unqueued_at = now
+        is_outdated = now - self._heavy_baseline_at >= ACTIVITY_SECONDS
+        if mean < self._heavy_baseline or (is_outdated and (self.limit == HEAVY_BYTES or not self.has_overlapped)):
+            self._heavy_baseline = mean
+            self._heavy_baseline_at = now
 
-        if is_delaying and mean > _QUEUE_FACTOR * self._unqueued:
+        if is_delaying and mean > _QUEUE_FACTOR * self._heavy_baseline:
             self.limit = max(int(self.limit * _DECREASE), HEAVY_BYTES)
         elif self.was_full:
             self.limit = int(self.limit * _GROWTH)
@@ -159,7 +159,7 @@ class ProduceWindow:
         self.is_enabled: Callable[[], bool] = lambda: True
         self.size = WindowSize()
         self.delayed_requests = 0
-        self._light: dict[WindowWriter, float] = {}
+        self._light_producers: dict[WindowWriter, float] = {}
         """The time of each light producer's last response, oldest first."""
         self._heavy_at = -inf
         """The last time at which a writer had `HEAVY_BYTES` unacknowledged, or had to wait."""
@@ -188,7 +188,7 @@ class ProduceWindow:
 
     def light_state(self, now: float) -> int:
         """Returns the state of this broker's own light producers."""
-        light = self._light
+        light = self._light_producers
         while light:
             oldest = next(iter(light))
             if now - light[oldest] < ACTIVITY_SECONDS:
@@ -217,7 +217,7 @@ class ProduceWindow:
         if writer.unacknowledged + size >= HEAVY_BYTES:
             writer.heavy_until = now + ACTIVITY_SECONDS
             self._heavy_at = now
-            self._light.pop(writer, None)
+            self._light_producers.pop(writer, None)
 
         is_limited = self._is_limited(writer, now)
         if is_limited:
@@ -253,9 +253,9 @@ class ProduceWindow:
 
     def _record_commit(self, share: WindowShare, now: float) -> None:
         if now >= share.writer.heavy_until:
-            if self._light.pop(share.writer, None) is None:
+            if self._light_producers.pop(share.writer, None) is None:
                 self.light_state(now)  # drops the entries of closed connections
-            self._light[share.writer] = now
+            self._light_producers[share.writer] = now
             self.size.record_light(now - share.started_at, with_heavy_writers=now - self._heavy_at < 1.0)
             return
 

@@ -71,11 +71,11 @@ class Scram:
         self._password = credentials.password.encode()
         self._nonce = nonce
         name = credentials.username.replace("=", "=3D").replace(",", "=2C")
-        self._bare = f"n={name},r={nonce}"
+        self._client_first_bare = f"n={name},r={nonce}"
         self._server_proof = b""
 
     def first(self) -> bytes:
-        return f"n,,{self._bare}".encode()
+        return f"n,,{self._client_first_bare}".encode()
 
     def final(self, challenge: bytes) -> bytes:
         """Returns the client's final message, which contains its proof. Raises `SaslError`."""
@@ -93,7 +93,7 @@ class Scram:
 
         salted = hashlib.pbkdf2_hmac(self._hash, self._password, salt, iterations)
         ending = f"c=biws,r={nonce}"
-        signed = ",".join((self._bare, challenge.decode(), ending)).encode()
+        signed = ",".join((self._client_first_bare, challenge.decode(), ending)).encode()
         key = self._mac(salted, b"Client Key")
         signature = self._mac(hashlib.new(self._hash, key).digest(), signed)
         proof = bytes(one ^ other for one, other in zip(key, signature, strict=True))

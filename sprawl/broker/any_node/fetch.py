@@ -54,7 +54,7 @@ class AnyNodeFetches:
         self, context: RequestContext, request: FetchRequest
     ) -> FetchResponse | Awaitable[FetchResponse] | Later:
         own = self._own
-        if context.is_from_a_node or replica_id_of(context, request) >= 0:
+        if context.is_inter_broker or replica_id_of(context, request) >= 0:
             return own.fetch(context, request)
         return AnyNodeFetch(own.services, context, request, own.session_of(context, request), self).begin()
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from sprawl.base.contract.loads import WaitCause
 from sprawl.base.wire.client import ClientError
-from sprawl.base.wire.dispatch import Hangup, Later, Outcome, RequestContext, logged_failure
+from sprawl.base.wire.dispatch import Hangup, Later, Outcome, RequestContext, log_handler_failure
 from sprawl.broker.any_node.relay import NodeRelays
 from sprawl.broker.handlers.forwarder import LEADER_SECONDS, MOVED, NOBODY, RETRY_PAUSE, Forwarder
 from sprawl.broker.handlers.produce import is_safe_to_retry
@@ -206,7 +206,7 @@ class AnyNodeProduce:
         return LEADER_SECONDS if acks else NO_RETRY_SECONDS
 
     def handle(self, context: RequestContext, request: ProduceRequest) -> Outcome:
-        if context.is_from_a_node:
+        if context.is_inter_broker:
             return self._own(context, request, context.is_forwarded)
 
         _record_producer(context, request)
@@ -278,7 +278,9 @@ class AnyNodeProduce:
         except ApiError as refusal:
             asyncio.get_running_loop().call_soon(answered, refusal)
         except Exception:  # noqa: BLE001 - all are logged
-            asyncio.get_running_loop().call_soon(answered, logged_failure(f"client {context.client_host}", request))
+            asyncio.get_running_loop().call_soon(
+                answered, log_handler_failure(f"client {context.client_host}", request)
+            )
 
     def _answered(self, batches: list[_RoutedBatch], outcome: Any) -> None:
         answer = batches[0].answer
@@ -287,7 +289,7 @@ class AnyNodeProduce:
         if isinstance(outcome, ProduceResponse) and outcome.throttle_time_ms:
             connection = answer.context.connection
             connection.mute_seconds = max(connection.mute_seconds, outcome.throttle_time_ms / 1000)
-            connection.leaders_round = max(connection.leaders_round, -outcome.throttle_time_ms / 1000)
+            connection.leader_pacing_round = max(connection.leader_pacing_round, -outcome.throttle_time_ms / 1000)
         completed = [answer]
         for position, batch in enumerate(batches):
             row, line = rows[position], batch.line

@@ -37,7 +37,7 @@ from sprawl.base.wire.dispatch import (
     Outcome,
     RequestContext,
     internal_connection,
-    logged_failure,
+    log_handler_failure,
 )
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.broker.handlers.forwarder import Forwarder
@@ -174,7 +174,7 @@ def _hand_over(request: Request, answered: Answered, task: asyncio.Future[Any]) 
     except (ClientError, ApiError) as problem:
         answer = problem
     except Exception:  # noqa: BLE001 - all are logged
-        answer = logged_failure("a forwarded request", request)
+        answer = log_handler_failure("a forwarded request", request)
     answered(answer)
 
 
@@ -287,7 +287,7 @@ class _Relay:
         except (struct.error, ProtocolError, InvalidFieldError):
             return _dropped(relayed, _invalid_request())
         except Exception:  # noqa: BLE001 - all are logged
-            return _dropped(relayed, logged_failure(f"client {context.client_host}", relayed.request))
+            return _dropped(relayed, log_handler_failure(f"client {context.client_host}", relayed.request))
         self._sent[number] = relayed
         if is_gone and context.connection_id not in self._unsent:
             frames += _farewell(context.connection_id)

@@ -57,7 +57,7 @@ class Tunnels:
         if request.client_software_name != TUNNEL_SOFTWARE or connection.is_internal:
             return handler(context, request)
         is_logged_in = connection.login is None or connection.login.phase is LoginPhase.OPEN
-        if context.is_from_a_node or context.to_controller or not is_logged_in:
+        if context.is_inter_broker or context.to_controller or not is_logged_in:
             return handler(context, request)
         return self._open(connection, context, request)
 

@@ -62,7 +62,7 @@ class DisklessReplica(Replica):
     def has_leader_lease(self) -> bool:
         return self._is_confirmed  # other nodes can lead it, too
 
-    def has_led_until(self, time: float) -> bool:
+    def was_leader_at(self, time: float) -> bool:
         return self.insync is not None and self.has_leader_lease
 
     def has_silent_candidate(self, since: float) -> bool:

@@ -143,7 +143,7 @@ class FetchHandlers(ApiHandlers):
         session = _session_of_connection(self._sessions, context, request, now) if epoch == FINAL_EPOCH else None
         if session is None:
             session = self._sessions.of(request, by_topic_id=context.api_version >= _TOPIC_IDS_SINCE, now=now)
-            if epoch == INITIAL_EPOCH and not context.is_from_a_node:
+            if epoch == INITIAL_EPOCH and not context.is_inter_broker:
                 session.consumer = ClientName.of(context.client_id, context.client_host)
         return session
 
@@ -431,7 +431,7 @@ def _session_of_connection(
 ) -> FetchSession | None:
     """Returns the implicit session of a client's connection, or None if the connection cannot keep one."""
     connection = context.connection
-    if connection.is_internal or request.session_id != NO_SESSION or context.is_from_a_node:
+    if connection.is_internal or request.session_id != NO_SESSION or context.is_inter_broker:
         return None
 
     session = connection.consumer

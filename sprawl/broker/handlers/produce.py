@@ -391,5 +391,5 @@ def _write_if_lone_producer(partition: Partition, connection_id: int) -> None:
     Otherwise writes are batched.
     """
     if partition.latest_producer == connection_id:
-        partition.replica.write_if_alone()
+        partition.replica.write_if_uncontended()
     partition.latest_producer = connection_id

@@ -100,7 +100,7 @@ class _PartitionSpread:
         """Number of split requests in flight, by connection. Later records must not overtake theirs."""
 
     def handle(self, context: RequestContext, request: Any) -> Any:
-        if context.is_from_a_node or (
+        if context.is_inter_broker or (
             not self._spread_now.get(context.connection_id)
             and all(self._node_of(item) == self._forwarder.node_id for item in _partitions(request))
         ):

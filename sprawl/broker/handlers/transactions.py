@@ -380,7 +380,7 @@ class LeadersOfMarkers:
             return PartitionErrorCode(partition_index=index, error_code=int(code))
 
         def handle(context: RequestContext, request: WriteTxnMarkersRequest) -> Any:
-            return handler(context, request) if context.is_from_a_node else pass_on(context, request)
+            return handler(context, request) if context.is_inter_broker else pass_on(context, request)
 
         return handle if forwarder.any_node else handler
 

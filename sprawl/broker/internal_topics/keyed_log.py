@@ -119,7 +119,7 @@ class KeyedLog:
             batch = memoryview(_batch([Record(0, now_ms, key, value, []) for key, value in chunk], producer))
             appended = target.append(batch, read_header(batch), all_replicas=True)
             if write:
-                target.replica.write_if_alone()
+                target.replica.write_if_uncontended()
         return appended
 
     async def verify(

@@ -14,7 +14,7 @@ _MAX_CLIENTS: Final = 256
 _TOP_CLIENTS: Final = 16
 
 
-class PartitionTally:
+class PartitionClientCounters:
     """Per-client counters that evict the smallest clients when full, so a count may be too low but never too high."""
 
     def __init__(self) -> None:

@@ -72,7 +72,7 @@ def due_time(headers: Sequence[tuple[str, Buffer | None]], timestamp: int, after
 
 
 def without_delay_headers(record: bytes) -> bytes:
-    """Removes `deliverAt` and `deliverAfter` from a record that begins with its key."""
+    """Removes the `deliverAt` and `deliverAfter` headers from a record's encoded key, value and headers."""
     start = headers_start(record)
     count, at = read_varint(record, start)
     kept = []
@@ -125,7 +125,7 @@ def first_refusal_ms(record: bytes) -> int | None:
 
 
 def headers_start(record: bytes) -> int:
-    """Returns the position of the headers in a record that begins with its key."""
+    """Returns the position of the headers within a record's encoded key, value and headers."""
     key_size, at = read_varint(record, 0)
     value_size, at = read_varint(record, at + max(key_size, 0))
     return at + max(value_size, 0)

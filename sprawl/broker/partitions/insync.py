@@ -187,7 +187,7 @@ class InSync:
         """Returns the other replicas that the controller may elect."""
         return {*self.isr, *self.eligible, *(self.pending or ())} - {self._node_id}
 
-    def is_followed_after(self, time: float) -> bool:
+    def is_confirmed_after(self, time: float) -> bool:
         """Returns True if all candidates have confirmed that they followed this leader after `time`."""
         for candidate in self.candidates:
             state = self.followers.get(candidate)

@@ -74,16 +74,16 @@ class IsrKeeper:
         self._broker_epoch_of = broker_epoch_of
         self._lag = lag
         self._due: dict[Replica, None] = {}
-        self._unanswered: dict[Replica, None] = {}
+        self._to_resend: dict[Replica, None] = {}
         """Leaders whose requested change must be sent again."""
-        self._outdated: list[Replica] = []
+        self._rejected_as_stale: list[Replica] = []
         """Leaders whose change was rejected as stale. Without a newer image, they retry at the next full check."""
         self._wakeup = asyncio.Event()
-        self._incomplete: dict[Replica, None] = {}
+        self._under_replicated: dict[Replica, None] = {}
         """Leaders with a follower outside the ISR, which may join once its broker is eligible."""
-        self._expecting: set[Replica] = set()
+        self._awaiting_joins: set[Replica] = set()
         """Leaders whose high watermark waits for followers that are about to join."""
-        self._slow: frozenset[int] = frozenset()
+        self._demoted_brokers: frozenset[int] = frozenset()
         """Brokers that were demoted because of a slow disk. They join an ISR only where they are needed."""
 
     def due(self, replica: Replica) -> None:
@@ -94,10 +94,12 @@ class IsrKeeper:
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
         """Rechecks the leaders whose followers could not join, because those brokers may be eligible now."""
-        slow_before = self._slow
-        self._slow = stepped_aside(new)
-        if self._incomplete and (old is None or old.brokers is not new.brokers or self._slow != slow_before):
-            self._schedule_checks(self._incomplete)
+        slow_before = self._demoted_brokers
+        self._demoted_brokers = stepped_aside(new)
+        if self._under_replicated and (
+            old is None or old.brokers is not new.brokers or self._demoted_brokers != slow_before
+        ):
+            self._schedule_checks(self._under_replicated)
 
     def _schedule_checks(self, replicas: Iterable[Replica]) -> None:
         self._due.update(dict.fromkeys(replicas))
@@ -105,12 +107,12 @@ class IsrKeeper:
 
     def _expect_joining(self, replica: Replica) -> None:
         """Schedules a recheck, because producers must not wait for a follower that stops fetching."""
-        if replica.expect_joining(partial(self._eligible, replica)) and replica not in self._expecting:
-            self._expecting.add(replica)
+        if replica.expect_joining(partial(self._eligible, replica)) and replica not in self._awaiting_joins:
+            self._awaiting_joins.add(replica)
             asyncio.get_running_loop().call_later(JOIN_SECONDS, self._recheck, replica)
 
     def _recheck(self, replica: Replica) -> None:
-        self._expecting.discard(replica)
+        self._awaiting_joins.discard(replica)
         self._expect_joining(replica)
 
     async def run(self) -> None:
@@ -119,13 +121,13 @@ class IsrKeeper:
         all_due_at = loop.time() + self._lag / 2
         while True:
             was_woken = await wait_for_event(self._wakeup, max(all_due_at - loop.time(), 0.0))
-            candidates = list(self._due | self._unanswered)
+            candidates = list(self._due | self._to_resend)
             if not was_woken or loop.time() >= all_due_at:
                 candidates = list(dict.fromkeys([*candidates, *self._replicas()]))
                 all_due_at = loop.time() + self._lag / 2
-                self._incomplete.clear()
-                self._unanswered.update(dict.fromkeys(self._outdated))
-                self._outdated.clear()
+                self._under_replicated.clear()
+                self._to_resend.update(dict.fromkeys(self._rejected_as_stale))
+                self._rejected_as_stale.clear()
             self._wakeup.clear()
             self._due.clear()
 
@@ -133,8 +135,8 @@ class IsrKeeper:
             async for candidate in cooperatively(candidates):
                 if self._proposed_isr(candidate) is not None:
                     changing.append(candidate)
-                self._mark_incomplete(candidate)
-            self._unanswered = {leader: None for leader in changing if leader in self._unanswered}
+                self._mark_under_replicated(candidate)
+            self._to_resend = {leader: None for leader in changing if leader in self._to_resend}
 
             while changing:
                 batch = changing[:_MAX_CHANGES_PER_REQUEST]
@@ -142,31 +144,31 @@ class IsrKeeper:
                 # Again, because the high watermark may have passed a new member while other tasks ran.
                 changes = [(leader, wanted) for leader in batch if (wanted := self._proposed_isr(leader)) is not None]
                 for leader in batch:
-                    self._unanswered.pop(leader, None)
+                    self._to_resend.pop(leader, None)
                 if changes:
                     await self._change(changes)
-                    if changes[0][0] in self._unanswered:
+                    if changes[0][0] in self._to_resend:
                         break  # the controller does not answer
 
-            self._unanswered.update(dict.fromkeys(changing))
-            if self._unanswered:
+            self._to_resend.update(dict.fromkeys(changing))
+            if self._to_resend:
                 await sleep(_RETRY_SECONDS)
                 self._wakeup.set()
 
-    def _mark_incomplete(self, replica: Replica) -> None:
+    def _mark_under_replicated(self, replica: Replica) -> None:
         if replica.insync is None or replica.insync.is_complete:
-            self._incomplete.pop(replica, None)
+            self._under_replicated.pop(replica, None)
         else:
-            self._incomplete[replica] = None
+            self._under_replicated[replica] = None
 
     def _proposed_isr(self, replica: Replica) -> tuple[int, ...] | None:
-        if replica in self._unanswered and replica.insync is not None and replica.insync.pending is not None:
+        if replica in self._to_resend and replica.insync is not None and replica.insync.pending is not None:
             return replica.insync.pending
         return replica.proposed_isr(self._lag, partial(self._eligible, replica))
 
     def _eligible(self, replica: Replica, broker: int, broker_epoch: int) -> bool:
         """Returns True if the controller would accept the broker: it is live, with a current epoch (KIP-903)."""
-        if broker in self._slow and not replica.needs(broker):
+        if broker in self._demoted_brokers and not replica.needs(broker):
             return False
         return self._broker_epoch_of(broker) == broker_epoch
 
@@ -203,11 +205,11 @@ class IsrKeeper:
             response = await self._alter_partition(request)
         except (ApiError, ClientError) as problem:
             log.warning("cannot update the ISR, because the controller is unreachable; retrying: %s", problem)
-            self._unanswered.update(dict.fromkeys(requested.values()))
+            self._to_resend.update(dict.fromkeys(requested.values()))
             return
         if response.error_code:
             log.warning("the controller rejected an ISR update; retrying: %s", ErrorCode(response.error_code).name)
-            self._unanswered.update(dict.fromkeys(requested.values()))
+            self._to_resend.update(dict.fromkeys(requested.values()))
             return
         self._apply_response(requested, response)
 
@@ -231,9 +233,9 @@ class IsrKeeper:
                 ):
                     replica.isr_rejected()
                 elif error in _STALE_METADATA_ERRORS:
-                    self._outdated.append(replica)
+                    self._rejected_as_stale.append(replica)
                 else:
-                    self._unanswered[replica] = None
+                    self._to_resend[replica] = None
                 if error is not ErrorCode.NONE:
                     rejected.setdefault(error, []).append(replica)
 

@@ -37,7 +37,7 @@ class LeaderProof:
     @property
     def holds(self) -> bool:
         replica = self._replica
-        return replica.leader_epoch == self._leader_epoch and replica.has_led_until(self._arrived)
+        return replica.leader_epoch == self._leader_epoch and replica.was_leader_at(self._arrived)
 
     async def wait(self) -> None:
         """Waits for the proof. Raises `ApiError` with NOT_LEADER_OR_FOLLOWER on timeout."""

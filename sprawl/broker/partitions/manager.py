@@ -406,7 +406,7 @@ class PartitionManager:
             if known is None or known.replica.lock.locked():
                 to_open[key] = topic, partition
             else:
-                await self._ensure(image, topic, partition)
+                await self._apply_assignment(image, topic, partition)
         return to_open
 
     async def _open_all(self, image: MetadataImage, to_open: _Assignments) -> None:
@@ -416,13 +416,13 @@ class PartitionManager:
         async def work() -> None:
             while to_open:
                 first = next((key for key in self._awaited if key in to_open), None) or next(iter(to_open))
-                await self._ensure(image, *to_open.pop(first))
+                await self._apply_assignment(image, *to_open.pop(first))
 
         async with asyncio.TaskGroup() as group:
             for _ in range(min(len(to_open), _OPEN_CONCURRENCY)):
                 group.create_task(work(), name="open logs")
 
-    async def _ensure(self, image: MetadataImage, topic: TopicImage, assignment: PartitionImage) -> None:
+    async def _apply_assignment(self, image: MetadataImage, topic: TopicImage, assignment: PartitionImage) -> None:
         await self._open_or_change(image, topic, assignment)
         self._wake((topic.id, assignment.index))
 
@@ -431,7 +431,7 @@ class PartitionManager:
         config = self._config_of(image, topic.name)
         partition = self.find_by_id(*key)
         if partition is not None:
-            await self._take_role(partition, assignment, config)
+            await self._apply_role(partition, assignment, config)
             return
 
         try:
@@ -463,9 +463,9 @@ class PartitionManager:
         )
         partition = Partition(replica, self._clock, self._remote_log(topic.id, assignment.index))
         self.opened(partition)
-        await self._take_role(partition, assignment, config)
+        await self._apply_role(partition, assignment, config)
 
-    async def _take_role(self, partition: Partition, assignment: PartitionImage, config: TopicConfig) -> None:
+    async def _apply_role(self, partition: Partition, assignment: PartitionImage, config: TopicConfig) -> None:
         """Applies settings and role atomically, because min.insync.replicas and the ISR must be consistent."""
         async with partition.replica.lock:
             if partition.log.config != config:

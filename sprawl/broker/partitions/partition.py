@@ -11,7 +11,7 @@ from typing import Final, NoReturn
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Clock
-from sprawl.broker.partitions.client_tally import PartitionTally
+from sprawl.broker.partitions.client_tally import PartitionClientCounters
 from sprawl.broker.partitions.reader_symptoms import ReaderSymptoms
 from sprawl.broker.partitions.rejected_batches import RejectedBatches
 from sprawl.broker.partitions.replica import Replica
@@ -20,7 +20,7 @@ from sprawl.broker.partitions.unified_log import RemoteLog, UnifiedLog
 from sprawl.broker.partitions.waiting import Appended
 from sprawl.cluster.metadata.image import PartitionImage
 from sprawl.storage.files.producer_state import Batch, Producer
-from sprawl.storage.log.reading import LogPart, LogRead
+from sprawl.storage.log.reading import LogRead, LogRegion
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import Buffer
@@ -65,7 +65,7 @@ class Partition:
         self.replicated_batches = 0
         self.replicated_bytes = 0
         """Counters of follower appends since the partition was opened."""
-        self.tally: PartitionTally | None = None
+        self.tally: PartitionClientCounters | None = None
         """Traffic by client, while the partition is being sampled as a hotspot."""
         self.latest_producer = 0
         """The connection ID of the latest single-batch produce request, or 0."""
@@ -195,7 +195,7 @@ class Partition:
             is_gap = problem.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
             if is_gap and (duplicate := self._inherited_batch(header)) is not None:
                 return duplicate
-            if is_gap and (reason := self.rejected.reason_for_gap(header, self._clock.monotonic())) is not None:
+            if is_gap and (reason := self.rejected.error_for_gap(header, self._clock.monotonic())) is not None:
                 raise ApiError(
                     reason.code, f"an earlier batch of this producer was rejected: {reason.message}"
                 ) from None
@@ -218,7 +218,7 @@ class Partition:
 
     def _reject_unless_first(self, header: BatchHeader) -> None:
         """Raises `ApiError` if a new producer's first batch was rejected, because the log cannot detect that gap."""
-        reason = self.rejected.reason_for_first(header, self._clock.monotonic())
+        reason = self.rejected.error_for_first_batch(header, self._clock.monotonic())
         if reason is not None and reason.code.retriable:  # otherwise the producer does not retry it
             raise ApiError(reason.code, f"the first batch of this producer was rejected: {reason.message}")
 
@@ -334,13 +334,13 @@ class Partition:
         self.replica.reject_if_closed()
         return self.unified_log.read_now(offset, max_bytes, until, minimum_one, with_aborted)
 
-    def part_now(
+    def file_region_now(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool, verify: bool
-    ) -> LogPart | LogRead | None:
-        """Calls `UnifiedLog.part_now`, as long as this broker hosts the partition."""
+    ) -> LogRegion | LogRead | None:
+        """Calls `UnifiedLog.file_region_now`, as long as this broker hosts the partition."""
         self.replica.reject_if_closed()
         now_ms = self._clock.wall_ms()
-        return self.unified_log.part_now(offset, max_bytes, until, now_ms, minimum_one, with_aborted, verify)
+        return self.unified_log.file_region_now(offset, max_bytes, until, now_ms, minimum_one, with_aborted, verify)
 
     async def read(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False

@@ -25,7 +25,7 @@ WAIT_LIMIT_SECONDS: Final = 10.0
 TAKEOVER_GRACE_SECONDS: Final = 30.0
 """Seconds for which a new leader expects such retries, which is the clients' timeout for its predecessor."""
 _MAX_PRODUCERS: Final = 1000
-_NEW_LEADER: Final = ApiError(
+_NEW_LEADER_ERROR: Final = ApiError(
     ErrorCode.NOT_ENOUGH_REPLICAS,
     "the partition has a new leader, and an earlier batch from this producer may still be in flight",
 )
@@ -79,27 +79,27 @@ class RejectedBatches:
             first = later(refused.first, (header.last_sequence + 1) & _MAX_SEQUENCE)
             self.refused[header.producer_id] = replace(refused, first=first)
 
-    def reason_for_gap(self, header: BatchHeader, now: float) -> ApiError | None:
+    def error_for_gap(self, header: BatchHeader, now: float) -> ApiError | None:
         """Returns the error of the missing batch before this one, if it was rejected here.
 
         This batch is then rejected with the same error.
         """
-        reason = self.reason_before(header, now)
+        reason = self.earlier_batch_error(header, now)
         if reason is None and now - self._took_over_at < TAKEOVER_GRACE_SECONDS:
-            return _NEW_LEADER
+            return _NEW_LEADER_ERROR
         return reason
 
-    def reason_for_first(self, header: BatchHeader, now: float) -> ApiError | None:
-        """Like `reason_for_gap`, for the first batch of a producer that is unknown to this log.
+    def error_for_first_batch(self, header: BatchHeader, now: float) -> ApiError | None:
+        """Like `error_for_gap`, for the first batch of a producer that is unknown to this log.
 
         Its earlier batches may have arrived before this broker was ready to lead, and their absence leaves no gap in
         the log.
         """
         if header.base_sequence < 0:
             return None  # a coordinator's batches have no sequence, and so no gaps
-        return self.reason_for_gap(header, now) if header.base_sequence else self.reason_before(header, now)
+        return self.error_for_gap(header, now) if header.base_sequence else self.earlier_batch_error(header, now)
 
-    def reason_before(self, header: BatchHeader, now: float) -> ApiError | None:
+    def earlier_batch_error(self, header: BatchHeader, now: float) -> ApiError | None:
         """Returns the error of an earlier batch that was rejected here and has not been retried yet."""
         refused = self._recent_rejection(header, now)
         if refused is None or not is_later(header.base_sequence, refused.first):

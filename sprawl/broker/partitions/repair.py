@@ -65,7 +65,7 @@ class Repair:
         self._due.set()
 
     async def run(self) -> None:
-        """Runs until the broker stops."""
+        """Reports and repairs damaged replicas, until the broker stops."""
         while True:
             self._due.clear()
             for partition in self._partitions():

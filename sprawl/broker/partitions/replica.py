@@ -307,7 +307,7 @@ class Replica(LogOwner):
         else:
             self.waiting.writes.append(commit)
 
-    def write_if_alone(self) -> None:
+    def write_if_uncontended(self) -> None:
         """Writes the latest batch immediately, if it needs no fsync and no producer is waiting for earlier batches.
 
         This saves a lone producer one event loop iteration, which is a third of its CPU time.
@@ -324,7 +324,7 @@ class Replica(LogOwner):
 
     def leadership_confirmed(self) -> None:
         self.acknowledge_writes()
-        self.waiting.proven(self.has_led_until)
+        self.waiting.proven(self.was_leader_at)
         if self.waiting.proofs and not self.has_leader_lease:
             self._events.unconfirmed(self)
         self.watchers.changed()
@@ -348,9 +348,9 @@ class Replica(LogOwner):
         may_end = insync is not None and insync.pending is not None and (self._is_removing or insync.is_resigning)
         return self._holds_lease() and not may_end
 
-    def has_led_until(self, time: float) -> bool:
+    def was_leader_at(self, time: float) -> bool:
         """Returns True if no successor of this leader can have acknowledged anything before `time`."""
-        return self.insync is not None and (self.has_leader_lease or self.insync.is_followed_after(time))
+        return self.insync is not None and (self.has_leader_lease or self.insync.is_confirmed_after(time))
 
     def request_proof(self) -> None:
         """Triggers immediate follower fetches, and makes the next accepted heartbeat wake the waiting requests."""
@@ -363,7 +363,7 @@ class Replica(LogOwner):
         if state is None:
             return True
         state.followed_after = max(state.followed_after, fetch.sent_after)
-        self.waiting.proven(self.has_led_until)
+        self.waiting.proven(self.was_leader_at)
         return max(self.waiting.proofs.values()) < state.followed_after
 
     def has_silent_candidate(self, since: float) -> bool:

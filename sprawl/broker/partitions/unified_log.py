@@ -12,7 +12,7 @@ from sprawl.base.runtime import FilePart
 from sprawl.storage.files.large_batches import TimestampMatch
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.log.log import Log
-from sprawl.storage.log.reading import LogPart, LogRead
+from sprawl.storage.log.reading import LogRead, LogRegion
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 
@@ -54,13 +54,13 @@ class UnifiedLog:
         skips_gap = read is not None and not read.size and read.next_offset != offset
         return None if skips_gap else read
 
-    def part_now(
+    def file_region_now(
         self, offset: int, max_bytes: int, until: int, now_ms: int, minimum_one: bool, with_aborted: bool, verify: bool
-    ) -> LogPart | LogRead | None:
-        """Returns records like `LogReader.part_now`, or None if `read_now` must read them."""
+    ) -> LogRegion | LogRead | None:
+        """Returns records like `LogReader.file_region_now`, or None if `read_now` must read them."""
         if self._remote_at(offset) is not None:
             return None
-        found = self._reader.part_now(offset, max_bytes, until, now_ms, minimum_one=minimum_one, verify=verify)
+        found = self._reader.file_region_now(offset, max_bytes, until, now_ms, minimum_one=minimum_one, verify=verify)
         if with_aborted and found is not None:
             self._add_aborted(found, offset)
         return found
@@ -86,15 +86,15 @@ class UnifiedLog:
                 return read
             offset = read.next_offset  # skip a gap
 
-    async def as_part(self, read: LogRead) -> LogPart | LogRead:
+    async def as_file_region(self, read: LogRead) -> LogRegion | LogRead:
         """Converts records that were just read to a file region, which takes no memory, if possible."""
-        part = self._reader.as_part(read)
+        part = self._reader.as_file_region(read)
         if part is not None or read.location is not None or self.remote_log is None:
             return part or read
         aside = await self.remote_log.spill_to_disk(read)
-        return read if aside is None else LogPart([aside], read.size, read.next_offset, read.aborted)
+        return read if aside is None else LogRegion([aside], read.size, read.next_offset, read.aborted)
 
-    def _add_aborted(self, found: LogRead | LogPart, offset: int) -> None:
+    def _add_aborted(self, found: LogRead | LogRegion, offset: int) -> None:
         """Adds the aborted transactions to a read.
 
         It must run in the same event loop iteration as the read, because retention discards them.

@@ -149,9 +149,9 @@ class PartitionWaiters:
             for future in waiting:
                 _wake(future)
 
-    def proven(self, has_led_until: Callable[[float], bool]) -> None:
+    def proven(self, was_leader_at: Callable[[float], bool]) -> None:
         for waiting, arrived in self.proofs.items():
-            if has_led_until(arrived):
+            if was_leader_at(arrived):
                 _wake(waiting)
 
     def durable(self, durable_offset: int) -> None:

@@ -32,7 +32,7 @@ from sprawl.broker.pending.slow_reads import SlowReads, aborted_of
 from sprawl.broker.routing.leader_hints import LeaderHints
 from sprawl.broker.routing.old_rights import OldRights
 from sprawl.broker.routing.router import NearestReplica, Router
-from sprawl.storage.log.reading import LogPart
+from sprawl.storage.log.reading import LogRegion
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchRequest, FetchResponse, PartitionData
 from sprawl_protocol.primitives import Buffer
@@ -303,7 +303,7 @@ class PendingFetch(Later):
                 self._put_row(entry, partition, b"")
                 offset = self.sent_until[entry] = min(read.next_offset, until)
                 self.size += read.size
-                if isinstance(read, LogPart):  # the kernel sends it
+                if isinstance(read, LogRegion):  # the kernel sends it
                     self._yield_at_size += read.size
             if self.context.has_window and offset != until and self.size and room < entry.position.partition_max_bytes:
                 self.max_bytes = self.size  # searching the other logs for a batch that fits costs more than a new piece

@@ -75,7 +75,7 @@ class PendingProduce(Later):
             self._disconnect_on_error()
             return None
 
-        self._read_scheduler.producer_waits()
+        self._read_scheduler.begin_producer_wait()
         waiter = Waiter(self._finish)
         by_replicas = False
         for batch in self.batches:
@@ -110,7 +110,7 @@ class PendingProduce(Later):
             self.settle(self._response())
 
     def _response(self) -> ProduceResponse:
-        self._read_scheduler.producer_answered()
+        self._read_scheduler.end_producer_wait()
 
         topics: list[TopicProduceResponse] = []
         has_errors = False

@@ -49,7 +49,7 @@ class ReadScheduler:
         """True if no reader is queued, and no produce request is counted as waiting."""
         return not (self._readers or self._waiting_producers)
 
-    def producer_waits(self) -> None:
+    def begin_producer_wait(self) -> None:
         self._waiting_producers += 1
 
     def produced(self, size: int) -> None:
@@ -57,7 +57,7 @@ class ReadScheduler:
         while self._read_credit >= PASS_BYTES and self._release_reader():
             self._read_credit -= PASS_BYTES
 
-    def producer_answered(self) -> None:
+    def end_producer_wait(self) -> None:
         self._waiting_producers -= 1
         self._produced = True
         if self._readers:

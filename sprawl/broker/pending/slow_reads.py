@@ -16,12 +16,12 @@ from sprawl.broker.partitions.fetch_sessions import SessionPartition
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.pending.read_scheduler import PASS_BYTES, ReadScheduler
 from sprawl.storage.files.transactions import TransactionIndexEntry
-from sprawl.storage.log.reading import LogPart, LogRead
+from sprawl.storage.log.reading import LogRead, LogRegion
 from sprawl_protocol.messages import AbortedTransaction, PartitionData
 from sprawl_protocol.primitives import Buffer
 
 LARGE_READ_BYTES: Final = 64 * 1024
-"""The size from which a read is worth sending as a file region, or has to wait for memory."""
+"""The threshold for a large read, which is sent as a file region if possible, and otherwise may wait for memory."""
 
 
 class GatheredRecords:
@@ -113,9 +113,9 @@ class SlowReads:
                 gathered.put_into(rows[entry])
         self.held.clear()
 
-    async def read(self, partition: Partition, offset: int, until: int, room: int, size: int) -> LogRead | LogPart:
+    async def read(self, partition: Partition, offset: int, until: int, room: int, size: int) -> LogRead | LogRegion:
         """Returns up to `room` bytes, or the first batch, for a response of `size` bytes. Raises `ApiError`."""
-        read: LogRead | LogPart | None
+        read: LogRead | LogRegion | None
         try:
             if self._by_follower:
                 read = await partition.read(offset, room, until, not size)
@@ -134,7 +134,7 @@ class SlowReads:
 
     def _file_region(
         self, partition: Partition, offset: int, until: int, room: int, minimum_one: bool
-    ) -> LogPart | LogRead | None:
+    ) -> LogRegion | LogRead | None:
         """Returns records as a file region, if the connection can send files and the region is large enough.
 
         Under memory pressure, more fetches use file regions, because those take no memory.
@@ -146,14 +146,16 @@ class SlowReads:
         if not short and (room < LARGE_READ_BYTES or connection.certificate_hash):
             return None  # encrypting records from memory is faster
 
-        part = partition.part_now(offset, room, until, minimum_one, self._with_aborted, verify=short and minimum_one)
-        if part is None or not part.size or (isinstance(part, LogPart) and not self._supports_file_regions()):
+        part = partition.file_region_now(
+            offset, room, until, minimum_one, self._with_aborted, verify=short and minimum_one
+        )
+        if part is None or not part.size or (isinstance(part, LogRegion) and not self._supports_file_regions()):
             return None
         return part
 
     async def _read_for_consumer(
         self, partition: Partition, offset: int, until: int, limit: int, size: int
-    ) -> LogRead | LogPart:
+    ) -> LogRead | LogRegion:
         memory = self._memory
         minimum_one = not size
         with_aborted = self._with_aborted
@@ -188,9 +190,9 @@ class SlowReads:
 
         loaded = await partition.read(offset, room, until, minimum_one, with_aborted)
         self.has_timed_out = self.has_timed_out or (is_remote and loaded.next_offset <= offset)
-        read: LogRead | LogPart = loaded
+        read: LogRead | LogRegion = loaded
         if loaded.size >= LARGE_READ_BYTES and memory.is_low and self._supports_file_regions():
-            read = await partition.unified_log.as_part(loaded)
+            read = await partition.unified_log.as_file_region(loaded)
         if yields:
             await self._scheduler.acquire()
         return read

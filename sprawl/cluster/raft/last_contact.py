@@ -25,7 +25,7 @@ _MAX_BYTES: Final = 4000
 _DIGITS: Final = 16
 
 
-async def save_contacts(quorum: MetadataQuorum, runtime: Runtime, directory: str) -> None:
+async def persist_last_contact(quorum: MetadataQuorum, runtime: Runtime, directory: str) -> None:
     """Stores the time periodically until cancelled. A single-broker cluster writes nothing."""
     clock = runtime.clock
     recorded = None

@@ -376,7 +376,7 @@ class VoteRequests:
 
         await replica.log_ready.wait()
         if answer is not None:
-            replica.decide(lambda raft, now: raft.vote_answered(vote.voter, vote, answer, now))
+            replica.decide(lambda raft, now: raft.on_vote_response(vote.voter, vote, answer, now))
 
     async def announce(self, announcement: Announce) -> None:
         replica = self._replica

@@ -104,7 +104,7 @@ class RaftTimeoutScaler:
         self._longest_silence = 0.0
         self._recorded_at = 0.0
 
-    def silence_ended(self, seconds: float, now: float) -> None:
+    def record_response_gap(self, seconds: float, now: float) -> None:
         """Records how long a peer was unresponsive. Long gaps are ignored, because the peer was partitioned or down."""
         if seconds <= 3 * self._normal_timeout and (seconds >= self._longest_silence or self._has_expired(now)):
             self._longest_silence = seconds
@@ -274,7 +274,7 @@ class Raft:
     def _voted_for(self) -> ReplicaKey:
         return ReplicaKey(self.state.voted_id, uuid_of(self.state.voted_directory_id))
 
-    def vote_answered(self, voter: ReplicaKey, request: AskForVote, answer: VoteDecision, now: float) -> None:
+    def on_vote_response(self, voter: ReplicaKey, request: AskForVote, answer: VoteDecision, now: float) -> None:
         self.epoch_seen(answer.epoch, answer.leader_id, now)
         expected = Role.PROSPECTIVE if request.pre_vote else Role.CANDIDATE
         if self.role is not expected or self.epoch != request.epoch or voter not in self._voters():
@@ -344,7 +344,7 @@ class Raft:
         if self.role is Role.FOLLOWER and (leader_id, epoch) == (self.leader_id, self.epoch):
             heard_epoch, heard_at = self._last_leader_response
             if heard_epoch == epoch:
-                self._slow_leader.silence_ended(now - heard_at, now)
+                self._slow_leader.record_response_gap(now - heard_at, now)
 
             self._last_leader_response = (epoch, now)
             self._leader_seen_at = now
@@ -373,7 +373,7 @@ class Raft:
             return FetchDecision(FetchOutcome.REFUSED, ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
         if replica in self._voters() and replica in self.fetching.progress:
-            self._slow_followers.silence_ended(now - self.fetching.progress[replica].last_fetch, now)
+            self._slow_followers.record_response_gap(now - self.fetching.progress[replica].last_fetch, now)
         progress = self.fetching.record_fetch(replica, now)
 
         if offset < self._log.start_offset:
@@ -412,7 +412,7 @@ class Raft:
             return
         if seconds > self._timeouts.fetch * self._slow_followers.factor(now):
             self.resign(f"the process was paused for {seconds:.1f} s", now)
-        self._slow_followers.silence_ended(seconds, now)
+        self._slow_followers.record_response_gap(seconds, now)
 
     def resign(self, reason: str, now: float) -> None:
         """Steps down voluntarily, because this broker is stopping, is no longer a voter, or cannot write its log."""

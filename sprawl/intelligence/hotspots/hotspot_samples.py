@@ -15,7 +15,7 @@ from typing import Final
 from sprawl.base.contract.hotspots import MAX_HOTSPOTS, PartitionSample, SamplesQuery
 from sprawl.base.runtime import Runtime
 from sprawl.base.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
-from sprawl.broker.partitions.client_tally import PartitionTally
+from sprawl.broker.partitions.client_tally import PartitionClientCounters
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.reading.key_sample import frequent_keys
 from sprawl_protocol.errors import ApiError, ProtocolError
@@ -46,7 +46,7 @@ class HotspotSampler:
         if partition in self._kept:
             return self._kept[partition]
         began, records = self._runtime.clock.monotonic(), partition.records_in
-        tally = partition.tally = PartitionTally()
+        tally = partition.tally = PartitionClientCounters()
         try:
             await sleep(_SAMPLE_SECONDS)
         finally:

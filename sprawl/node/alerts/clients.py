@@ -32,7 +32,7 @@ def certificate_expiring(watch: WatchedNode) -> Conditions:
             state = f"expires in {days:.1f} days" if days > 0 else "has expired, so clients reject it"
             cause = f"the certificate of listener {listener} {state}"
             step = "replace the file; no restart is needed"
-            if authority := watch.limiting_authorities().get(listener):
+            if authority := watch.earliest_expiring_cas().get(listener):
                 cause = f"the CA {authority} of listener {listener} {state}"
                 step = "renew or replace the CA in the key store and the trust store (how-to/new-authority.md)"
             yield ActiveCondition(Subject(SubjectType.LISTENER, listener), days, cause, step)

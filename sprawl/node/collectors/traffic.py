@@ -22,7 +22,7 @@ from uuid import UUID
 from sprawl.base.reporting.history import TopicWriter
 from sprawl.base.reporting.metrics import OTHER, Counter, Family, Gauge, Histogram, Registry, Rows
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, cooperatively, finish
-from sprawl.base.wire.dispatch import ConnectionState, Handler, Later, RequestContext, close_unstarted
+from sprawl.base.wire.dispatch import ConnectionState, Handler, Later, RequestContext, close_unstarted_coroutine
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.topic_traffic import TopicTraffic, TrafficByTopic
 from sprawl.broker.quotas.client_quotas import ClientQuotas, QuotaUse
@@ -201,7 +201,7 @@ class _Watched:
 
     def close(self) -> None:
         """Closes a coroutine that is never awaited, because its client has gone."""
-        close_unstarted(self._work)
+        close_unstarted_coroutine(self._work)
 
 
 def _has_produced(connection: ConnectionState) -> bool:

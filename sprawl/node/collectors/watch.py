@@ -88,7 +88,7 @@ class Watch:
         certificates: Callable[[], Mapping[str, float]] = dict,
         refused_certificates: Callable[[], Mapping[str, str]] = dict,
         gossip: Callable[[], Iterable[tuple[GossipMember, State]]] = tuple,
-        limiting_authorities: Callable[[], Mapping[str, str]] = dict,
+        earliest_expiring_cas: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
         """Sets up the broker's monitoring.
 
@@ -100,7 +100,7 @@ class Watch:
         self.loop_use = loop_use
         self.certificates = certificates
         self.refused_certificates = refused_certificates
-        self.limiting_authorities = limiting_authorities
+        self.earliest_expiring_cas = earliest_expiring_cas
         self.filling = DiskFilling()
         self.alerts = Alerts()
         self.start_step = ""

@@ -26,7 +26,7 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Buffer, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.cleanup.compaction import BYTES_PER_KEY, Compactor, KeyMap, Rules
-from sprawl.storage.cleanup.log_retention import WAITS_FOR_TABLE_MS, tombstones_kept_from
+from sprawl.storage.cleanup.log_retention import MAX_TABLE_WAIT_MS, tombstones_kept_from
 from sprawl.storage.cleanup.walking import IoThrottler, batches
 from sprawl.storage.files.large_batches import InThread, inspect_content
 from sprawl.storage.files.segment import DamagedError, Segment
@@ -108,7 +108,7 @@ def is_uncleanable(config: TopicConfig, age_ms: int, end: int, table_end_offset:
     if (
         table_end_offset is not None
         and end > table_end_offset
-        and age_ms < min(WAITS_FOR_TABLE_MS, config.max_compaction_lag_ms)
+        and age_ms < min(MAX_TABLE_WAIT_MS, config.max_compaction_lag_ms)
     ):
         return True
     return config.min_compaction_lag_ms > max(age_ms, 0)
@@ -218,7 +218,7 @@ class Cleaner:
         return 100.0 * max((work.ratio for log in self._logs() if (work := self._due(log)) is not None), default=0.0)
 
     async def run(self) -> None:
-        """Runs until the broker stops."""
+        """Compacts logs as they become due, until the broker stops."""
         if not self._settings().enabled:
             await asyncio.Event().wait()
         while True:

@@ -118,7 +118,10 @@ class Rules:
     """
     tally: TombstoneTally = field(default_factory=TombstoneTally)
     keeps_markers: bool = False
-    """True for a tiered log's local segments, because a new replica needs the markers of tiered transactions."""
+    """True if transaction markers must be kept.
+
+    That applies to a tiered log's local segments, because a new replica needs the markers of tiered transactions.
+    """
 
     def mark_waiting(self, header: BatchHeader) -> None:
         """Records a batch whose tombstones are retained."""

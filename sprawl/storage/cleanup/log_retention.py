@@ -225,7 +225,7 @@ class IdleSegments:
             del self._read_stats[deleted]
 
 
-WAITS_FOR_TABLE_MS: Final = 86_400_000
+MAX_TABLE_WAIT_MS: Final = 86_400_000
 
 
 class Extent(Protocol):
@@ -244,7 +244,7 @@ class Extent(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class GroupWait:
+class RetentionHold:
     """A retention hold for consumer groups.
 
     It keeps the records from `offset` onward, up to a log size of `max_bytes`.
@@ -254,11 +254,11 @@ class GroupWait:
     max_bytes: int
 
 
-def wait_of(log: Log) -> GroupWait | None:
+def wait_of(log: Log) -> RetentionHold | None:
     """Returns the log's retention hold, or None if retention is not waiting for any consumer group."""
     if not log.config.sprawl_retention_wait_groups or log.retention_hold_offset is None:
         return None
-    return GroupWait(log.retention_hold_offset, log.config.sprawl_retention_wait_bytes)
+    return RetentionHold(log.retention_hold_offset, log.config.sprawl_retention_wait_bytes)
 
 
 def tombstones_kept_from(log: Log) -> int:
@@ -276,7 +276,7 @@ def expired(
     high_watermark: int,
     log_start_offset: int,
     table_end_offset: int | None = None,
-    wait: GroupWait | None = None,
+    wait: RetentionHold | None = None,
 ) -> int:
     """Returns the number of oldest segments to delete. A limit of -1 means unlimited.
 
@@ -291,9 +291,9 @@ def expired(
     for segment in segments:
         age_ms = now_ms - segment.newest_ms
         awaits_table = table_end_offset is not None and segment.next_offset > table_end_offset
-        too_old = retention_ms >= 0 and age_ms > retention_ms + awaits_table * WAITS_FOR_TABLE_MS
+        too_old = retention_ms >= 0 and age_ms > retention_ms + awaits_table * MAX_TABLE_WAIT_MS
         too_large = retention_bytes >= 0 and total - segment.size >= retention_bytes
-        too_large = too_large and not (awaits_table and age_ms <= WAITS_FOR_TABLE_MS)
+        too_large = too_large and not (awaits_table and age_ms <= MAX_TABLE_WAIT_MS)
         is_below_start = segment.next_offset <= log_start_offset
         is_awaited = wait is not None and segment.next_offset > wait.offset and total <= wait.max_bytes
 

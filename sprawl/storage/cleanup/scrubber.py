@@ -45,7 +45,7 @@ class Scrubber:
         self.found_damaged = 0
 
     async def run(self) -> None:
-        """Runs until the broker stops."""
+        """Scrubs logs as they become due, until the broker stops."""
         interval_ms = self._settings.interval_ms
         if interval_ms < 0:
             await asyncio.Event().wait()

@@ -43,7 +43,7 @@ _STARTS_PER_ITERATION: Final = 8
 _PRODUCER_ACTIVE_SECONDS: Final = 5.0
 _SLOW_SYNC_SECONDS: Final = 0.010
 _SLOW_SYNC_FACTOR: Final = 4.0
-"""An fsync has queued if it takes this many times as long as the fastest one, and at least `_SLOW_SYNC_SECONDS`."""
+"""Ratio to the fastest fsync from which an fsync counts as queued, if it also takes `_SLOW_SYNC_SECONDS`."""
 _PRESSURE_SECONDS: Final = 5.0
 _CONGESTED_SECONDS: Final = 0.02
 _CONGESTED_SHARE: Final = 0.15

@@ -82,7 +82,7 @@ class LogCheckpoints:
         excess_producers = len(self._log.producers) - _DEFERRAL_MIN_PRODUCERS
         return self._writer.bytes_since_checkpoint < excess_producers * _RECOVERY_BYTES_PER_PRODUCER
 
-    def due_with_sync(self) -> Callable[[], Awaitable[None]] | None:
+    def checkpoint_callback_if_due(self) -> Callable[[], Awaitable[None]] | None:
         """Returns a callback that writes a checkpoint after the next fsync, if one is due.
 
         One is due after a gap, after many bytes, or for `sync_and_store`.

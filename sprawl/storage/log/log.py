@@ -232,7 +232,7 @@ class Log:
         log_files = LogFiles(segments, state.index, state.epochs, state.in_thread)
         sync = LogSync(
             state,
-            lambda: self.checkpoints.due_with_sync(),
+            lambda: self.checkpoints.checkpoint_callback_if_due(),
             lambda offset: self.flusher.became_stable(offset),
             self._on_sync_error,
         )

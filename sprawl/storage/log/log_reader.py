@@ -20,7 +20,7 @@ from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.files.volume import Volume
 from sprawl.storage.log.log_state import LogState
-from sprawl.storage.log.reading import LogFiles, LogPart, LogRead, ReadInvalidatedError
+from sprawl.storage.log.reading import LogFiles, LogRead, LogRegion, ReadInvalidatedError
 from sprawl.storage.log.tail import Tail
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
@@ -118,9 +118,9 @@ class LogReader:
         except (OSError, ValueError) as error:
             raise self._read_error(error) from None
 
-    def part_now(
+    def file_region_now(
         self, offset: int, max_bytes: int, until: int, now_ms: int, *, minimum_one: bool, verify: bool = False
-    ) -> LogPart | LogRead | None:
+    ) -> LogRegion | LogRead | None:
         """Returns recently written batches as a file region, or None if `read_now` must read them.
 
         From an offset between two region boundaries, it returns the batches up to the next boundary. With `verify`, it
@@ -131,9 +131,9 @@ class LogReader:
             return None
 
         try:
-            part = self._files.part_now(offset, max_bytes, until, now_ms)
+            part = self._files.file_region_now(offset, max_bytes, until, now_ms)
             if part is None and verify:
-                part = self._verified_part_now(offset, max_bytes, until, minimum_one)
+                part = self._verified_region_now(offset, max_bytes, until, minimum_one)
         except ValueError as error:
             raise self._read_error(error) from None
         if part is not None or verify:
@@ -144,7 +144,7 @@ class LogReader:
             return None
         return self.read_now(offset, max_bytes, boundary, minimum_one)
 
-    def _verified_part_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogPart | None:
+    def _verified_region_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRegion | None:
         log = self._log
         if offset >= log.written_offset:
             return None
@@ -155,11 +155,11 @@ class LogReader:
             raise log.damage.observe(error) from None
         except OSError as error:
             raise self._read_error(error) from None
-        return None if found is None else self._files.as_part(found)
+        return None if found is None else self._files.as_file_region(found)
 
-    def as_part(self, read: LogRead) -> LogPart | None:
+    def as_file_region(self, read: LogRead) -> LogRegion | None:
         """Converts batches that were just read to a file region, which takes no memory, if possible."""
-        return self._files.as_part(read)
+        return self._files.as_file_region(read)
 
     async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool = True) -> LogRead:
         """Like `read_now`, but reads from the disk if necessary."""

@@ -50,7 +50,7 @@ class LogRead(Struct):
 
 
 @dataclass(slots=True)
-class LogPart:
+class LogRegion:
     """Whole batches as a file region, to be sent without being read."""
 
     buffers: list[FilePart]
@@ -97,7 +97,7 @@ class LogFiles:
                 return self._result(found, offset, segment)
             segment, position, expected_offset, needed_bytes = next_read
 
-    def part_now(self, offset: int, max_bytes: int, until: int, now_ms: int) -> LogPart | None:
+    def file_region_now(self, offset: int, max_bytes: int, until: int, now_ms: int) -> LogRegion | None:
         """Returns a file region with recently written batches from `offset` onward, or None if there are none."""
         found = self.recent.part(offset, max_bytes, until, now_ms)
         if found is None or found.size < _MIN_REGION_BYTES:
@@ -106,15 +106,15 @@ class LogFiles:
         if part is None:
             return None
         found.segment.reads += 1
-        return LogPart([part], found.size, found.next_offset)
+        return LogRegion([part], found.size, found.next_offset)
 
-    def as_part(self, read: LogRead) -> LogPart | None:
+    def as_file_region(self, read: LogRead) -> LogRegion | None:
         """Converts batches that were read to a file region, which takes no memory while it waits to be sent."""
         if read.location is None or read.size < _MIN_REGION_BYTES:
             return None
         segment, position = read.location
         part = segment.file.part(position, read.size)
-        return None if part is None else LogPart([part], read.size, read.next_offset, read.aborted)
+        return None if part is None else LogRegion([part], read.size, read.next_offset, read.aborted)
 
     async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
         """Like `read_now`, but waits for the disk. Raises `DamagedError`, `OSError`, `ReadInvalidatedError`."""

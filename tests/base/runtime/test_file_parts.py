@@ -32,7 +32,7 @@ class Server(asyncio.Protocol):
         self.lost = asyncio.Event()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        files = self._runtime.network.with_files(cast(asyncio.Transport, transport), self)
+        files = self._runtime.network.zero_copy_transport(cast(asyncio.Transport, transport), self)
         assert files is not None
         self.files: FileTransport = files
         self.transport = cast(asyncio.Transport, files)
@@ -45,7 +45,7 @@ class Server(asyncio.Protocol):
         self.resumed.set()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self.files.lost()
+        self.files.on_connection_lost()
         self.lost.set()
 
 

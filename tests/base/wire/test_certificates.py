@@ -283,7 +283,7 @@ async def test_the_earliest_end_of_the_chain_is_watched(place: str, directory: P
         file.write(ending.pem)
     assert not await node.refusal()
     assert round(node.certificates.seconds_left()["SSL"] / 86_400) == 5
-    assert node.certificates.limiting_authorities() == {"SSL": "CN=Ending"}
+    assert node.certificates.earliest_expiring_cas() == {"SSL": "CN=Ending"}
 
 
 async def test_stores_with_which_nodes_would_refuse_each_other_are_refused(directory: Path) -> None:

@@ -94,7 +94,7 @@ class Harness:
         budget: int = 1 << 30,
         memory: RequestMemory | None = None,
         log_limiter: LogLimiter | None = None,
-        with_files: Callable[..., Any] = lambda *_: None,
+        zero_copy_transport: Callable[..., Any] = lambda *_: None,
         turns: Any = None,
     ) -> None:
         self.now = 0.0
@@ -113,7 +113,7 @@ class Harness:
             lambda _: True,
             self.lost.append,
             log_limiter=log_limiter,
-            with_files=with_files,
+            zero_copy_transport=zero_copy_transport,
             turns=turns,
         )
         self.transport.full = self.connection.pause_writing

@@ -20,7 +20,7 @@ class WithFiles(Transport):
         super().__init__()
         self.ended = 0
 
-    def lost(self) -> None:
+    def on_connection_lost(self) -> None:
         self.ended += 1
 
 
@@ -31,9 +31,11 @@ class Consumer:
         self.made: list[WithFiles] = []
         self.possible = possible
         self.took: list[bool] = []
-        self.harness = Harness({ApiKey.HEARTBEAT: self.answer}, ConnectionLimits(), with_files=self.with_files)
+        self.harness = Harness(
+            {ApiKey.HEARTBEAT: self.answer}, ConnectionLimits(), zero_copy_transport=self.zero_copy_transport
+        )
 
-    def with_files(self, *_: Any) -> WithFiles | None:
+    def zero_copy_transport(self, *_: Any) -> WithFiles | None:
         if self.possible:
             self.made.append(WithFiles())
         return self.made[-1] if self.possible else None

@@ -40,12 +40,12 @@ class Node:
                 sender.pace.count(**sender.traffic)
         return self
 
-    def pause(self, sender, answer_seconds=0.0, leaders_round=0.0):
+    def pause(self, sender, answer_seconds=0.0, leader_pacing_round=0.0):
         """Returns the pause of a producer whose turn comes after those of all others."""
         for other in self.producers:
             if other is not sender:
-                self.pacer.pause(other.pace, self.now, self.now, leaders_round)
-        return self.pacer.pause(sender.pace, self.now, self.now + answer_seconds, leaders_round)
+                self.pacer.pause(other.pace, self.now, self.now, leader_pacing_round)
+        return self.pacer.pause(sender.pace, self.now, self.now + answer_seconds, leader_pacing_round)
 
 
 def test_a_standing_queue_spreads_the_turns_of_producers_over_a_round():
@@ -110,7 +110,7 @@ def test_clients_follow_the_round_of_a_full_leader_although_relays_cost_more():
     node = Node(*(producer(cost=STEP / 100) for _ in range(2)), producer(is_relay=True)).run(1, 0)
     assert node.pause(node.producers[0]) == 0
     node.now += 1
-    assert node.pause(node.producers[0], leaders_round=0.2) > 0
+    assert node.pause(node.producers[0], leader_pacing_round=0.2) > 0
 
 
 def test_the_setting_turns_everything_off():
@@ -118,7 +118,7 @@ def test_the_setting_turns_everything_off():
     node = Node(producer(), producer(), flood).run(1, QUEUE)
     node.pacer.is_enabled = lambda: False
     node.run(0.5, QUEUE)
-    assert node.pause(node.producers[0], leaders_round=0.2) == 0
+    assert node.pause(node.producers[0], leader_pacing_round=0.2) == 0
 
 
 def test_a_standing_backlog_counts_as_a_wait_in_the_socket():

@@ -190,7 +190,7 @@ async def test_the_round_of_a_full_leader_mutes_no_connection() -> None:
     partition = OnePartition(leader=1)
     partition.produce(batch_of(b"first"))
     partition.sent.get_nowait().answer(throttle_ms=-80)
-    assert (partition.connection.mute_seconds, partition.connection.leaders_round) == (0, 0.08)
+    assert (partition.connection.mute_seconds, partition.connection.leader_pacing_round) == (0, 0.08)
 
 
 async def test_a_partition_without_a_leader_holds_up_its_connection_only_once() -> None:

@@ -26,9 +26,9 @@ def test_an_only_replica_shares_no_records_while_another_node_may_lead() -> None
             events=ReplicaEvents(),
         )
         replica.lead(image(3, (1,), (1,)))
-        assert not replica.has_led_until(0.0)
+        assert not replica.was_leader_at(0.0)
         assert replica.has_silent_candidate(0.0)
         is_sure = True
-        assert replica.has_led_until(0.0)
+        assert replica.was_leader_at(0.0)
 
     tell(story)

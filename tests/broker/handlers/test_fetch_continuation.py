@@ -9,7 +9,7 @@ import pytest
 
 from sprawl.base.runtime.real import RealRuntime
 from sprawl.base.security.access import AllowAll, Principal
-from sprawl.base.wire.dispatch import ConnectionState, close_unstarted, response_of
+from sprawl.base.wire.dispatch import ConnectionState, close_unstarted_coroutine, response_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
@@ -195,7 +195,7 @@ async def test_a_fetch_that_is_woken_while_its_client_disconnects_releases_its_m
         assert not memory.is_idle
 
         # A closed connection discards further work immediately, but cancels its requests in the next iteration.
-        fetch.when_settled(close_unstarted)
+        fetch.when_settled(close_unstarted_coroutine)
         await send(partitions[0]).wait()
         assert fetch.settled
         fetch.cancel()

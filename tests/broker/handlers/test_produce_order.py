@@ -27,7 +27,7 @@ LARGE, SMALL = 1000, 1
 class Node:
     """A compacted partition, its router, and the thread in which its batches are looked at."""
 
-    replica = SimpleNamespace(accepting=True, hold=None, write_if_alone=lambda: None)
+    replica = SimpleNamespace(accepting=True, hold=None, write_if_uncontended=lambda: None)
     open_partitions = OpenPartitions()
     topic = "states"
     latest_producer = 0

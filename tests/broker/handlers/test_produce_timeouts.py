@@ -27,7 +27,7 @@ from tests.broker.partitions.test_partition import partition, send
 class Node:
     """Partition 1 waits for other replicas, the others for this node alone."""
 
-    replica = SimpleNamespace(accepting=True, hold=None, write_if_alone=lambda: None)
+    replica = SimpleNamespace(accepting=True, hold=None, write_if_uncontended=lambda: None)
     log = SimpleNamespace(
         rules=TopicConfig().append_rules, flusher=SimpleNamespace(durability=TopicConfig().durability)
     )

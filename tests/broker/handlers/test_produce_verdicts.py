@@ -23,7 +23,7 @@ from tests import unguarded
 class Refusing:
     """A router, and the partition that it finds."""
 
-    replica = SimpleNamespace(accepting=True, hold=None, has_leader_lease=True, write_if_alone=lambda: None)
+    replica = SimpleNamespace(accepting=True, hold=None, has_leader_lease=True, write_if_uncontended=lambda: None)
     log = SimpleNamespace(
         rules=TopicConfig().append_rules, flusher=SimpleNamespace(durability=TopicConfig().durability)
     )

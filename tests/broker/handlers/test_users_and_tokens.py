@@ -73,7 +73,7 @@ class Served:
         exchange = ScramExchange(ScramMechanism.SCRAM_SHA_256, "nonce", self.credentials)
         client = Scram(Credentials("SCRAM-SHA-256", name, password), "client-nonce")
         if by_token:
-            client._bare += ",tokenauth=true"
+            client._client_first_bare += ",tokenauth=true"
         challenge = await exchange.reply(client.first())
         last = await exchange.reply(client.final(challenge.message))
         client.check(last.message)

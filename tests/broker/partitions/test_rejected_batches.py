@@ -21,41 +21,41 @@ TOO_FEW = ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one is in sync")
 def test_what_follows_a_refused_batch_is_refused_for_the_same_reason() -> None:
     some = RejectedBatches()
     some.observe(batch(5), TOO_FEW, 0.0)
-    assert some.reason_for_gap(batch(6), 1.0) is TOO_FEW
-    assert some.reason_for_gap(batch(7), 1.0) is TOO_FEW
-    assert some.reason_for_gap(batch(6, producer=8), 1.0) is None
-    assert some.reason_for_gap(batch(6, epoch=1), 1.0) is None
+    assert some.error_for_gap(batch(6), 1.0) is TOO_FEW
+    assert some.error_for_gap(batch(7), 1.0) is TOO_FEW
+    assert some.error_for_gap(batch(6, producer=8), 1.0) is None
+    assert some.error_for_gap(batch(6, epoch=1), 1.0) is None
     some.taken(batch(5))
-    assert some.reason_for_gap(batch(7), 1.0) is TOO_FEW, "6 has still to come"
+    assert some.error_for_gap(batch(7), 1.0) is TOO_FEW, "6 has still to come"
     some.taken(batch(6))
     some.taken(batch(7))
-    assert some.reason_for_gap(batch(9), 1.0) is None
+    assert some.error_for_gap(batch(9), 1.0) is None
 
 
 def test_sequence_0_follows_the_last_one() -> None:
     some, last = RejectedBatches(), 2**31 - 1
     some.observe(batch(last), TOO_FEW, 0.0)
-    assert some.reason_for_gap(batch(0), 1.0) is TOO_FEW
+    assert some.error_for_gap(batch(0), 1.0) is TOO_FEW
     some.taken(batch(last))
-    assert some.reason_for_gap(batch(1), 1.0) is TOO_FEW, "0 has still to come"
+    assert some.error_for_gap(batch(1), 1.0) is TOO_FEW, "0 has still to come"
     some.taken(batch(1))
-    assert some.reason_for_gap(batch(2), 1.0) is None
+    assert some.error_for_gap(batch(2), 1.0) is None
 
 
 def test_a_batch_that_its_producer_has_given_up_is_a_gap() -> None:
     some = RejectedBatches()
     some.observe(batch(5), TOO_FEW, 0.0)
-    assert some.reason_for_gap(batch(6), WAIT_LIMIT_SECONDS) is TOO_FEW
-    assert some.reason_for_gap(batch(6), WAIT_LIMIT_SECONDS + 0.1) is None, "that it came again does not count"
+    assert some.error_for_gap(batch(6), WAIT_LIMIT_SECONDS) is TOO_FEW
+    assert some.error_for_gap(batch(6), WAIT_LIMIT_SECONDS + 0.1) is None, "that it came again does not count"
 
 
 def test_a_new_leader_knows_of_no_gap_for_a_while() -> None:
     some = RejectedBatches()
     some.took_over(100.0)
-    reason = some.reason_for_gap(batch(6), 100.0 + TAKEOVER_GRACE_SECONDS - 0.1)
+    reason = some.error_for_gap(batch(6), 100.0 + TAKEOVER_GRACE_SECONDS - 0.1)
     assert reason is not None
     assert reason.code is ErrorCode.NOT_ENOUGH_REPLICAS
-    assert some.reason_for_gap(batch(6), 100.0 + TAKEOVER_GRACE_SECONDS) is None
+    assert some.error_for_gap(batch(6), 100.0 + TAKEOVER_GRACE_SECONDS) is None
 
 
 async def test_a_new_leader_takes_the_first_batches_of_a_producer_in_their_order(tmp_path: Path) -> None:

@@ -30,11 +30,11 @@ def endless_patience(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("endless_patience")
 async def test_a_reader_waits_until_the_producer_has_its_answer() -> None:
     read_scheduler, done = ReadScheduler(), list[str]()
-    read_scheduler.producer_waits()
+    read_scheduler.begin_producer_wait()
     reader = asyncio.create_task(read(read_scheduler, "reader", done))
     await turns(20)
     assert not done
-    read_scheduler.producer_answered()
+    read_scheduler.end_producer_wait()
     await turns(3)
     assert done == ["reader"]
     await reader
@@ -47,10 +47,10 @@ async def test_readers_go_one_in_a_turn_so_that_a_producer_can_come_between_them
     while not done:
         await turns(1)
         assert len(done) < 2
-    read_scheduler.producer_waits()
+    read_scheduler.begin_producer_wait()
     await turns(20)
     assert done == ["first"]
-    read_scheduler.producer_answered()
+    read_scheduler.end_producer_wait()
     await asyncio.gather(*readers)
     assert done == ["first", "second", "third"]
 
@@ -64,7 +64,7 @@ def test_readers_do_not_wait_for_ever_for_producers_that_never_pause_nor_go_all_
             await read_scheduler.acquire()
             went.append(loop.time() - began)
 
-        read_scheduler.producer_waits()
+        read_scheduler.begin_producer_wait()
         began = loop.time()
         await asyncio.gather(*(read() for _ in range(3)))
         return went
@@ -77,8 +77,8 @@ def test_readers_do_not_wait_for_ever_for_producers_that_never_pause_nor_go_all_
 def test_while_records_are_expected_the_loop_is_free_between_readers() -> None:
     async def story() -> list[float]:
         read_scheduler, loop = ReadScheduler(), asyncio.get_running_loop()
-        read_scheduler.producer_waits()
-        read_scheduler.producer_answered()
+        read_scheduler.begin_producer_wait()
+        read_scheduler.end_producer_wait()
         went: list[float] = []
         for _ in range(3):
             await read_scheduler.acquire()
@@ -99,11 +99,11 @@ def test_while_records_are_expected_the_loop_is_free_between_readers() -> None:
 @pytest.mark.usefixtures("endless_patience")
 async def test_cancelled_read_does_not_block_next_read() -> None:
     read_scheduler, done = ReadScheduler(), list[str]()
-    read_scheduler.producer_waits()
+    read_scheduler.begin_producer_wait()
     gone, stays = (asyncio.create_task(read(read_scheduler, name, done)) for name in ("gone", "stays"))
     await turns(1)
     gone.cancel()
-    read_scheduler.producer_answered()
+    read_scheduler.end_producer_wait()
     await stays
     assert done == ["stays"]
 
@@ -111,7 +111,7 @@ async def test_cancelled_read_does_not_block_next_read() -> None:
 @pytest.mark.usefixtures("endless_patience")
 async def test_produced_bytes_let_readers_pass_while_producers_never_pause() -> None:
     read_scheduler, done = ReadScheduler(), list[str]()
-    read_scheduler.producer_waits()
+    read_scheduler.begin_producer_wait()
     readers = [asyncio.create_task(read(read_scheduler, name, done)) for name in ("first", "second", "third")]
     await turns(1)
     read_scheduler.produced(PASS_BYTES)

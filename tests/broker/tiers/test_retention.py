@@ -7,7 +7,7 @@ from dataclasses import replace
 from sprawl.base.config.topics import TopicConfig
 from sprawl.broker.tiers.catalog.catalog import Entry, SegmentState
 from sprawl.broker.tiers.upload.archiver import start_after_retention
-from sprawl.storage.cleanup.log_retention import GroupWait
+from sprawl.storage.cleanup.log_retention import RetentionHold
 from tests.broker.tiers.catalog.test_catalog import segment
 
 CONFIG = replace(TopicConfig(), cleanup_policy=("compact", "delete"), retention_ms=1000, retention_bytes=-1)
@@ -34,8 +34,8 @@ def test_retention_waits_a_day_for_the_table_of_a_topic() -> None:
 
 def test_retention_waits_for_a_group_until_the_log_is_too_large() -> None:
     chain = [entry(0, 1_000, 1_000), entry(10, 2_000, 2_000)]
-    assert start_after_retention(chain, 500, CONFIG, 10_000, 0, wait=GroupWait(15, 2**30)) == 10
-    assert start_after_retention(chain, 500, CONFIG, 10_000, 0, wait=GroupWait(15, 500)) == 20
+    assert start_after_retention(chain, 500, CONFIG, 10_000, 0, wait=RetentionHold(15, 2**30)) == 10
+    assert start_after_retention(chain, 500, CONFIG, 10_000, 0, wait=RetentionHold(15, 500)) == 20
 
 
 def test_records_without_a_time_count_from_their_upload() -> None:

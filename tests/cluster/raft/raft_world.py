@@ -183,7 +183,7 @@ class World:
         self.send(target, source, lambda: self.voted(source, target, asked, answer))
 
     def voted(self, source: int, target: int, asked: AskForVote, answer: VoteDecision) -> None:
-        self.replicas[source].raft.vote_answered(key(target), asked, answer, self.now)
+        self.replicas[source].raft.on_vote_response(key(target), asked, answer, self.now)
         self.carry_out(source)
 
     def announce(self, source: int, target: int, epoch: int) -> None:

@@ -15,7 +15,7 @@ import pytest
 from sprawl.base.reporting.metrics import OTHER, Registry
 from sprawl.base.security.access import ANONYMOUS, AllowAll
 from sprawl.base.security.peers import PeerIdentity
-from sprawl.base.wire.dispatch import Later, RequestContext, close_unstarted, response_of
+from sprawl.base.wire.dispatch import Later, RequestContext, close_unstarted_coroutine, response_of
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl.node.collectors.traffic import SAMPLED, Traffic
@@ -193,7 +193,7 @@ async def test_a_request_whose_connection_ends_at_once_leaves_nothing_behind(rec
     work = asyncio.ensure_future(answering)
     work.cancel()
     await asyncio.wait({work})
-    close_unstarted(answering)
+    close_unstarted_coroutine(answering)
     del work, answering
     gc.collect()
     assert not [str(each.message) for each in recwarn if "never awaited" in str(each.message)]

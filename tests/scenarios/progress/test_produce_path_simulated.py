@@ -39,7 +39,7 @@ def test_pacing_pauses_for_at_most_one_round_and_ends(ending):
             pace.count(batches=50, size=20_000, cost=rng.uniform(0, 0.1), overlaps=True, has_backlog=False)
             await traffic.work(STEP_SECONDS)
 
-            pause = pacer.pause(pace, arrival, traffic.now, leaders_round=0.0)
+            pause = pacer.pause(pace, arrival, traffic.now, leader_pacing_round=0.0)
             assert client != 0 or not pause, "a pause would delay the transaction's commit"
             traffic.reached["pause"] += pause > 0
             traffic.reached["longest round"] += pacer.round == LONGEST_ROUND

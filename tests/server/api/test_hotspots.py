@@ -14,7 +14,7 @@ from sprawl.base.contract.calls import NodeAnswers
 from sprawl.base.reporting.node_load import LoopUse
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.base.wire.dispatch import RequestContext
-from sprawl.broker.partitions.client_tally import PartitionTally
+from sprawl.broker.partitions.client_tally import PartitionClientCounters
 from sprawl.intelligence.feature import IntelligenceFeature
 from sprawl.intelligence.load.meter import PartitionTraffic, Span
 from sprawl.intelligence.load.present import Present
@@ -166,7 +166,7 @@ async def test_only_reads_beyond_the_writes_are_attributed_to_a_consumer(tmp_pat
 
 
 def test_tally_keeps_the_large_client_among_thousands() -> None:
-    tally = PartitionTally()
+    tally = PartitionClientCounters()
     for number in range(3000):
         for client in ("large", f"small-{number}"):
             tally.add(RequestContext(9, client, "10.0.0.1", ANONYMOUS, "", 1), 100, writes=True)

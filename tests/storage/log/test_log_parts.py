@@ -8,7 +8,7 @@ import time
 import pytest
 
 from sprawl.storage.log.log import Log
-from sprawl.storage.log.reading import LogPart
+from sprawl.storage.log.reading import LogRegion
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, headers
 from tests.storage.conftest import Disk
@@ -26,10 +26,10 @@ def append(log: Log, batches: int) -> None:
 
 
 def read(log: Log, offset: int, until: int = END) -> bytes | None:
-    found = log.reader.part_now(offset, 1 << 20, until, log.segments.active.modified_ms, minimum_one=True)
+    found = log.reader.file_region_now(offset, 1 << 20, until, log.segments.active.modified_ms, minimum_one=True)
     if found is None:
         return None
-    return b"".join(each.read() for each in found.buffers) if isinstance(found, LogPart) else b"".join(found.buffers)
+    return b"".join(each.read() for each in found.buffers) if isinstance(found, LogRegion) else b"".join(found.buffers)
 
 
 def damage(path: str) -> None:

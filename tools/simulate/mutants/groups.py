@@ -87,7 +87,7 @@ MUTANTS: Final = (
     Mutant(
         "records-shared-by-a-leader-with-a-successor",
         f"{_PROOF}.holds",
-        "replica.has_led_until(self._arrived)",
+        "replica.was_leader_at(self._arrived)",
         "True",
         kinds=(FaultKind.SPLIT,),
         world={**_SHARES, "eager": True, "partitions": 3, "queue": {}, "faults": (_LONG_SPLIT,)},

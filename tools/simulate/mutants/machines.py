@@ -72,7 +72,7 @@ MUTANTS: Final = (
     Mutant(
         "slow-follower-joins-at-once",
         "sprawl.broker.partitions.isr_keeper:IsrKeeper._eligible",
-        "broker in self._slow and",
+        "broker in self._demoted_brokers and",
         "False and",
         world=_SLOW_CONTROLLER,
     ),

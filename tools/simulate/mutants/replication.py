@@ -124,7 +124,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "silent-follower-counts-as-a-proof",
-        f"{_INSYNC}.is_followed_after",
+        f"{_INSYNC}.is_confirmed_after",
         "state.followed_after <= time",
         "False",
         kinds=(FaultKind.REJECT,),

@@ -146,10 +146,10 @@ class SendfileTransport:
 
     def abort(self) -> None:
         self._closing = True
-        self.lost()
+        self.on_connection_lost()
         self._transport.abort()
 
-    def lost(self) -> None:
+    def on_connection_lost(self) -> None:
         self._unsent.clear()
         if self._load_task is not None:
             self._load_task.cancel()

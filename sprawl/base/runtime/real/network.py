@@ -28,7 +28,9 @@ class RealNetwork:
     __slots__ = ()
     encrypts = True
 
-    def with_files(self, transport: asyncio.Transport, connection: asyncio.BaseProtocol) -> SendfileTransport | None:
+    def zero_copy_transport(
+        self, transport: asyncio.Transport, connection: asyncio.BaseProtocol
+    ) -> SendfileTransport | None:
         is_plaintext = transport.get_extra_info("ssl_object") is None and transport.get_extra_info("socket") is not None
         return SendfileTransport(transport, connection) if is_plaintext else None
 

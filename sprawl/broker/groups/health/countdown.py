@@ -14,7 +14,7 @@ from typing import Final
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.unread import RetentionFacts
 from sprawl.broker.groups.health.arrivals import ExpectedArrivals
-from sprawl.storage.cleanup.log_retention import Extent, GroupWait
+from sprawl.storage.cleanup.log_retention import Extent, RetentionHold
 
 OFFSETS_EXPIRY: Final = "offsets.retention.minutes"
 TOMBSTONES_EXPIRY: Final = "delete.retention.ms"
@@ -47,7 +47,7 @@ def retention_facts(
     offset: int,
     config: TopicConfig,
     closes_ms: int,
-    wait: GroupWait | None = None,
+    wait: RetentionHold | None = None,
 ) -> RetentionFacts | None:
     """Returns None if retention never deletes the record at `offset`.
 

@@ -53,7 +53,7 @@ from sprawl.broker.tiers.upload.segment_repair import TierSegmentRepair
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import TopicIdPartition
-from sprawl.storage.cleanup.log_retention import GroupWait, expired, wait_of
+from sprawl.storage.cleanup.log_retention import RetentionHold, expired, wait_of
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log import Log
@@ -604,7 +604,7 @@ def start_after_retention(
     now_ms: int,
     log_start: int,
     table_end_offset: int | None = None,
-    wait: GroupWait | None = None,
+    wait: RetentionHold | None = None,
 ) -> int:
     """Returns the new start of the log; `log_start` if nothing is past retention.
 

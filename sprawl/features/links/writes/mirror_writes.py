@@ -100,7 +100,11 @@ class MirrorWrites:
             raise refusal
         if batch.is_idempotent:
             rejected = self.partition.rejected
-            find = rejected.reason_before if self._knows(batch.header.producer_id) else rejected.reason_for_first
+            find = (
+                rejected.earlier_batch_error
+                if self._knows(batch.header.producer_id)
+                else rejected.error_for_first_batch
+            )
             if (reason := find(batch.header, now)) is not None and reason.code.retriable:
                 raise ApiError(reason.code, f"an earlier batch of this producer is missing: {reason.message}")
             rejected.forwarded(batch.header)
@@ -119,7 +123,7 @@ class MirrorWrites:
             header = refusal.batch.header
             error = ApiError(refusal.code, f"{self.partition}: {refusal.reason}")
             if refusal.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
-                error = self.partition.rejected.reason_for_gap(header, self._clock.monotonic()) or error
+                error = self.partition.rejected.error_for_gap(header, self._clock.monotonic()) or error
             elif refusal.code.retriable:
                 self.partition.rejected.observe(header, error, self._clock.monotonic())
             refusal.batch.answer.settle(error)

@@ -10,7 +10,7 @@ from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.unread import RetentionFacts
 from sprawl.broker.groups.health.arrivals import HOUR, ExpectedArrivals, HourlyEnds
 from sprawl.broker.groups.health.countdown import countdowns, retention_facts
-from sprawl.storage.cleanup.log_retention import GroupWait, expired
+from sprawl.storage.cleanup.log_retention import RetentionHold, expired
 
 RECORD_BYTES = 10_000
 MIB = 2**20
@@ -40,7 +40,7 @@ class GrowingSegment:
 )
 def test_a_record_is_deleted_when_its_countdown_ends(settings: dict[str, str], setting: str, asked_at: int) -> None:
     config, segments, offset = TopicConfig.of(settings), [GrowingSegment(0)], 100
-    wait = GroupWait(offset, config.sprawl_retention_wait_bytes) if config.sprawl_retention_wait_groups else None
+    wait = RetentionHold(offset, config.sprawl_retention_wait_bytes) if config.sprawl_retention_wait_groups else None
     for second in range(3000):
         now_ms = second * 1000
         if now_ms - segments[-1].began_ms > config.roll_ms or segments[-1].size + RECORD_BYTES > config.segment_bytes:
