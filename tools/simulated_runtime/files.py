@@ -53,7 +53,7 @@ class SimulatedFile:
         if disk.within_quota(self._inode, self.size + len(data)) < self.size + len(data):
             raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT), self._path)
         disk.take_space(len(data), self._path)
-        if self.may_append_block():
+        if self.append_may_block():
             disk.evicted.remove(self._path)
             self._process.loop.charge(disk.read_time(1))
         self._inode.data += data
@@ -62,7 +62,7 @@ class SimulatedFile:
         self._process.trace(Event.APPEND, len(data), zlib.crc32(data))
         return len(data)
 
-    def may_append_block(self) -> bool:
+    def append_may_block(self) -> bool:
         return not self._closed and self._path in self._process.node.disk.evicted
 
     def load_end(self) -> asyncio.Future[object]:

@@ -139,8 +139,8 @@ class File(Protocol):
         The append is atomic: on `OSError`, including ENOSPC, the file is truncated to its previous size.
         """
 
-    def may_append_block(self) -> bool:
-        """Returns True if `append` may block, to read the partly filled last block back into the page cache."""
+    def append_may_block(self) -> bool:
+        """Returns True if `append` may block, because the file's last block may have left the page cache."""
 
     def load_end(self) -> asyncio.Future[object]:
         """Reads the last block into the page cache, off the event loop. The future fails with `OSError`."""

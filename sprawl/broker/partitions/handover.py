@@ -61,14 +61,14 @@ class LeaderHandover:
             replica.end_hold()
         return undrained
 
-    def hold_once_leading(self, topic: str, topic_id: UUID, index: int) -> None:
+    def defer_handover(self, topic: str, topic_id: UUID, index: int) -> None:
         """Prepares the transfer of a partition that this broker is still taking over after an earlier move."""
         now = asyncio.get_running_loop().time()
         self._moves.handing_over.add(topic, topic_id, index, now)
         self._moves.deferred_holds.add(topic, topic_id, index, now)
 
     def role_changed(self, replica: Replica) -> None:
-        """Starts the hold that `hold_once_leading` has requested, before the new leader appends anything."""
+        """Starts the hold that `defer_handover` has requested, before the new leader appends anything."""
         log = replica.log
         key = partition_key(log.topic, log.topic_id, log.partition)
         if replica.insync is not None and self._moves.deferred_holds.contains(key, asyncio.get_running_loop().time()):

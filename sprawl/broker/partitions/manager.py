@@ -252,7 +252,7 @@ class PartitionManager:
             elif (
                 self._latest_image is not None and (topic := self._latest_image.topics_by_id.get(topic_id)) is not None
             ):
-                self._handover.hold_once_leading(topic.name, topic_id, index)
+                self._handover.defer_handover(topic.name, topic_id, index)
 
         undrained = await self._handover.drain(leaders)
         return [(replica.log.topic_id, replica.log.partition) for replica in undrained]

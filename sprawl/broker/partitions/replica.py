@@ -51,7 +51,7 @@ class ReplicaEvents:
     log_changed: Callable[[Replica], None] = lambda _: None
     """Called after a log change that leaders and followers report to each other (`LogOwner.log_changed`)."""
     handover_due: Callable[[Replica], None] = lambda _: None
-    """Called to drain a leader whose next ISR change may complete a reassignment that removes it."""
+    """Called to drain a leader that is being reassigned away, before the ISR change that may complete the move."""
 
 
 class Replica(LogOwner):

@@ -85,9 +85,9 @@ class Rumour:
         return self.life, self.incarnation, self.state
 
 
-def about(member: GossipMember, state: State, suspected_by: int = NOBODY, *, introduce: bool = False) -> Rumour:
-    """Creates a rumor about a member, with the full record if the member is alive or `introduce` is set."""
-    record = member if introduce or state is State.ALIVE else None
+def about(member: GossipMember, state: State, suspected_by: int = NOBODY, *, include_record: bool = False) -> Rumour:
+    """Creates a rumor about a member, with the full record if the member is alive or `include_record` is set."""
+    record = member if include_record or state is State.ALIVE else None
     return Rumour(member.node_id, state, member.life, member.incarnation, suspected_by, record)
 
 

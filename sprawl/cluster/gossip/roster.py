@@ -34,8 +34,8 @@ class RosterEntry:
     def rank(self) -> tuple[int, int, State]:
         return self.member.life, self.member.incarnation, self.state
 
-    def rumour(self, *, introduce: bool = False) -> Rumour:
-        return about(self.member, self.state, self.suspected_by, introduce=introduce)
+    def rumour(self, *, include_record: bool = False) -> Rumour:
+        return about(self.member, self.state, self.suspected_by, include_record=include_record)
 
 
 class Roster:

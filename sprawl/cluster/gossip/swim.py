@@ -247,8 +247,8 @@ class Swim:
         return pending
 
     def snapshot(self) -> GossipSnapshot:
-        local = about(self.me, State.LEFT if self.left else State.ALIVE, introduce=True)
-        others = (entry.rumour(introduce=True) for entry in self._roster.entries.values())
+        local = about(self.me, State.LEFT if self.left else State.ALIVE, include_record=True)
+        others = (entry.rumour(include_record=True) for entry in self._roster.entries.values())
         return GossipSnapshot((local, *others), self._digests.all())
 
     # -- membership -------------------------------------------------------------------------------------------------

@@ -33,7 +33,7 @@ from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.reading.key_sample import frequent_keys, shown_key
 from sprawl.broker.transactions.coordinator import TransactionCoordinator
 from sprawl.node.feature import NodeParts
-from sprawl.storage.cleanup.log_retention import tombstones_kept_from, wait_of
+from sprawl.storage.cleanup.log_retention import retention_hold_of, tombstones_kept_from
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import headers
 
@@ -148,7 +148,12 @@ class UnreadQueries:
         active = here.segments.active
         began_ms = active.first_timestamp if active.first_timestamp > 0 else active.created_ms
         return retention_facts(
-            [*cold, *local], here.log_start_offset, offset, config, began_ms + config.closing_ms, wait_of(here)
+            [*cold, *local],
+            here.log_start_offset,
+            offset,
+            config,
+            began_ms + config.closing_ms,
+            retention_hold_of(here),
         )
 
     async def _keys(self, partition: Partition) -> KeySample:

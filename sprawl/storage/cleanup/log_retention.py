@@ -128,7 +128,7 @@ class LogRetention:
             high_watermark=until,
             log_start_offset=log.log_start_offset,
             table_end_offset=None if local else self._limits.unwritten(log),
-            wait=None if local else wait_of(log),
+            wait=None if local else retention_hold_of(log),
         )
 
         if log.tail.unwritten_bytes:  # the newest segment's age does not include these records yet
@@ -254,7 +254,7 @@ class RetentionHold:
     max_bytes: int
 
 
-def wait_of(log: Log) -> RetentionHold | None:
+def retention_hold_of(log: Log) -> RetentionHold | None:
     """Returns the log's retention hold, or None if retention is not waiting for any consumer group."""
     if not log.config.sprawl_retention_wait_groups or log.retention_hold_offset is None:
         return None
@@ -263,7 +263,7 @@ def wait_of(log: Log) -> RetentionHold | None:
 
 def tombstones_kept_from(log: Log) -> int:
     """Returns the offset from which compaction keeps tombstones for the groups that retention waits for."""
-    wait = wait_of(log)
+    wait = retention_hold_of(log)
     return INT64_MAX if wait is None or log.size_bytes > wait.max_bytes else wait.offset
 
 

@@ -101,7 +101,10 @@ class Segment:
 
 
 def checked(segment: Segment, view: memoryview, position: int, pos: int) -> BatchHeader:
-    """Returns the verified header of the batch at `pos` in `view`, read at `position`. Raises `DamagedError`."""
+    """Verifies the batch at `pos` in `view`, and returns its header. Raises `DamagedError`.
+
+    `position` is the file position from which `view` was read.
+    """
     try:
         header = read_header(view, pos)
     except ProtocolError as error:

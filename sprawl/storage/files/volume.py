@@ -253,7 +253,7 @@ class Volume:
         """Loads a file's last block into the page cache in the background, so that an append does not block on it."""
 
         def start(current: _Slice) -> None:
-            if file.may_append_block():
+            if file.append_may_block():
                 current.running += 1
                 file.load_end().add_done_callback(partial(end, current))
 
@@ -262,7 +262,7 @@ class Volume:
             if not load.cancelled() and (error := load.exception()) is not None:
                 log_.warning("cannot read the end of %s, so the next write to it may fail: %s", file.path, error)
 
-        if file.may_append_block():
+        if file.append_may_block():
             self._enqueue(_Waiter(REQUEST_BYTES, False, start))
 
     async def prefetch(self, file: File, position: int, size: int) -> None:

@@ -247,7 +247,9 @@ class LogReader:
         return SegmentEnd(active, active.size, active.next_offset, producers)
 
     async def part_before(self, offset: int, end: SegmentEnd) -> ClosedPart | None:
-        """Returns the batches from `offset` up to an `active_end` that is below the last stable offset.
+        """Returns the batches from `offset` up to `end`, an earlier result of `active_end`.
+
+        `end` must be below the last stable offset.
 
         Returns None if its segment has since been replaced or deleted.
         """

@@ -152,13 +152,13 @@ def test_end_of_an_idle_file_is_cold_until_the_next_append(runtime, tmp_path, mo
     async def story():
         file = runtime.files.open(str(tmp_path / "segment"), create=True)
         now_ns[0] += 60 * 10**9
-        assert not file.may_append_block(), "an empty file has no last block"
+        assert not file.append_may_block(), "an empty file has no last block"
         file.append([b"abc"])
-        assert not file.may_append_block()
+        assert not file.append_may_block()
         now_ns[0] += 60 * 10**9
-        assert file.may_append_block()
+        assert file.append_may_block()
         assert await file.load_end() == b"c"
         file.close()
-        assert not file.may_append_block()
+        assert not file.append_may_block()
 
     run(story())

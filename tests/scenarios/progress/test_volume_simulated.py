@@ -51,10 +51,10 @@ def test_work_that_is_no_longer_needed_delays_no_other_work():
         async def request(client):
             is_urgent = client > 0
             if not is_urgent:
-                file = SimpleNamespace(may_append_block=lambda: True, load_end=lambda: disk_operation(IO_SECONDS))
+                file = SimpleNamespace(append_may_block=lambda: True, load_end=lambda: disk_operation(IO_SECONDS))
                 for _ in range(traffic.rng.randrange(500)):
                     volume.prepare_append(file)
-                file.may_append_block = lambda: False  # written or closed before its turn
+                file.append_may_block = lambda: False  # written or closed before its turn
 
             arrival = traffic.now
             async with volume.background(SLICE_BYTES, is_urgent=is_urgent):

@@ -77,7 +77,12 @@ def _read_packet(data: bytes) -> None:
 
 def _rumours(rng: Random, maximum: int) -> tuple[Rumour, ...]:
     return tuple(
-        about(_member(rng.randrange(1, 9)), rng.choice(list(State)), rng.randrange(-1, 9), introduce=rng.random() < 0.5)
+        about(
+            _member(rng.randrange(1, 9)),
+            rng.choice(list(State)),
+            rng.randrange(-1, 9),
+            include_record=rng.random() < 0.5,
+        )
         for _ in range(rng.randrange(maximum))
     )
 

@@ -108,7 +108,7 @@ class RealFile:
         self._size += total
         return total
 
-    def may_append_block(self) -> bool:
+    def append_may_block(self) -> bool:
         """Estimates from the time since the last write whether the last block has left the page cache.
 
         It does not probe, because even a read with RWF_NOWAIT can block while ext4 loads the file's extent tree.

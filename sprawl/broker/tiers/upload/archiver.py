@@ -53,7 +53,7 @@ from sprawl.broker.tiers.upload.segment_repair import TierSegmentRepair
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import TopicIdPartition
-from sprawl.storage.cleanup.log_retention import RetentionHold, expired, wait_of
+from sprawl.storage.cleanup.log_retention import RetentionHold, expired, retention_hold_of
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log import Log
@@ -345,7 +345,9 @@ class Archiver:
             return max(start, here.local_start_offset)
         untiered = untiered_bytes(here.segments.all, catalog.chain)
         table_end_offset = self._dependencies.unwritten(here)
-        start = start_after_retention(catalog.chain, untiered, config, now_ms, start, table_end_offset, wait_of(here))
+        start = start_after_retention(
+            catalog.chain, untiered, config, now_ms, start, table_end_offset, retention_hold_of(here)
+        )
         return min(start, self.partition.high_watermark)
 
     @property
