@@ -66,7 +66,7 @@ class Rules(Unlimited):
     def __init__(self) -> None:
         self.total = self.per_address = math.inf
 
-    def of_address(self, _: str) -> float:
+    def max_per_address(self, _: str) -> float:
         return self.per_address
 
 

@@ -90,4 +90,4 @@ def test_limits_that_cannot_be_are_refused(setting: dict[str, str]) -> None:
 def test_quotas_apply_to_an_address_however_it_is_spelled() -> None:
     spelled = frozenset([("ip", "2001:0DB8:0:0:0:0:0:1")])
     limits = QuotaLimits({spelled: {QuotaKey.CONNECTIONS: 5.0}, frozenset([("ip", None)]): {QuotaKey.CONNECTIONS: 9.0}})
-    assert (limits.max_per_address("2001:db8::1"), limits.max_per_address("10.0.0.1")) == (5, 9)
+    assert (limits.of_address("2001:db8::1"), limits.of_address("10.0.0.1")) == (5, 9)

@@ -34,7 +34,7 @@ class Counted:
         self.lookups = 0
         files._index = self  # type: ignore[assignment]
 
-    def place_of(self, segment: int, offset: int) -> tuple[int, int]:
+    def position_of(self, segment: int, offset: int) -> tuple[int, int]:
         self.lookups += 1
         return self._index.position_of(segment, offset)
 
