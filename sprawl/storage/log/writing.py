@@ -79,15 +79,15 @@ class LogWriter:
         """
         run = self._tail.logged() if self._tail.logged_bytes else self._batches_that_fit(config.append_rules)
         active = self._segments.active
-        written = active.file.append([batch_range.data for batch_range in run])
+        written = active.file.append([stretch.data for stretch in run])
         active.modified_ms = self._clock.wall_ms()
 
-        for batch_range in run:
+        for stretch in run:
             if active.size - active.last_indexed >= config.index_interval_bytes:
-                self._index_position(active, batch_range.base_offset)
-            active.observe_times(batch_range.first_timestamp, batch_range.max_timestamp, batch_range.max_timestamp_base)
-            active.observe_offsets(batch_range.base_offset, batch_range.next_offset)
-            active.size += len(batch_range.data)
+                self._index_position(active, stretch.base_offset)
+            active.observe_times(stretch.first_timestamp, stretch.max_timestamp, stretch.max_timestamp_base)
+            active.observe_offsets(stretch.base_offset, stretch.next_offset)
+            active.size += len(stretch.data)
 
         aborted = self._aborted.ended_between(run[0].base_offset, active.next_offset)
         self._changes += map(self._index.aborted, aborted)
@@ -129,11 +129,11 @@ class LogWriter:
         """
         assert not self._tail.logged_bytes, "logged batches belong to the old segment"
         old = self._segments.active
-        summary = SegmentSummary.of(old)
+        facts = SegmentSummary.of(old)
         now_ms = self._clock.wall_ms()
         self._recent.observe(self._segments.add(old.next_offset, now_ms), old.next_offset, 0, now_ms)
 
-        self._changes += self._index.closed(old.base_offset, summary)
+        self._changes += self._index.closed(old.base_offset, facts)
         self._changes += self._index.segment_started(old.next_offset, self._producers.as_of(old.next_offset).dump())
         self._index_is_due = True
         self._sync.rolled(old)
@@ -151,6 +151,6 @@ class LogWriter:
             self._changes = []
             self._index.write(changes)
 
-    def reset(self) -> None:
+    def begin_anew(self) -> None:
         """Resets the writer after the log was removed from the index."""
         self._changes.clear()
