@@ -68,7 +68,7 @@ class Datagram(Protocol):
 
 
 class FilePart(Protocol):
-    """A byte range of a file, for zero-copy transfer (`Network.with_files`)."""
+    """A byte range of a file, for zero-copy transfer (`Network.zero_copy_transport`)."""
 
     def __len__(self) -> int:
         """Returns the number of bytes that are left."""
@@ -86,7 +86,7 @@ class FilePart(Protocol):
 class FileTransport(Protocol):
     """An `asyncio.Transport` whose `writelines` also accepts a `FilePart`."""
 
-    def lost(self) -> None:
+    def on_connection_lost(self) -> None:
         """Releases the transport's resources. It must be called when the connection is lost."""
 
 
@@ -95,7 +95,9 @@ class Network(Protocol):
     def encrypts(self) -> bool:
         """True if this network implements TLS, which simulated networks do not."""
 
-    def with_files(self, transport: asyncio.Transport, connection: asyncio.BaseProtocol) -> FileTransport | None:
+    def zero_copy_transport(
+        self, transport: asyncio.Transport, connection: asyncio.BaseProtocol
+    ) -> FileTransport | None:
         """Returns a transport for the same connection that also sends parts of files; None if it cannot."""
 
     async def listen(
@@ -137,8 +139,8 @@ class File(Protocol):
         The append is atomic: on `OSError`, including ENOSPC, the file is truncated to its previous size.
         """
 
-    def is_end_cold(self) -> bool:
-        """Returns True if `append` may block, to read the partly filled last block back into the page cache."""
+    def append_may_block(self) -> bool:
+        """Returns True if `append` may block, because the file's last block may have left the page cache."""
 
     def load_end(self) -> asyncio.Future[object]:
         """Reads the last block into the page cache, off the event loop. The future fails with `OSError`."""
@@ -180,7 +182,7 @@ class File(Protocol):
 
 class FileSystem(Protocol):
     syncs: SyncMeter
-    """Times each `File.sync`."""
+    """The latency counters of all `File.sync` calls."""
 
     def open(self, path: str, *, create: bool = False) -> File:
         """Opens a file for appending and reading. A missing file raises `FileNotFoundError`, unless `create` is set."""
@@ -217,7 +219,7 @@ class FileSystem(Protocol):
     def absolute(self, path: str) -> str:
         """Returns the absolute path."""
 
-    def may_open_many(self) -> bool:
+    def has_spare_descriptors(self) -> bool:
         """Returns True if at least an eighth of the file descriptor limit is free."""
 
     def free_bytes(self, path: str) -> int: ...
@@ -292,7 +294,7 @@ class SmallState(MutableMapping[str, Any]):
 
 
 class Worker(Protocol):
-    """A function from bytes to bytes in a process of its own."""
+    """A worker process, which responds to requests. Both requests and responses are bytes."""
 
     async def ask(self, *message: Buffer) -> bytes:
         """Sends the buffers as one request, and returns the response.
@@ -354,8 +356,8 @@ class Runtime(Protocol):
         """Runs a step of a long request, on threads that Produce and Fetch never wait for. Only `LongRequestBudget`
         calls this, because it divides the threads among users."""
 
-    async def run_command(self, arguments: Sequence[str], given: bytes, timeout: float) -> int:
-        """Runs a program without a shell, with `given` as its standard input, and returns its exit code.
+    async def run_command(self, arguments: Sequence[str], stdin: bytes, timeout: float) -> int:
+        """Runs a program without a shell, with `stdin` as its standard input, and returns its exit code.
 
         Raises `OSError` if it cannot be started, or `TimeoutError` if it had to be killed.
         """

@@ -19,7 +19,7 @@ from uuid import UUID
 import h11
 
 from sprawl.base.runtime import Runtime
-from sprawl.base.runtime.http_get import HttpAnswer, http_request
+from sprawl.base.runtime.http_get import HttpResult, http_request
 from sprawl.base.schemas.errors import RegistryError, UnknownSchema
 from sprawl.base.schemas.framing import SchemaId
 from sprawl.base.schemas.settings import RegistrySettings
@@ -84,7 +84,7 @@ class RegistryAddress(Protocol):
     def name(self) -> str:
         """Returns the name for error messages, without a password."""
 
-    async def get(self, target: str) -> HttpAnswer:
+    async def get(self, target: str) -> HttpResult:
         """Sends a GET request.
 
         `target` is a path and query of Confluent's REST API. Raises `OSError`, `h11.ProtocolError`, `ValueError`.
@@ -101,7 +101,7 @@ class RegistryUrl:
         self._settings = settings
         self._network = runtime.network
 
-    async def get(self, target: str) -> HttpAnswer:
+    async def get(self, target: str) -> HttpResult:
         """Sends a GET request.
 
         Returns 404 only if it comes from the registry, and not from a proxy during an outage.
@@ -119,7 +119,7 @@ class RegistryUrl:
             "of the registry"
         )
 
-    async def ask(self, method: str, target: str, body: bytes = b"") -> HttpAnswer:
+    async def ask(self, method: str, target: str, body: bytes = b"") -> HttpResult:
         path, _, query = target.partition("?")
         url = self._url._replace(path=self._url.path.rstrip("/") + path, query=query)
         headers, tls = self._settings.headers, self._settings.tls
@@ -131,7 +131,7 @@ def is_retriable(status: int) -> bool:
     return status == 429 or (status >= 500 and status != 501)
 
 
-def _error_code(answer: HttpAnswer) -> str:
+def _error_code(answer: HttpResult) -> str:
     """Returns the registry's error code in a response body, or an empty string if there is none."""
     try:
         return str(json.loads(answer.body)["error_code"])
@@ -141,14 +141,14 @@ def _error_code(answer: HttpAnswer) -> str:
 
 async def ask_first(
     addresses: Sequence[RegistryUrl], method: str, target: str, body: bytes = b"", seconds: float = 10.0
-) -> HttpAnswer:
+) -> HttpResult:
     """Returns the response of the first address that responds. Raises `RegistryError`."""
     return await first_answer(addresses, lambda address: address.ask(method, target, body), seconds)
 
 
 async def first_answer(
-    addresses: Sequence[_Address], ask: Callable[[_Address], Awaitable[HttpAnswer]], seconds: float = 10.0
-) -> HttpAnswer:
+    addresses: Sequence[_Address], ask: Callable[[_Address], Awaitable[HttpResult]], seconds: float = 10.0
+) -> HttpResult:
     """Tries each address in order until one responds. Raises `RegistryError`."""
     problems = []
     for address in addresses:
@@ -235,7 +235,7 @@ class SchemaRegistry:
         self._silent = _CachedAnswer(self._runtime.clock.monotonic() + again_after, {}, "; ".join(problems))
         return self._silent
 
-    def _read(self, answer: HttpAnswer, registry: str, what: str, kept: float, *, is_schema: bool) -> _CachedAnswer:
+    def _read(self, answer: HttpResult, registry: str, what: str, kept: float, *, is_schema: bool) -> _CachedAnswer:
         now = self._runtime.clock.monotonic()
         if answer.status != 200:
             reason = _REFUSED.get(answer.status, f"returned HTTP status {answer.status}")

@@ -22,7 +22,7 @@ from sprawl.base.security.logins import ConnectionLogin, LoginPhase
 from sprawl.base.wire.admission import ConnectionLimits
 from sprawl.base.wire.dispatch import Dispatcher, Hangup, Pending, dispatch_token
 from sprawl.base.wire.idle_close import close_between_requests
-from sprawl.base.wire.memory import AnswerMemory, ArrivingRequest, Progress, RequestMemory, UnreadAnswers
+from sprawl.base.wire.memory import ArrivingRequest, Progress, RequestMemory, ResponseMemory, UnreadResponses
 from sprawl.base.wire.pipeline import Pipeline
 from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
@@ -55,7 +55,6 @@ class Connection(asyncio.BufferedProtocol):
     # A dict takes 1.3 KB more, and there may be 10,000 connections.
     __slots__ = (
         "__weakref__",
-        "_arriving",
         "_at_eof",
         "_dispatcher",
         "_draining",
@@ -71,6 +70,7 @@ class Connection(asyncio.BufferedProtocol):
         "_now",
         "_on_lost",
         "_on_made",
+        "_partial_request",
         "_pending_login",
         "_pipeline",
         "_read_buffer_size",
@@ -80,9 +80,9 @@ class Connection(asyncio.BufferedProtocol):
         "_sent_at",
         "_starting_tls",
         "_transport",
-        "_unread",
-        "_with_files",
+        "_unread_responses",
         "_writing_paused",
+        "_zero_copy_transport",
         "certificate",
         "client_host",
         "client_port",
@@ -100,19 +100,21 @@ class Connection(asyncio.BufferedProtocol):
         dispatcher: Dispatcher,
         limits: ConnectionLimits,
         memory: RequestMemory,
-        answers: AnswerMemory,
+        response_memory: ResponseMemory,
         listener: str,
         now: Callable[[], float],
         on_made: Callable[[Connection], bool],
         on_lost: Callable[[Connection], None],
         scratch: bytearray | None = None,
         log_limiter: LogLimiter | None = None,
-        with_files: Callable[[asyncio.Transport, asyncio.BaseProtocol], FileTransport | None] = lambda *_: None,
+        zero_copy_transport: Callable[[asyncio.Transport, asyncio.BaseProtocol], FileTransport | None] = lambda *_: (
+            None
+        ),
         turns: ProduceTurns | None = None,
     ) -> None:
         """Creates the protocol for an accepted socket.
 
-        See `Network` for `with_files`. All connections of a broker share `turns`.
+        See `Network` for `zero_copy_transport`. All connections of a broker share `turns`.
         """
         self.id = connection_id
         self.client_host = "unknown"
@@ -133,19 +135,19 @@ class Connection(asyncio.BufferedProtocol):
         if limits.before_login is not None:
             self._pending_login = self.state.login = ConnectionLogin(self._logged_in, now() + limits.login_seconds)
 
-        self._arriving = ArrivingRequest(memory, self.state)
-        self._reader = FrameReader(self._limits.max_frame, scratch, self._arriving.grow, memory.allocate)
+        self._partial_request = ArrivingRequest(memory, self.state)
+        self._reader = FrameReader(self._limits.max_frame, scratch, self._partial_request.grow, memory.allocate)
         self._read_buffer_size = 0
         """Size of the buffer for the current read."""
 
         self._transport: asyncio.Transport | None = None
-        self._with_files = with_files
+        self._zero_copy_transport = zero_copy_transport
         self._sends_files = False
         self._sent_at = 0.0
         self._pipeline = Pipeline(self, memory, turns or ProduceTurns(), now)
         self.reading_paused = False
         self._writing_paused = False
-        self._unread = UnreadAnswers(answers)
+        self._unread_responses = UnreadResponses(response_memory)
         self._receiving = Progress()
 
         self._draining = False
@@ -207,13 +209,13 @@ class Connection(asyncio.BufferedProtocol):
             return True  # `TlsChannel` reads them piece by piece
 
         has_envelopes = self.is_node and self.state.relay_resolver is None
-        transport = None if has_envelopes else self._with_files(self._transport, self)
+        transport = None if has_envelopes else self._zero_copy_transport(self._transport, self)
         if transport is None:
-            self.state.takes_files = None
+            self.state.supports_file_regions = None
             return False
 
         self._transport = cast("asyncio.Transport", transport)
-        self.state.when_closed(transport.lost)
+        self.state.when_closed(transport.on_connection_lost)
         self._sends_files = True
         return True
 
@@ -246,9 +248,9 @@ class Connection(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport = cast(asyncio.Transport, transport)  # uvloop's is no subclass
-        self._arriving.granted = self.pace_reading
+        self._partial_request.granted = self.update_backpressure
         self.state.start_tls = self._start_tls
-        self.state.takes_files = self._enable_file_regions
+        self.state.supports_file_regions = self._enable_file_regions
         self.state.close_when_idle = self.close_when_idle
 
         peer = transport.get_extra_info("peername")
@@ -274,7 +276,7 @@ class Connection(asyncio.BufferedProtocol):
             if self._last_activity - self._sent_at > _RELAY_RECEIPT_SECONDS:
                 self.send([_RELAY_RECEIPT])
 
-        partial_bytes = self._arriving.wanted
+        partial_bytes = self._partial_request.requested
         try:
             frames = self._reader.advance(nbytes)
         except ProtocolError as error:
@@ -285,7 +287,7 @@ class Connection(asyncio.BufferedProtocol):
         if not self._draining:
             self._pipeline.receive(frames, self._last_activity, has_more=nbytes >= self._read_buffer_size)
         if partial_bytes and frames:
-            self._arriving.release()
+            self._partial_request.release()
             self._receiving.end()
         if not self._draining:
             self._pipeline.start_ready_requests()
@@ -306,9 +308,9 @@ class Connection(asyncio.BufferedProtocol):
         self._transport = None
         self.state.is_closed = True
         self.state.relay_resolver = None
-        self._arriving.granted = None
+        self._partial_request.granted = None
         self.state.start_tls = None
-        self.state.takes_files = None
+        self.state.supports_file_regions = None
         self.state.close_when_idle = None
         if self._idle_close is not None:
             self._idle_close.cancel()
@@ -316,8 +318,8 @@ class Connection(asyncio.BufferedProtocol):
         if self.state.login is not None:
             self.state.login.forget_connection()
 
-        self._arriving.release()
-        self._unread.all_read()
+        self._partial_request.release()
+        self._unread_responses.all_read()
         self._pipeline.close()
 
         callbacks = self.state.at_close
@@ -332,7 +334,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def resume_writing(self) -> None:
         self._writing_paused = False
-        self._unread.all_read()
+        self._unread_responses.all_read()
         self._pipeline.restart_wait(self._now())
         self._pipeline.start_ready_requests()
 
@@ -341,11 +343,11 @@ class Connection(asyncio.BufferedProtocol):
     def hold(self) -> None:
         """Stops reading from the socket until `release`."""
         self._held = True
-        self.pace_reading()
+        self.update_backpressure()
 
     def release(self) -> None:
         self._held = False
-        self.pace_reading()
+        self.update_backpressure()
 
     def admit(self) -> None:
         """Processes the waiting requests, and starts the authentication timeout."""
@@ -369,7 +371,7 @@ class Connection(asyncio.BufferedProtocol):
                 self._muted.cancel()
             self._muted_until = until
             self._muted = loop.call_at(until, self._unmute)
-        self.pace_reading()
+        self.update_backpressure()
 
     def end_throttling(self) -> None:
         """Resumes reading, because the quota that throttled the client has changed."""
@@ -388,21 +390,24 @@ class Connection(asyncio.BufferedProtocol):
         self._draining = True
         self._pipeline.drop_received()
         if self._pipeline.in_flight:
-            self.pace_reading()
+            self.update_backpressure()
         else:
             self._close_drained()
 
     def _close_drained(self) -> None:
-        """Closes after the last response. Unread requests make that a reset, which can discard the response."""
+        """Closes after the last response.
+
+        With unread requests, closing sends a TCP reset, which can discard that response.
+        """
         if self._draining and self.may_lose_batches and self.idle_seconds() < _LAST_RESPONSE_SECONDS:
-            self.pace_reading()
+            self.update_backpressure()
             asyncio.get_running_loop().call_later(_LAST_RESPONSE_SECONDS, self.close)
         else:
             self.close()
 
     @property
     def may_lose_batches(self) -> bool:
-        """True for a non-idempotent producer, and for a relay that may carry the batches of one."""
+        """True if a disconnect could lose batches, as for a non-idempotent producer or a relay for one."""
         return self.state.is_idempotent is False or (
             self.state.relay_resolver is not None and self._pipeline.has_produced
         )
@@ -420,7 +425,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def close_idle(self) -> None:
         """Closes an idle connection. An acks=0 client gets a reset, because a write would succeed after a FIN."""
-        if self._transport is not None and self.state.sends_unacknowledged:
+        if self._transport is not None and self.state.uses_acks_zero:
             reset_connection(self._transport)
         else:
             self.close()
@@ -445,8 +450,8 @@ class Connection(asyncio.BufferedProtocol):
 
         The listener calls it regularly.
         """
-        unread = self._unread
-        arriving = self._arriving
+        unread = self._unread_responses
+        arriving = self._partial_request
         login = self.state.login
         if (
             now - self._last_activity <= self._limits.max_idle
@@ -456,7 +461,7 @@ class Connection(asyncio.BufferedProtocol):
             return  # the common case: no deadline can have passed
 
         transport = self._transport
-        if unread.size and transport is not None and unread.record_left(transport.get_write_buffer_size(), now):
+        if unread.size and transport is not None and unread.record_unread(transport.get_write_buffer_size(), now):
             self._last_activity = now
         if arriving.waits or self._muted:
             self._receiving.end()
@@ -492,7 +497,7 @@ class Connection(asyncio.BufferedProtocol):
         Waits for a quota, for the connection limit, or for the client to read its responses do not count.
         """
         pipeline = self._pipeline
-        pending, seconds = pipeline.oldest_unanswered(now)
+        pending, seconds = pipeline.most_overdue_request(now)
         if pending is not None:
             api = type(pending.request).__name__.removesuffix("Request")
             return self._waiting_request(api, pending.waits_for(self.state), seconds)
@@ -501,7 +506,7 @@ class Connection(asyncio.BufferedProtocol):
 
         if self._muted is not None or self.queued or self._writing_paused:
             return None
-        if self._arriving.waits:
+        if self._partial_request.waits:
             return self._waiting_request(None, WaitCause.REQUEST_MEMORY, now - self._last_activity)
         if pipeline.received and not pipeline.in_flight:  # only a bug can cause this
             return self._waiting_request(None, WaitCause.OTHER, now - self._last_activity)
@@ -518,7 +523,9 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def _idle(self) -> bool:
-        return bool(self._unread.size) or not (self._pipeline.in_flight or self._pipeline.received or self._muted)
+        return bool(self._unread_responses.size) or not (
+            self._pipeline.in_flight or self._pipeline.received or self._muted
+        )
 
     def __str__(self) -> str:
         return f"client {address(self.client_host, self.client_port)}"
@@ -572,40 +579,40 @@ class Connection(asyncio.BufferedProtocol):
         if buffers and self._transport is not None:
             self._transport.writelines(buffers)
             if self._writing_paused:
-                self._unread.add(buffers)
+                self._unread_responses.add(buffers)
         self._last_activity = self._sent_at = self._now()
         if (self._draining or self._at_eof) and not self._pipeline.in_flight and not self._pipeline.received:
             self._close_drained()
 
-    def pace_reading(self) -> None:
+    def update_backpressure(self) -> None:
         """Pauses or resumes reading, depending on whether there is room for more requests."""
         transport = self._transport
         if transport is None or self._at_eof:
             return
 
         waiting = len(self._pipeline.received) + len(self._pipeline.in_flight)
-        wanted = (
+        should_pause = (
             self._held
             or self._muted is not None
             or self._draining
             or self._pipeline.queued_for is not None
-            or self._arriving.waits
+            or self._partial_request.waits
             or (bool(self._pipeline.received) and (self.queued or self._writing_paused))
             or self._is_full(waiting)
             or (waiting > 0 and self._memory.exhausted and self.state.peer is None)
         )
-        if wanted == self.reading_paused:
+        if should_pause == self.reading_paused:
             return
 
-        self.reading_paused = wanted
-        if wanted:
+        self.reading_paused = should_pause
+        if should_pause:
             transport.pause_reading()
         else:
             transport.resume_reading()
 
     # -- closing --------------------------------------------------------------------------------------------
 
-    def close_after_answer(self) -> None:
+    def close_after_response(self) -> None:
         """Closes after a short delay, because some clients drop a response that arrives together with the EOF."""
         self._pipeline.drop_received()
         self.hold()
@@ -643,7 +650,7 @@ class Connection(asyncio.BufferedProtocol):
         self._log_disconnect(reason)
         self._draining = True
         self._pipeline.drop_received()
-        self.pace_reading()
+        self.update_backpressure()
         asyncio.get_running_loop().call_later(self._limits.linger, self.abort)
 
     def hang_up(self, reason: str) -> None:

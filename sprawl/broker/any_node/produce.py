@@ -18,10 +18,10 @@ from typing import Any, Final
 
 from sprawl.base.contract.loads import WaitCause
 from sprawl.base.wire.client import ClientError
-from sprawl.base.wire.dispatch import Hangup, Later, Outcome, RequestContext, logged_failure
+from sprawl.base.wire.dispatch import Hangup, Later, Outcome, RequestContext, log_handler_failure
 from sprawl.broker.any_node.relay import NodeRelays
 from sprawl.broker.handlers.forwarder import LEADER_SECONDS, MOVED, NOBODY, RETRY_PAUSE, Forwarder
-from sprawl.broker.handlers.produce import is_repeatable
+from sprawl.broker.handlers.produce import is_safe_to_retry
 from sprawl.broker.partitions.leader_moves import LeaderMoves, RecentPartitions, partition_key
 from sprawl.broker.pending.produce_answer import NOT_APPENDED
 from sprawl.broker.routing.leader_hints import LeaderHints
@@ -93,12 +93,12 @@ class _PartitionLine:
 
     def was_overtaken(self, batch: _RoutedBatch) -> bool:
         """Returns True if a retry would silently reorder the batch. With acks=0, that is better than losing it."""
-        return batch.number < self.last_appended and batch.answer.request.acks != 0 and not is_repeatable(batch.data)
+        return batch.number < self.last_appended and batch.answer.request.acks != 0 and not is_safe_to_retry(batch.data)
 
     def would_overtake(self, batch: _RoutedBatch) -> bool:
         """Returns True if the client has yet to repeat an earlier batch, and no sequence number keeps the order."""
         is_in_flight = batch.answer.arrival < min(self.refused_at + _IN_FLIGHT_SECONDS, self.follows_until)
-        return is_in_flight and batch.answer.request.acks != 0 and not is_repeatable(batch.data)
+        return is_in_flight and batch.answer.request.acks != 0 and not is_safe_to_retry(batch.data)
 
 
 class _RoutedBatch:
@@ -206,7 +206,7 @@ class AnyNodeProduce:
         return LEADER_SECONDS if acks else NO_RETRY_SECONDS
 
     def handle(self, context: RequestContext, request: ProduceRequest) -> Outcome:
-        if context.is_from_a_node:
+        if context.is_inter_broker:
             return self._own(context, request, context.is_forwarded)
 
         _record_producer(context, request)
@@ -278,7 +278,9 @@ class AnyNodeProduce:
         except ApiError as refusal:
             asyncio.get_running_loop().call_soon(answered, refusal)
         except Exception:  # noqa: BLE001 - all are logged
-            asyncio.get_running_loop().call_soon(answered, logged_failure(f"client {context.client_host}", request))
+            asyncio.get_running_loop().call_soon(
+                answered, log_handler_failure(f"client {context.client_host}", request)
+            )
 
     def _answered(self, batches: list[_RoutedBatch], outcome: Any) -> None:
         answer = batches[0].answer
@@ -287,7 +289,7 @@ class AnyNodeProduce:
         if isinstance(outcome, ProduceResponse) and outcome.throttle_time_ms:
             connection = answer.context.connection
             connection.mute_seconds = max(connection.mute_seconds, outcome.throttle_time_ms / 1000)
-            connection.leaders_round = max(connection.leaders_round, -outcome.throttle_time_ms / 1000)
+            connection.leader_pacing_round = max(connection.leader_pacing_round, -outcome.throttle_time_ms / 1000)
         completed = [answer]
         for position, batch in enumerate(batches):
             row, line = rows[position], batch.line
@@ -305,7 +307,7 @@ class AnyNodeProduce:
                 if not row.error_code:
                     line.last_appended = max(line.last_appended, batch.number)
                     self.forwarded_batches += line.node != self._node_id
-            elif self._may_wait(batch) and (is_not_appended or is_repeatable(batch.data)):
+            elif self._may_wait(batch) and (is_not_appended or is_safe_to_retry(batch.data)):
                 if not is_not_appended:
                     batch.refusal = _TIMED_OUT
                 line.waiting.append(batch)
@@ -374,9 +376,9 @@ def _record_producer(context: RequestContext, request: ProduceRequest) -> None:
     """Records on the connection how its producer copes with a redirection or a disconnect."""
     connection = context.connection
     if request.acks == 0:
-        connection.sends_unacknowledged = True
+        connection.uses_acks_zero = True
     if connection.is_idempotent is None and request.topic_data and request.topic_data[0].partition_data:
-        connection.is_idempotent = is_repeatable(request.topic_data[0].partition_data[0])
+        connection.is_idempotent = is_safe_to_retry(request.topic_data[0].partition_data[0])
 
 
 def includes_any(request: ProduceRequest, partitions: RecentPartitions) -> bool:

@@ -20,7 +20,7 @@ from uuid import UUID
 
 from sprawl.base.contract.nodes import DRAIN_SECONDS, HOLD_SECONDS
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.runtime.pauses import set_within
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.broker.partitions.leader_moves import LeaderMoves, partition_key
 from sprawl.broker.partitions.replica import Replica
@@ -61,14 +61,14 @@ class LeaderHandover:
             replica.end_hold()
         return undrained
 
-    def hold_once_leading(self, topic: str, topic_id: UUID, index: int) -> None:
+    def defer_handover(self, topic: str, topic_id: UUID, index: int) -> None:
         """Prepares the transfer of a partition that this broker is still taking over after an earlier move."""
         now = asyncio.get_running_loop().time()
         self._moves.handing_over.add(topic, topic_id, index, now)
         self._moves.deferred_holds.add(topic, topic_id, index, now)
 
     def role_changed(self, replica: Replica) -> None:
-        """Starts the hold that `hold_once_leading` has requested, before the new leader appends anything."""
+        """Starts the hold that `defer_handover` has requested, before the new leader appends anything."""
         log = replica.log
         key = partition_key(log.topic, log.topic_id, log.partition)
         if replica.insync is not None and self._moves.deferred_holds.contains(key, asyncio.get_running_loop().time()):
@@ -99,4 +99,4 @@ async def _until_settled(commits: Iterable[Commit], seconds: float) -> None:
             waiter.expect(commit)
 
     if waiter.open_commits:
-        await set_within(all_settled, seconds)
+        await wait_for_event(all_settled, seconds)

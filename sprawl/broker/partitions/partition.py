@@ -11,7 +11,7 @@ from typing import Final, NoReturn
 
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Clock
-from sprawl.broker.partitions.client_tally import PartitionTally
+from sprawl.broker.partitions.client_tally import PartitionClientCounters
 from sprawl.broker.partitions.reader_symptoms import ReaderSymptoms
 from sprawl.broker.partitions.rejected_batches import RejectedBatches
 from sprawl.broker.partitions.replica import Replica
@@ -20,7 +20,7 @@ from sprawl.broker.partitions.unified_log import RemoteLog, UnifiedLog
 from sprawl.broker.partitions.waiting import Appended
 from sprawl.cluster.metadata.image import PartitionImage
 from sprawl.storage.files.producer_state import Batch, Producer
-from sprawl.storage.log.reading import LogPart, LogRead
+from sprawl.storage.log.reading import LogRead, LogRegion
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import Buffer
@@ -31,8 +31,11 @@ READ_COMMITTED: Final = 1
 
 
 class Partition:
-    def __init__(self, replica: Replica, clock: Clock, cold: RemoteLog | None = None) -> None:
-        """Wraps a replica. `cold` has the records that exist only in the cloud tier, and is None without a tier."""
+    def __init__(self, replica: Replica, clock: Clock, remote_log: RemoteLog | None = None) -> None:
+        """Wraps a replica.
+
+        `remote_log` has the records that exist only in the cloud tier, and is None without a tier.
+        """
         log = replica.log
         self.topic = log.topic
         self.topic_id = log.topic_id
@@ -40,7 +43,7 @@ class Partition:
         self.replica = replica
         self.log = log
         """The local log, without the cloud tier."""
-        self.whole_log = UnifiedLog(log, cold)
+        self.unified_log = UnifiedLog(log, remote_log)
         self.waiting = replica.waiting
         """Requests that are waiting for records to be committed or durable."""
         self.watchers = replica.watchers
@@ -62,7 +65,7 @@ class Partition:
         self.replicated_batches = 0
         self.replicated_bytes = 0
         """Counters of follower appends since the partition was opened."""
-        self.tally: PartitionTally | None = None
+        self.tally: PartitionClientCounters | None = None
         """Traffic by client, while the partition is being sampled as a hotspot."""
         self.latest_producer = 0
         """The connection ID of the latest single-batch produce request, or 0."""
@@ -135,7 +138,7 @@ class Partition:
         """
         log = self.log
         replica = self.replica
-        if not replica.takes_records(all_replicas=all_replicas):
+        if not replica.accepts_records(all_replicas=all_replicas):
             self._reject(header)
         if header.producer_id >= 0 and (duplicate := self._find_duplicate(header)) is not None:
             return self._acknowledge_duplicate(duplicate, all_replicas=all_replicas)
@@ -192,7 +195,7 @@ class Partition:
             is_gap = problem.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
             if is_gap and (duplicate := self._inherited_batch(header)) is not None:
                 return duplicate
-            if is_gap and (reason := self.rejected.reason_for_gap(header, self._clock.monotonic())) is not None:
+            if is_gap and (reason := self.rejected.error_for_gap(header, self._clock.monotonic())) is not None:
                 raise ApiError(
                     reason.code, f"an earlier batch of this producer was rejected: {reason.message}"
                 ) from None
@@ -215,7 +218,7 @@ class Partition:
 
     def _reject_unless_first(self, header: BatchHeader) -> None:
         """Raises `ApiError` if a new producer's first batch was rejected, because the log cannot detect that gap."""
-        reason = self.rejected.reason_for_first(header, self._clock.monotonic())
+        reason = self.rejected.error_for_first_batch(header, self._clock.monotonic())
         if reason is not None and reason.code.retriable:  # otherwise the producer does not retry it
             raise ApiError(reason.code, f"the first batch of this producer was rejected: {reason.message}")
 
@@ -322,30 +325,30 @@ class Partition:
 
     def epoch_at(self, offset: int) -> int:
         """Returns the leader epoch that wrote, or will write, the record at `offset`."""
-        return self.whole_log.epoch_of(offset) if offset < self.log.log_end_offset else self.replica.leader_epoch
+        return self.unified_log.epoch_of(offset) if offset < self.log.log_end_offset else self.replica.leader_epoch
 
     def read_now(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False
     ) -> LogRead | None:
         """Calls `UnifiedLog.read_now`, as long as this broker hosts the partition."""
         self.replica.reject_if_closed()
-        return self.whole_log.read_now(offset, max_bytes, until, minimum_one, with_aborted)
+        return self.unified_log.read_now(offset, max_bytes, until, minimum_one, with_aborted)
 
-    def part_now(
+    def file_region_now(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool, verify: bool
-    ) -> LogPart | LogRead | None:
-        """Calls `UnifiedLog.part_now`, as long as this broker hosts the partition."""
+    ) -> LogRegion | LogRead | None:
+        """Calls `UnifiedLog.file_region_now`, as long as this broker hosts the partition."""
         self.replica.reject_if_closed()
         now_ms = self._clock.wall_ms()
-        return self.whole_log.part_now(offset, max_bytes, until, now_ms, minimum_one, with_aborted, verify)
+        return self.unified_log.file_region_now(offset, max_bytes, until, now_ms, minimum_one, with_aborted, verify)
 
     async def read(
         self, offset: int, max_bytes: int, until: int, minimum_one: bool, with_aborted: bool = False
     ) -> LogRead:
         self.replica.reject_if_closed()
-        return await self.whole_log.read(offset, max_bytes, until, minimum_one, with_aborted)
+        return await self.unified_log.read(offset, max_bytes, until, minimum_one, with_aborted)
 
-    def gave(self, size: int) -> None:
+    def count_fetch(self, size: int) -> None:
         """Counts a response with `size` bytes from this partition."""
         self.reads += 1
         self.bytes_out += size

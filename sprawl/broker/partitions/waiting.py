@@ -88,7 +88,7 @@ class Appended(Commit):
         self.log_start_offset = log_start_offset
 
 
-class WaitingRoom:
+class PartitionWaiters:
     """The requests that are waiting on one partition: producers, the follower's fetcher, and readers of its end.
 
     The partition reports its committed, durable and rejected offsets, and the affected requests are woken in arrival
@@ -149,9 +149,9 @@ class WaitingRoom:
             for future in waiting:
                 _wake(future)
 
-    def proven(self, has_led_until: Callable[[float], bool]) -> None:
+    def proven(self, was_leader_at: Callable[[float], bool]) -> None:
         for waiting, arrived in self.proofs.items():
-            if has_led_until(arrived):
+            if was_leader_at(arrived):
                 _wake(waiting)
 
     def durable(self, durable_offset: int) -> None:

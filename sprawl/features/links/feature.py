@@ -83,7 +83,7 @@ class LinksFeature(OptionalFeature):
         """Brokers and channels with a call in flight. Each call has its own channel, because some of them block
         producers."""
         node.quorum.subscribe(lambda before, after: self._changed.set())
-        node.quorum.on_leadership(lambda in_charge: self._changed.set())
+        node.quorum.on_leadership(lambda is_active_controller: self._changed.set())
         describe, alter, as_node = Operation.DESCRIBE, Operation.ALTER, Operation.CLUSTER_ACTION
         self._serve_order(link_calls.LIST_LINKS, describe, lambda orders: orders.list_links)
         self._serve_order(link_calls.DESCRIBE_LINK, describe, lambda orders: orders.describe)

@@ -211,7 +211,7 @@ class LinkService:
                 )
                 changed = True
         for link in self._links.values():
-            if not self._quorum.in_charge:
+            if not self._quorum.is_active_controller:
                 await link.stop_watching()
             elif link.watcher is None:
                 link.watch(lambda: self._quorum.image, self._controller, self._runtime.clock, self._survey)
@@ -375,7 +375,7 @@ class LinkService:
 
         Only the controller reports them.
         """
-        topics = topics_that_set(self._quorum.image, LINK) if self._quorum.in_charge else ()
+        topics = topics_that_set(self._quorum.image, LINK) if self._quorum.is_active_controller else ()
         mirrors = {topic.name: own.linked for topic, own in topics}
         return {
             name: (mirror.link, reason)

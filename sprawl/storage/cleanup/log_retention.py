@@ -57,7 +57,7 @@ class LogRetention:
         self._idle = IdleSegments()
 
     def limit(self, limits: RetentionLimits) -> None:
-        """Sets the limits. They come late, because the metadata log opens before the partitions that provide them."""
+        """Sets the retention limits. They are not available at construction, because the metadata log opens first."""
         self._limits = limits
 
     def forget_all_but(self, logs: Iterable[Log]) -> None:
@@ -127,8 +127,8 @@ class LogRetention:
             now_ms=now_ms,
             high_watermark=until,
             log_start_offset=log.log_start_offset,
-            lacking=None if local else self._limits.unwritten(log),
-            wait=None if local else wait_of(log),
+            table_end_offset=None if local else self._limits.unwritten(log),
+            wait=None if local else retention_hold_of(log),
         )
 
         if log.tail.unwritten_bytes:  # the newest segment's age does not include these records yet
@@ -219,13 +219,13 @@ class IdleSegments:
         return count
 
     def keep(self, logs: Iterable[Hashable]) -> None:
-        """Discards the state of all other logs."""
+        """Discards the read statistics of all logs except the given ones."""
         kept = set(logs)
         for deleted in [log for log in self._read_stats if log not in kept]:
             del self._read_stats[deleted]
 
 
-WAITS_FOR_TABLE_MS: Final = 86_400_000
+MAX_TABLE_WAIT_MS: Final = 86_400_000
 
 
 class Extent(Protocol):
@@ -244,23 +244,26 @@ class Extent(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class GroupWait:
-    """Retention keeps the records from `offset` onward, as long as the log does not exceed `max_bytes`."""
+class RetentionHold:
+    """A retention hold for consumer groups.
+
+    It keeps the records from `offset` onward, up to a log size of `max_bytes`.
+    """
 
     offset: int
     max_bytes: int
 
 
-def wait_of(log: Log) -> GroupWait | None:
-    """Returns the wait, or None if retention is not waiting for any group."""
-    if not log.config.sprawl_retention_wait_groups or log.waits_from is None:
+def retention_hold_of(log: Log) -> RetentionHold | None:
+    """Returns the log's retention hold, or None if retention is not waiting for any consumer group."""
+    if not log.config.sprawl_retention_wait_groups or log.retention_hold_offset is None:
         return None
-    return GroupWait(log.waits_from, log.config.sprawl_retention_wait_bytes)
+    return RetentionHold(log.retention_hold_offset, log.config.sprawl_retention_wait_bytes)
 
 
 def tombstones_kept_from(log: Log) -> int:
     """Returns the offset from which compaction keeps tombstones for the groups that retention waits for."""
-    wait = wait_of(log)
+    wait = retention_hold_of(log)
     return INT64_MAX if wait is None or log.size_bytes > wait.max_bytes else wait.offset
 
 
@@ -272,25 +275,25 @@ def expired(
     now_ms: int,
     high_watermark: int,
     log_start_offset: int,
-    lacking: int | None = None,
-    wait: GroupWait | None = None,
+    table_end_offset: int | None = None,
+    wait: RetentionHold | None = None,
 ) -> int:
     """Returns the number of oldest segments to delete. A limit of -1 means unlimited.
 
     A segment is deleted if all its records are too old, if the log is large enough without it, or if DeleteRecords has
     moved the log start past it, but never before it is fully committed.
 
-    `lacking` is the first offset that is not yet in the topic's Iceberg table. Those records are kept for one extra
-    day, under both the time and the size limit.
+    `table_end_offset` is the first offset that is not yet in the topic's Iceberg table. Those records are kept for one
+    extra day, under both the time and the size limit.
     """
     total = sum(segment.size for segment in segments) if retention_bytes >= 0 or wait is not None else 0
     count = 0
     for segment in segments:
         age_ms = now_ms - segment.newest_ms
-        awaits_table = lacking is not None and segment.next_offset > lacking
-        too_old = retention_ms >= 0 and age_ms > retention_ms + awaits_table * WAITS_FOR_TABLE_MS
+        awaits_table = table_end_offset is not None and segment.next_offset > table_end_offset
+        too_old = retention_ms >= 0 and age_ms > retention_ms + awaits_table * MAX_TABLE_WAIT_MS
         too_large = retention_bytes >= 0 and total - segment.size >= retention_bytes
-        too_large = too_large and not (awaits_table and age_ms <= WAITS_FOR_TABLE_MS)
+        too_large = too_large and not (awaits_table and age_ms <= MAX_TABLE_WAIT_MS)
         is_below_start = segment.next_offset <= log_start_offset
         is_awaited = wait is not None and segment.next_offset > wait.offset and total <= wait.max_bytes
 

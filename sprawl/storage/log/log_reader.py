@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, TypeVar
 
 from sprawl.base.runtime import Buffer
 from sprawl.storage.files.batches_in_file import BatchesInFile
-from sprawl.storage.files.large_batches import Located
+from sprawl.storage.files.large_batches import TimestampMatch
 from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.files.volume import Volume
 from sprawl.storage.log.log_state import LogState
-from sprawl.storage.log.reading import CutError, LogFiles, LogPart, LogRead
+from sprawl.storage.log.reading import LogFiles, LogRead, LogRegion, ReadInvalidatedError
 from sprawl.storage.log.tail import Tail
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
@@ -118,9 +118,9 @@ class LogReader:
         except (OSError, ValueError) as error:
             raise self._read_error(error) from None
 
-    def part_now(
+    def file_region_now(
         self, offset: int, max_bytes: int, until: int, now_ms: int, *, minimum_one: bool, verify: bool = False
-    ) -> LogPart | LogRead | None:
+    ) -> LogRegion | LogRead | None:
         """Returns recently written batches as a file region, or None if `read_now` must read them.
 
         From an offset between two region boundaries, it returns the batches up to the next boundary. With `verify`, it
@@ -131,9 +131,9 @@ class LogReader:
             return None
 
         try:
-            part = self._files.part_now(offset, max_bytes, until, now_ms)
+            part = self._files.file_region_now(offset, max_bytes, until, now_ms)
             if part is None and verify:
-                part = self._verified_part_now(offset, max_bytes, until, minimum_one)
+                part = self._verified_region_now(offset, max_bytes, until, minimum_one)
         except ValueError as error:
             raise self._read_error(error) from None
         if part is not None or verify:
@@ -144,7 +144,7 @@ class LogReader:
             return None
         return self.read_now(offset, max_bytes, boundary, minimum_one)
 
-    def _verified_part_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogPart | None:
+    def _verified_region_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRegion | None:
         log = self._log
         if offset >= log.written_offset:
             return None
@@ -155,11 +155,11 @@ class LogReader:
             raise log.damage.observe(error) from None
         except OSError as error:
             raise self._read_error(error) from None
-        return None if found is None else self._files.as_part(found)
+        return None if found is None else self._files.as_file_region(found)
 
-    def as_part(self, read: LogRead) -> LogPart | None:
+    def as_file_region(self, read: LogRead) -> LogRegion | None:
         """Converts batches that were just read to a file region, which takes no memory, if possible."""
-        return self._files.as_part(read)
+        return self._files.as_file_region(read)
 
     async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool = True) -> LogRead:
         """Like `read_now`, but reads from the disk if necessary."""
@@ -204,12 +204,12 @@ class LogReader:
 
     # -- by time --------------------------------------------------------------------------------------------
 
-    async def offset_for_timestamp(self, timestamp: int) -> Located | None:
+    async def offset_for_timestamp(self, timestamp: int) -> TimestampMatch | None:
         """Returns the first record whose timestamp is at least `timestamp`."""
         self._log.write_pending()
         return await self._with_retries(lambda: self._files.first_at_or_after(timestamp, self._log.log_start_offset))
 
-    async def max_timestamp_offset(self) -> Located | None:
+    async def max_timestamp_offset(self) -> TimestampMatch | None:
         """Returns the first record with the largest timestamp."""
         self._log.write_pending()
         return await self._with_retries(lambda: self._files.newest(self._log.log_start_offset))
@@ -247,7 +247,9 @@ class LogReader:
         return SegmentEnd(active, active.size, active.next_offset, producers)
 
     async def part_before(self, offset: int, end: SegmentEnd) -> ClosedPart | None:
-        """Returns the batches from `offset` up to an `active_end` that is below the last stable offset.
+        """Returns the batches from `offset` up to `end`, an earlier result of `active_end`.
+
+        `end` must be below the last stable offset.
 
         Returns None if its segment has since been replaced or deleted.
         """
@@ -277,7 +279,10 @@ class LogReader:
     async def batches_at(
         self, segment: Segment, position: int, expected_offset: int
     ) -> tuple[memoryview, list[tuple[int, BatchHeader]]]:
-        """Reads batches for a segment scan, like `LogFiles.batches_at`. Also raises `OSError` and `CutError`."""
+        """Reads batches for a segment scan, like `LogFiles.batches_at`.
+
+        Also raises `OSError` and `ReadInvalidatedError`.
+        """
         try:
             return await self._files.batches_at(segment, position, expected_offset)
         except DamagedError as error:
@@ -295,7 +300,7 @@ class LogReader:
         while True:
             try:
                 return await read()
-            except CutError:
+            except ReadInvalidatedError:
                 continue
             except DamagedError as error:
                 raise self._log.damage.observe(error) from None

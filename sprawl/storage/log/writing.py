@@ -13,12 +13,12 @@ from typing import Final
 
 from sprawl.base.config.append_rules import AppendRules
 from sprawl.base.config.topics import TopicConfig
-from sprawl.storage.files.index import Change, SegmentFacts
+from sprawl.storage.files.index import Change, SegmentSummary
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log_state import LogState
-from sprawl.storage.log.recent_places import RecentPlaces
+from sprawl.storage.log.recent_places import RecentPositions
 from sprawl.storage.log.syncing import LogSync
-from sprawl.storage.log.tail import Stretch, Tail
+from sprawl.storage.log.tail import BatchRange, Tail
 from sprawl.storage.wal.write_ahead_frames import LoggedBatches
 
 LARGE_RUN: Final = 64 * 1024
@@ -38,7 +38,7 @@ class LogWriter:
         tail: Tail,
         sync: LogSync,
         roll_jitter_ms: int,
-        recent: RecentPlaces,
+        recent: RecentPositions,
     ) -> None:
         self._segments = state.segments
         self._index = state.index
@@ -101,7 +101,7 @@ class LogWriter:
         self._index_is_due = self._index_is_due or self._unindexed_bytes >= _MAX_UNINDEXED_BYTES or bool(aborted)
         self._sync.records += active.next_offset - run[0].base_offset
 
-    def _batches_that_fit(self, rules: AppendRules) -> list[Stretch]:
+    def _batches_that_fit(self, rules: AppendRules) -> list[BatchRange]:
         """Returns the waiting batches that fit into the segment, rolling first if the first one does not fit."""
         batches = self._tail.unwritten()
         first = next(batches)
@@ -122,7 +122,7 @@ class LogWriter:
         return run
 
     def _index_position(self, segment: Segment, offset: int) -> None:
-        self._changes += self._index.place(segment.base_offset, offset, segment.size, segment.max_timestamp)
+        self._changes += self._index.position_changes(segment.base_offset, offset, segment.size, segment.max_timestamp)
         segment.last_indexed = segment.size
         self._recent.observe(segment, offset, segment.size, segment.modified_ms)
 
@@ -133,12 +133,12 @@ class LogWriter:
         """
         assert not self._tail.logged_bytes, "logged batches belong to the old segment"
         old = self._segments.active
-        facts = SegmentFacts.of(old)
+        facts = SegmentSummary.of(old)
         now_ms = self._clock.wall_ms()
         self._recent.observe(self._segments.add(old.next_offset, now_ms), old.next_offset, 0, now_ms)
 
         self._changes += self._index.closed(old.base_offset, facts)
-        self._changes += self._index.began(old.next_offset, self._producers.as_of(old.next_offset).dump())
+        self._changes += self._index.segment_started(old.next_offset, self._producers.as_of(old.next_offset).dump())
         self._index_is_due = True
         self._sync.rolled(old)
 

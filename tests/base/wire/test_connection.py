@@ -19,7 +19,7 @@ from sprawl.base.security.peers import PeerIdentity
 from sprawl.base.wire.admission import ConnectionLimits
 from sprawl.base.wire.connection import Connection
 from sprawl.base.wire.dispatch import Dispatcher, Handler, Later, RequestContext
-from sprawl.base.wire.memory import AnswerMemory, RequestMemory
+from sprawl.base.wire.memory import RequestMemory, ResponseMemory
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -94,13 +94,13 @@ class Harness:
         budget: int = 1 << 30,
         memory: RequestMemory | None = None,
         log_limiter: LogLimiter | None = None,
-        with_files: Callable[..., Any] = lambda *_: None,
+        zero_copy_transport: Callable[..., Any] = lambda *_: None,
         turns: Any = None,
     ) -> None:
         self.now = 0.0
         self.transport = Transport()
         self.memory = memory or RequestMemory(budget)
-        self.answers = AnswerMemory(1 << 30)
+        self.answers = ResponseMemory(1 << 30)
         self.lost: list[Connection] = []
         self.connection = Connection(
             1,
@@ -113,7 +113,7 @@ class Harness:
             lambda _: True,
             self.lost.append,
             log_limiter=log_limiter,
-            with_files=with_files,
+            zero_copy_transport=zero_copy_transport,
             turns=turns,
         )
         self.transport.full = self.connection.pause_writing

@@ -38,12 +38,12 @@ def test_limits_apply_to_one_listener_and_to_hosts_by_name() -> None:
     async def ask(world: Simulation) -> None:
         here, friend = world.node("here"), world.node("friend")
         rules = ConnectionRules(config, lambda: config, ClientQuotas(Windows(), Windows()), here.runtime)
-        assert (rules.of_listener("OUT"), rules.of_listener("IN")) == (7, 2**31 - 1)
-        late = [max(rules.excess_of_listener(name) for _ in range(12)) for name in ("IN", "OUT")]
+        assert (rules.max_per_listener("OUT"), rules.max_per_listener("IN")) == (7, 2**31 - 1)
+        late = [max(rules.listener_delay(name) for _ in range(12)) for name in ("IN", "OUT")]
         assert (late[0], late[1] > 0) == (0, True)
         await asyncio.sleep(1)  # virtual time, in which the host is found
-        assert [rules.of_address(each) for each in ("2001:db8::1", "10.0.0.77", "10.9.9.9")] == [8, 6, 5]
-        assert rules.of_address(friend.address) == 9
+        assert [rules.max_per_address(each) for each in ("2001:db8::1", "10.0.0.77", "10.9.9.9")] == [8, 6, 5]
+        assert rules.max_per_address(friend.address) == 9
         await rules.close()
 
     with Simulation(1) as world:

@@ -33,10 +33,10 @@ def quorum(voters, margin=None, seconds=None):
     }
 
 
-def clock(ahead_ms, memory=None, jumped_likely=False):
+def clock(ahead_ms, memory=None, has_plausible_jump=False):
     return {
         "services.runtime.clock": SimpleNamespace(
-            in_doubt=True, jumped_likely=jumped_likely, ahead_ms=ahead_ms, memory=memory
+            in_doubt=True, has_plausible_jump=has_plausible_jump, ahead_ms=ahead_ms, memory=memory
         )
     }
 
@@ -85,7 +85,7 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("ControllerStalled", {"services.quorum": SimpleNamespace(is_stalled=False)}, {}),
         ("ControllerStalled", {"services.quorum": STALLED}, {"broker 2": 12}),
         ("ClockWrong", clock(90_000), {"node": 90}),
-        ("ClockWrong", clock(90_000, jumped_likely=True), {}),
+        ("ClockWrong", clock(90_000, has_plausible_jump=True), {}),
         ("DiskFull", {"services.logs.full": True, "free_bytes()": 0}, {"node": 0}),
         ("DiskNearlyFull", {"free_bytes()": 4, "total_bytes()": 100}, {"node": 0.04}),
         ("DiskNearlyFull", {"free_bytes()": 50, "total_bytes()": 100}, {}),
@@ -102,7 +102,7 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("SizeAdvised", size(5, 3), {}),
         (
             "CertificateExpiring",
-            {"limiting_authorities()": {}, "certificates()": {"A": 3 * DAY, "B": 60 * DAY, "C": -DAY}},
+            {"earliest_expiring_cas()": {}, "certificates()": {"A": 3 * DAY, "B": 60 * DAY, "C": -DAY}},
             {"A": 3, "C": -1},
         ),
         ("SecretChangeUnfinished", {"services.secret": SimpleNamespace(problem="", is_rotating=True)}, {"node": 1}),
@@ -143,8 +143,8 @@ def test_rule_finds_its_subjects_and_values(name, values, expected):
         ("ClockWrong", clock(400_000 * DAY), "is 400 days ahead"),
         ("ClockWrong", clock(400_000 * DAY, memory=object()), "has jumped 400 days ahead"),
         ("ClockWrong", clock(None), "clocks disagree"),
-        ("CertificateExpiring", {"certificates()": {"SSL": -1}, "limiting_authorities()": {}}, "has expired"),
-        ("CertificateExpiring", {"certificates()": {"SSL": 1}, "limiting_authorities()": {"SSL": "CN=A"}}, "CN=A"),
+        ("CertificateExpiring", {"certificates()": {"SSL": -1}, "earliest_expiring_cas()": {}}, "has expired"),
+        ("CertificateExpiring", {"certificates()": {"SSL": 1}, "earliest_expiring_cas()": {"SSL": "CN=A"}}, "CN=A"),
         ("SizeAdvised", size(3, 4), "CPU forecast needs 4 brokers: the cluster has 3 brokers; cpu"),
         ("BrokerLost", {"cluster.lost()": (3,)}, "unregister it (`sprawl-admin broker unregister 3`)"),
     ],

@@ -53,7 +53,7 @@ from sprawl.broker.tiers.upload.segment_repair import TierSegmentRepair
 from sprawl.broker.tiers.upload.uploads import Uploads
 from sprawl.cluster.metadata.cluster_state import STATE_TOPICS
 from sprawl.cluster.metadata.image import TopicIdPartition
-from sprawl.storage.cleanup.log_retention import GroupWait, expired, wait_of
+from sprawl.storage.cleanup.log_retention import RetentionHold, expired, retention_hold_of
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log import Log
@@ -344,8 +344,10 @@ class Archiver:
         if self._is_given_up:
             return max(start, here.local_start_offset)
         untiered = untiered_bytes(here.segments.all, catalog.chain)
-        lacking = self._dependencies.unwritten(here)
-        start = start_after_retention(catalog.chain, untiered, config, now_ms, start, lacking, wait_of(here))
+        table_end_offset = self._dependencies.unwritten(here)
+        start = start_after_retention(
+            catalog.chain, untiered, config, now_ms, start, table_end_offset, retention_hold_of(here)
+        )
         return min(start, self.partition.high_watermark)
 
     @property
@@ -603,13 +605,13 @@ def start_after_retention(
     config: TopicConfig,
     now_ms: int,
     log_start: int,
-    lacking: int | None = None,
-    wait: GroupWait | None = None,
+    table_end_offset: int | None = None,
+    wait: RetentionHold | None = None,
 ) -> int:
     """Returns the new start of the log; `log_start` if nothing is past retention.
 
-    `untiered`: size of the log past the tier's end. It counts for the log's size, but is not deleted here. `lacking`:
-    the first offset that the topic's table lacks.
+    `untiered`: size of the log past the tier's end. It counts for the log's size, but is not deleted here.
+    `table_end_offset`: the first offset that the topic's table lacks.
     """
     if not config.deletes or not chain:
         return log_start
@@ -622,7 +624,7 @@ def start_after_retention(
         now_ms=now_ms,
         high_watermark=end,
         log_start_offset=log_start,
-        lacking=lacking,
+        table_end_offset=table_end_offset,
         wait=wait,
     )
     return max(log_start, extents[count - 1].next_offset) if count else log_start
@@ -730,10 +732,14 @@ class Archivers:
         sizes = {archiver: archiver.waiting_bytes async for archiver in cooperatively(list(self._archivers.values()))}
         stored = {archiver: list[TierSegment]() for archiver in sorted(sizes, key=sizes.__getitem__) if sizes[archiver]}
         await _each_within(_STOP_UPLOAD_SECONDS, stored, Archiver.store_rest)
-        lacking = [str(archiver.partition) for archiver, segments in stored.items() if archiver.lacks_after(segments)]
-        if lacking:
+        table_end_offset = [
+            str(archiver.partition) for archiver, segments in stored.items() if archiver.lacks_after(segments)
+        ]
+        if table_end_offset:
             log.warning(
-                "stopping while the bucket lacks records of %d partitions, such as %s", len(lacking), lacking[0]
+                "stopping while the bucket lacks records of %d partitions, such as %s",
+                len(table_end_offset),
+                table_end_offset[0],
             )
         await _each_within(_STOP_RECORD_SECONDS, stored, Archiver.announce)
 
