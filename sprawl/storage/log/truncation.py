@@ -286,7 +286,7 @@ class Truncation:
         if start is not None:
             await self._state.disk.run(save_tier_start, files, directory, start)
 
-        self._writer.begin_anew()
+        self._writer.reset()
         self._index.forget()
         await self._flush_index()
 

@@ -76,9 +76,9 @@ class LogWriter:
         return LoggedBatches(key, active.base_offset, active.size + tail.logged_bytes, tail.unlogged())
 
     def write_run(self, config: TopicConfig) -> None:
-        """Writes the logged batches, or otherwise those that fit into their segment. Raises `OSError`.
+        """Appends one run to the segment: the logged batches if there are any, or else all that fit.
 
-        Logged batches share index entries, because a reader skips small batches quickly.
+        Logged batches share index entries, because a reader skips small batches quickly. Raises `OSError`.
         """
         run = self._tail.logged() if self._tail.logged_bytes else self._batches_that_fit(config.append_rules)
         active = self._segments.active
@@ -133,11 +133,11 @@ class LogWriter:
         """
         assert not self._tail.logged_bytes, "logged batches belong to the old segment"
         old = self._segments.active
-        facts = SegmentSummary.of(old)
+        summary = SegmentSummary.of(old)
         now_ms = self._clock.wall_ms()
         self._recent.observe(self._segments.add(old.next_offset, now_ms), old.next_offset, 0, now_ms)
 
-        self._changes += self._index.closed(old.base_offset, facts)
+        self._changes += self._index.closed(old.base_offset, summary)
         self._changes += self._index.segment_started(old.next_offset, self._producers.as_of(old.next_offset).dump())
         self._index_is_due = True
         self._sync.rolled(old)
@@ -156,6 +156,6 @@ class LogWriter:
             self._changes = []
             self._index.write(changes)
 
-    def begin_anew(self) -> None:
+    def reset(self) -> None:
         """Resets the writer after the log was removed from the index."""
         self._changes.clear()
