@@ -51,7 +51,7 @@ async def test_wait_that_the_client_causes_is_not_reported(cause):
     harness = Harness({}, ConnectionLimits())
     connection = harness.connection
     if cause == "quota":
-        connection.context.mute_seconds = 300
+        connection.state.mute_seconds = 300
         connection.mute()
     elif cause == "connection limit":
         connection.queued = True
