@@ -3,7 +3,7 @@
 The process stays for many loads, because a JVM needs time to compile its code. It reads one line for each load: words
 such as `rate=10000`, with tabs between them. Names with a dot are settings of the clients. It prints `begin` when
 records start to count, and `end` when they have arrived. `result` follows with the number of acknowledged records, and
-the median and 99th percentile until acknowledged and until consumed.
+p50 and p99 of the produce latency and of the end-to-end latency.
 """
 
 from __future__ import annotations

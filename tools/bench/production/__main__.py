@@ -19,7 +19,7 @@ from tools.bench.production.report import HEADER, table_row
 from tools.bench.versus_kafka.jvm import FINISHED_PART, CompilerWatch
 from tools.harness.server import Server
 
-_DEFAULT_LOADS: Final = ("keyed:100", "keyed:1000", "keyed:10000", "bulk:25")
+_DEFAULT_LOADS: Final = ("keyed:100", "keyed:1000", "keyed:10000", "bulk:10", "bulk:40")
 _WARM_ROUND_SECONDS: Final = 10.0
 
 
@@ -37,7 +37,7 @@ def parse_load(text: str) -> ProductionLoad:
 
     if kind == "keyed":
         return ProductionLoad(rate=int(rate), keyed=True, size=300)
-    return ProductionLoad(rate=int(rate) * 1000, keyed=False, size=1000)
+    return ProductionLoad(rate=int(rate) * 1000, keyed=False, size=1000, producers=1, consumers=1)
 
 
 def _start_contenders(options: argparse.Namespace, directory: Path, stack: ExitStack) -> list[ProductionContender]:
