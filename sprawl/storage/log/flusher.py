@@ -196,6 +196,8 @@ class LogFlusher:
             self.log.check_usable()
             if self._tail.written_offset < min(end, self._tail.logged_offset):
                 raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self.log}: {DISK_FULL}")
+            # With nothing to fsync, this loop would never yield to the event loop.
+            assert self._sync.is_running or not self._sync.is_complete, "written records are in the segments"
             await self._sync.until_synced()
         self.log.check_usable()
 
