@@ -133,8 +133,8 @@ MUTANTS: Final = (
     Mutant(
         "coordinator-replaced-during-its-lease",
         "sprawl.cluster.controller.handover:Handovers._ask",
-        "await sleep(max(lease_ends - loop.time(), 0.0))",
-        "pass",
+        "self._heartbeats.times",
+        "type(self._heartbeats.times)(interval=0.0, session=0.0)",
         kinds=(FaultKind.COORDINATORS,),
         world=_HANDED_OVER,
     ),
