@@ -25,7 +25,7 @@ from sprawl.broker.groups.coordinator.group_tasks import GroupTasks
 from sprawl.broker.groups.coordinator.heartbeat_groups import HeartbeatGroups
 from sprawl.broker.groups.coordinator.shard import Shard
 from sprawl.broker.groups.records import GroupsRecord
-from sprawl.broker.groups.share.group import ShareGroup
+from sprawl.broker.groups.share.group import UNCHOSEN_OFFSET, ShareGroup
 from sprawl.broker.groups.share.members import ShareHeartbeat, ShareHeartbeatAnswer
 from sprawl.cluster.metadata.deleted_topics import is_live_or_kept
 from sprawl.cluster.metadata.image import MetadataImage, TopicIdPartition
@@ -35,7 +35,6 @@ log: Final = logging.getLogger("sprawl.groups.share_shell")
 
 _NO_STATE_EPOCH: Final = 0
 """The epoch in the summary of a missing state. A recreated state has it too, so any existing state fences it."""
-_NO_OFFSET: Final = -1
 
 
 class StateSummary(Protocol):
@@ -157,7 +156,7 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
 
         # Meanwhile, the members may have left, and an administrator may have deleted states.
         assignable = group.assignable_partitions(self._image())
-        lost = {partition: _NO_OFFSET for partition in assignable if _is_missing(summaries.get(partition))}
+        lost = {partition: UNCHOSEN_OFFSET for partition in assignable if _is_missing(summaries.get(partition))}
         if lost:
             log.warning(
                 "share group %s: the state of %d partitions was lost; they restart at share.auto.offset.reset",
@@ -224,4 +223,4 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
 def _is_missing(summary: StateSummary | ApiError | None) -> bool:
     if summary is None or isinstance(summary, ApiError):
         return False
-    return summary.state_epoch == _NO_STATE_EPOCH and summary.start_offset == _NO_OFFSET
+    return summary.state_epoch == _NO_STATE_EPOCH and summary.start_offset == UNCHOSEN_OFFSET

@@ -86,7 +86,7 @@ class ShareGroupState(ModernGroupState[ShareMemberDetails, ShareAssignment, Part
 
 
 _PAUSING_INTERVAL_MS: Final = 1_000
-_FROM_SETTINGS: Final = -1
+UNCHOSEN_OFFSET: Final = -1
 """Start offset of a share partition that begins where `share.auto.offset.reset` says."""
 
 
@@ -245,7 +245,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
                 if index in known or recent:
                     continue
                 if offset is None:
-                    offset = 0 if known or (begun and index not in begun) else _FROM_SETTINGS
+                    offset = 0 if known or (begun and index not in begun) else UNCHOSEN_OFFSET
                 wanted[topic_id, index] = offset
         return wanted
 
