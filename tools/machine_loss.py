@@ -174,7 +174,7 @@ def main(
                     machine.start(wait=False)
             until_may_stop("c")
     print(
-        f"records and new topics at most {max(outages):.1f} s after the loss of a {kind}; "
+        f"records and new topics at most {max(outages):.1f} s after the loss of a {'rack' if racks else 'host'}; "
         f"rolling restart: {len(waits):,} records, the slowest in {max(waits):.1f} s; failures: {failures[:5]}"
     )
     raise typer.Exit(0 if max(outages) <= _LIMIT and not failures else 1)

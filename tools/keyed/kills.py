@@ -1,7 +1,7 @@
 """Kills a node under keyed traffic again and again, then reads the whole topic: `python -m tools.keyed.kills`.
 
-Exit code 1: an acknowledged or consumed record is lost, doubled or changed, or a producer got an error. A kill leaves
-the page cache intact; `tools.simulate` tries power failures. The topic grows by 10 MB a second.
+Exit code 1: an acknowledged or consumed record is lost, duplicated or changed, or a producer got an error. A kill
+leaves the page cache intact; `tools.simulate` tries power failures. The topic grows by 10 MB/s.
 """
 
 from __future__ import annotations
@@ -69,13 +69,14 @@ def run(options: argparse.Namespace, directory: Path) -> bool:
         kill_repeatedly(server, clients, options)
         seconds = time.monotonic() - began
         clients.order({"step": "check"})
-        acknowledged, lost, doubled, changed, failed = map(int, clients.answer("result"))
+        acknowledged, lost, duplicated, changed, failed = map(int, clients.answer("result"))
     tracebacks = server.log_path.read_text(errors="replace").count("Traceback")
     print(
         f"{options.kills} kills in {seconds:.0f} s. {acknowledged:,} records were acknowledged: {lost} lost, "
-        f"{doubled} doubled, {changed} changed or moved. {failed} sends failed. The log has {tracebacks} tracebacks."
+        f"{duplicated} duplicated, {changed} changed or moved. {failed} sends failed. "
+        f"The log has {tracebacks} tracebacks."
     )
-    return not (lost or doubled or changed or failed or tracebacks)
+    return not (lost or duplicated or changed or failed or tracebacks)
 
 
 def main() -> None:

@@ -36,7 +36,7 @@ class WorkloadResult:
 
     def __str__(self) -> str:
         return (
-            f"{self.lost:,} of {self.acknowledged:,} acknowledged records lost, {self.unacknowledged:,} refused; "
+            f"{self.lost:,} of {self.acknowledged:,} acknowledged records lost, {self.unacknowledged:,} rejected; "
             f"the producer waited at most {self.longest_wait:.1f} s"
         )
 
