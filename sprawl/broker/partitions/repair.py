@@ -295,8 +295,7 @@ class SegmentRepair:
         Raises `ApiError` if no replica has it, and `ProtocolError` if it does not fit this log.
         """
         # Compaction may have removed the markers of aborted transactions here, whose records another replica still has.
-        compacted = partition.log.config.compacts and due < partition.log.index.compacted_until()
-        read = await self._reader.read(partition, due, size, committed=compacted)
+        read = await self._reader.read(partition, due, size, committed=_may_be_compacted(partition.log, due))
         data = memoryview(read.buffers[0])
         batches = [(at, header) for at, header in headers(data) if header.base_offset < segment.next_offset]
 
@@ -310,6 +309,15 @@ class SegmentRepair:
 
         log_.warning("%s: offsets %d to %d repaired from another replica", partition, due, batches[-1][1].last_offset)
         return data, batches
+
+
+def _may_be_compacted(log: Log, offset: int) -> bool:
+    """Returns True if compaction may have reached `offset`. It never passes an open transaction.
+
+    The index has only a lower bound: a crash can lose it, a repair lowers it, and a follower can fetch compacted data.
+    """
+    first_open = min(log.producers.unstable.open.values(), default=log.log_end_offset)
+    return offset < (first_open if log.config.compacts else log.index.compacted_until())
 
 
 def _check_markers(log: Log, segment: Segment, markers: Collection[int]) -> None:

@@ -37,7 +37,9 @@ class Other(ReplicaReader):
 
     async def read(self, partition: Partition, offset: int, max_bytes: int, *, committed: bool = False) -> LogRead:
         log = self.replica.log
-        found = await log.reader.read(offset, max_bytes, log.log_end_offset)
+        end = log.log_end_offset
+        log.transactions_replicated(end)
+        found = await log.reader.read(offset, max_bytes, log.last_stable_offset(end) if committed else end)
         if committed:
             aborted = log.aborted_transactions(offset, found.next_offset)
             found.buffers = [without_aborted(found.buffers[0], [(a.first_offset, a.producer_id) for a in aborted])]
@@ -107,7 +109,8 @@ async def test_damaged_segment_is_repaired_byte_for_byte_from_replica(tmp_path: 
             assert [each.read_bytes() for each in disk.segments] == sound
 
 
-async def test_aborted_records_do_not_come_back_from_a_replica_that_is_not_compacted(tmp_path: Path) -> None:
+@pytest.mark.parametrize("case", ["first repair", "second repair", "lost index entry", "compaction turned off"])
+async def test_aborted_records_do_not_come_back_from_a_replica_that_is_not_compacted(tmp_path: Path, case: str) -> None:
     one = Disk(tmp_path / "one")
     configs = {**SMALL, "cleanup_policy": "compact", "min_cleanable_dirty_ratio": "0", "delete_retention_ms": "0"}
     async with one.log(**configs) as log:
@@ -127,15 +130,37 @@ async def test_aborted_records_do_not_come_back_from_a_replica_that_is_not_compa
             assert await compact(log) or log.index.compacted_until() == end
             log.index.mark_compacted(0)
             await asyncio.sleep(0.002)  # the horizon is a time of the real clock, in whole milliseconds
-        log.index.mark_compacted(end)
+        log.index.mark_compacted(0 if case == "lost index entry" else end)
         assert log.aborted_transactions(0, end) == []
         await log.make_stable()
-    harm(one.segments[0], flipped(30))  # in the first batch
+    if case == "compaction turned off":
+        configs = SMALL
+    for _ in range(2 if case == "second repair" else 1):
+        harm(one.segments[0], lambda data: bytes(len(data)))
+        async with AsyncExitStack() as stack:
+            replica = await opened(stack, one, configs)
+            assert replica.log.damaged is not None
+            elsewhere = Other(await opened(stack, Disk(tmp_path / "two"), configs))
+            assert await SegmentRepair(elsewhere).patch(replica)
+            assert set(await read_committed(replica.log, end)) <= set(seen)
+
+
+async def test_compacted_topic_is_repaired_after_an_open_transaction(tmp_path: Path) -> None:
+    one = Disk(tmp_path / "one")
+    configs = {**SMALL, "cleanup_policy": "compact"}
+    async with one.log(**configs) as log:
+        history = History(lambda batch: log.append(memoryview(batch), headers(batch), 0, 5_000).base_offset, Random(3))
+        for _ in range(60):
+            history.produce(history.writers[0])
+            log.write_pending()
+        await log.make_stable()
+    intact = one.segments[1].read_bytes()
+    shutil.copytree(tmp_path / "one", tmp_path / "two")
+    harm(one.segments[1], flipped(500))
     async with AsyncExitStack() as stack:
-        replica = await opened(stack, one, configs)
         elsewhere = Other(await opened(stack, Disk(tmp_path / "two"), configs))
-        assert await SegmentRepair(elsewhere).patch(replica)
-        assert set(await read_committed(replica.log, end)) <= set(seen)
+        assert await SegmentRepair(elsewhere).patch(await opened(stack, one, configs))
+    assert one.segments[1].read_bytes() == intact
 
 
 async def test_segment_damaged_on_all_replicas_is_not_patched(tmp_path: Path) -> None:
