@@ -15,7 +15,7 @@ Looks at the nodes again and again, and raises `InvariantError` if one of these 
 - Records of a diskless partition are durable only if the store has their object and all earlier ones of the journal.
 - A node gives up its journal only at a seal, and finds the seal whenever it wakes up.
 - Committed records are the same everywhere. If two replicas have committed an offset, both have the same batch there.
-  The same holds for the metadata.
+  The same holds for the metadata. In a compacted topic, they have the same record there unless one has removed it.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from sprawl.storage.wal.write_ahead_frames import WalSegmentName, read_wal_segme
 from sprawl.storage.wal.write_ahead_replay import WAL_DIRECTORY
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.identifiers import uuid_of
-from sprawl_protocol.records import headers
+from sprawl_protocol.records import headers, records_of
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
 
 _MOST_READ: Final = 1 << 22
@@ -455,8 +455,6 @@ class Invariants:
             for each in topic.partitions:
                 here = self.partitions((topic.id, each.index))
                 in_sync = {node: (here[node].log, here[node].high_watermark) for node in each.isr if node in here}
-                if any(log.config.compacts and log.index.compacted_until() > 0 for log, _ in in_sync.values()):
-                    continue  # each replica compacts at its own pace
                 compared += await self._compare(f"{topic.name}-{each.index}", in_sync, damaged)
         return compared
 
@@ -543,7 +541,10 @@ def _polls(partition: Partition) -> _Looks:
 
 
 async def _committed(log: Log, high_watermark: int) -> dict[int, tuple[int, int]]:
-    """Base offset to checksum and leader epoch of every batch below the high watermark that is on this disk."""
+    """Returns the checksum and leader epoch of each local batch below the high watermark, by offset.
+
+    For a compacted topic it returns those of each record, because replicas rewrite their batches at different times.
+    """
     found: dict[int, tuple[int, int]] = {}
     offset, until = log.local_start_offset, min(high_watermark, log.log_end_offset)
     while offset < until:
@@ -551,14 +552,18 @@ async def _committed(log: Log, high_watermark: int) -> dict[int, tuple[int, int]
         data = b"".join(read.buffers)
         if not data:
             break
-        for _, header in headers(data):
+        for position, header in headers(data):
             epoch = log.epochs.epoch_of(header.last_offset)
             if header.partition_leader_epoch != epoch:
                 raise InvariantError(
                     f"{log}: the batch at {header.base_offset} is of leader epoch {header.partition_leader_epoch}; "
                     f"the log counts it to {epoch}"
                 )
-            found[header.base_offset] = (header.crc, header.partition_leader_epoch)
+            if log.config.compacts:
+                for record in records_of(data, position):
+                    found[record.offset] = (zlib.crc32(record.value or b"", zlib.crc32(record.key or b"")), epoch)
+            else:
+                found[header.base_offset] = (header.crc, epoch)
             offset = header.next_offset
     return found
 
