@@ -160,6 +160,8 @@ MECHANISMS: Final = {
             off_settings={"sprawl.routing": "direct"},
             is_active=lambda broker: not _are_relays_idle(broker),
             is_idle=_are_relays_idle,
+            # Imports to different leaders share the produce window of the broker that relays them.
+            exempt={ClientRole.IMPORT: _EXEMPT_SHARE},
         ),
     )
 }
