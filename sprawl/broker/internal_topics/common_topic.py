@@ -22,6 +22,7 @@ from sprawl.cluster.raft.quorum import MetadataQuorum
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request, Response
+from sprawl_protocol.messages import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from sprawl_protocol.records import Record, build_batch
 
 R = TypeVar("R", bound=Response)
@@ -118,6 +119,21 @@ class CommonTopic:
     @property
     def exists(self) -> bool:
         return self.name in self._dependencies.quorum.image.topics
+
+    async def confirm_absence(self) -> None:
+        """Checks that the controller lacks the topic too, because this broker's metadata may be stale.
+
+        Raises `ApiError` with LEADER_NOT_AVAILABLE if the topic may exist, and `ClientError`.
+        """
+        controller = self._dependencies.quorum.leader_id
+        if controller == self._dependencies.quorum.node_id:
+            return
+        if controller >= 0:
+            request = MetadataRequest(topics=[MetadataRequestTopic(name=self.name)], allow_auto_topic_creation=False)
+            response = await self._dependencies.ask(controller, request, MetadataResponse, _TIMEOUT, self.name)
+            if response.topics[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                return
+        raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE)
 
     async def make(self) -> None:
         """Creates the topic. Raises `ApiError`."""

@@ -43,6 +43,10 @@ _MOVED: Final = (
 """Errors from a former or starting leader. A change with an unknown outcome is decided again."""
 _POLLS: Final = 0.5
 """Seconds between checks that the target broker is still the leader."""
+_LOOKUPS_BY_ID: Final = ("/schemas/ids/", "/schemas/guids/")
+"""Requests that must never get a stale 404, because a deserializer then fails the record instead of retrying."""
+_NO_LEADER: Final = f"{SCHEMAS_TOPIC} has no leader: start the brokers that have its replicas"
+_NO_METADATA: Final = f"the broker has no current metadata for {SCHEMAS_TOPIC}: check its connection to the controller"
 
 
 class RegistryService:
@@ -82,10 +86,11 @@ class RegistryService:
         while True:
             leader = self._leading_node()
             problem: Exception = ApiError(
-                ErrorCode.LEADER_NOT_AVAILABLE,
-                f"{SCHEMAS_TOPIC} has no leader: start the brokers that have its replicas",
+                ErrorCode.LEADER_NOT_AVAILABLE, _NO_METADATA if leader is None else _NO_LEADER
             )
             try:
+                if leader is None and any(lookup in request.path for lookup in _LOOKUPS_BY_ID):
+                    await self._topic.confirm_absence()
                 if leader in (None, self._quorum.node_id):
                     return await self.serve(requester, request)
                 if leader >= 0:

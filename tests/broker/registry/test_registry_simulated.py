@@ -1,0 +1,52 @@
+"""Schema lookups on a broker whose metadata is older than the first schema."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+from sprawl.base.contract.schemas import RestRequest
+from sprawl.base.security.access import ANONYMOUS
+from sprawl.base.wire.client import ClientError
+from sprawl.broker.registry.service import RegistryCaller
+from sprawl_protocol.errors import ApiError
+from tools.simulate.cluster import SimulatedCluster
+from tools.simulated_runtime import Simulation
+
+
+async def ask(broker, request):
+    registry = broker.node.services.registry.service
+    return await broker.machine.run(registry.answer(RegistryCaller(ANONYMOUS), request))
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [{}, {"sprawl.routing": "any", "authorizer.class.name": "StandardAuthorizer", "super.users": "User:ANONYMOUS"}],
+)
+def test_stale_broker_never_reports_a_registered_id_as_unknown(settings):
+    async def story():
+        cluster.start()
+        brokers = list(cluster.members.values())
+        while not all(broker.ready and len(broker.node.services.quorum.voters) == 3 for broker in brokers):
+            await asyncio.sleep(0.1)
+        current, _, stale = brokers
+        for broker in brokers:
+            assert (await ask(broker, RestRequest("GET", "/schemas/ids/1"))).status == 404
+
+        world.links.isolate(stale.name)
+        await asyncio.sleep(5)
+        body = json.dumps({"schema": '"string"'})
+        registered = await ask(current, RestRequest("POST", "/subjects/orders-value/versions", body=body))
+        lookup = RestRequest("GET", f"/schemas/ids/{json.loads(registered.body)['id']}")
+        with pytest.raises((ApiError, ClientError)):
+            await ask(stale, lookup)
+
+        world.links.heal()
+        assert (await ask(stale, lookup)).status == 200
+        cluster.stop()
+
+    with Simulation(1, strict=False) as world:
+        cluster = SimulatedCluster(world, 3, {"broker.session.timeout.ms": "1000", **settings})
+        world.run(story(), limit=120)
