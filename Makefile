@@ -80,6 +80,7 @@ test: $(TOOLS) ## run tests/quick.txt: the core, Python clients, a failover, and
 test-all: ## run all CI checks; continues after a failure, and lists all failures at the end
 	@.ci/run --no-install
 
+test-release: export SPRAWL_COMPILE := trained
 test-release: newest search ## before a release: all rolling upgrades, Ceph, newest libraries, new examples, and a shuffled order
 	.ci/install --release
 	seed=$$(date +%s); echo "--shuffle $$seed"; PATH="$$PATH:$(CURDIR)/.cache/programs/bin" $(MAKE) --keep-going unit compat PYTEST_ARGS="--shuffle $$seed"

@@ -20,9 +20,8 @@ from tools.harness.waiting import until
 pytestmark = [pytest.mark.needs("make"), pytest.mark.timeout(900)]
 
 TOP = Path(__file__).parents[2]
-INSTALLED = ("-C", str(TOP), "--assume-old", f"{sys.prefix}/.broker-installed", f"VENV={sys.prefix}")
-WITHOUT_BUILD = {"SPRAWL_COMPILE": "trained"}
-"""No test makes a trained build, so `make start` finds none."""
+THIS_VENV = ("--assume-old", f"{sys.prefix}/.broker-installed", f"VENV={sys.prefix}")
+INSTALLED = ("-C", str(TOP), *THIS_VENV)
 
 
 class MakeStart(SprawlServer):
@@ -42,6 +41,16 @@ class MakeStart(SprawlServer):
         return call(self.http_port, "GET", "/v1/load")[0]["compiled"]
 
 
+@pytest.fixture
+def clone(tmp_path):
+    """A copy of the sources, without an environment or a compiled build."""
+    clone = tmp_path / "clone"
+    clone.mkdir()
+    for name in ("Makefile", "pyproject.toml", "README.md", "LICENSE", "deploy", "protocol", "sprawl", "tools"):
+        (shutil.copytree if (TOP / name).is_dir() else shutil.copy)(TOP / name, clone / name)
+    return clone
+
+
 def processes_of(session):
     members = []
     for process in psutil.process_iter():
@@ -53,15 +62,15 @@ def processes_of(session):
 
 @pytest.mark.needs("compiler")
 def test_the_start_after_make_compiled_uses_the_build(tmp_path):
-    start = MakeStart(tmp_path, (*INSTALLED, "compiled"))
+    start = MakeStart(tmp_path, (*INSTALLED, "compiled"), SPRAWL_COMPILE=os.environ.get("SPRAWL_COMPILE", ""))
     with start:
         assert start.is_compiled()
     with MakeStart(tmp_path, SPRAWL_COMPILE="0") as start:
         assert not start.is_compiled()
 
 
-def test_the_summary_comes_first_and_a_missing_compiler_is_reported(tmp_path):
-    with MakeStart(tmp_path, CC="/none", **WITHOUT_BUILD) as start:
+def test_the_summary_comes_first_and_a_missing_compiler_is_reported(clone, tmp_path):
+    with MakeStart(tmp_path, ("-C", str(clone), *THIS_VENV), CC="/none") as start:
         start.until_said("no C compiler")
     summary = "\n".join(start.said().splitlines()[:6])
     for fact in (start.bootstrap, f"http://127.0.0.1:{start.http_port}/console/", str(start.data_directory)):
@@ -70,11 +79,11 @@ def test_the_summary_comes_first_and_a_missing_compiler_is_reported(tmp_path):
 
 
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGKILL], ids=["Ctrl-C", "kill -9"])
-def test_a_hanging_compiler_neither_delays_the_broker_nor_outlives_it(stop, tmp_path):
+def test_a_hanging_compiler_neither_delays_the_broker_nor_outlives_it(stop, clone, tmp_path):
     compiler = tmp_path / "cc"
     compiler.write_text('#!/bin/sh\necho "$(nice)" > "$0.new" && mv "$0.new" "$0.priority"\nsleep 1000\n')
     compiler.chmod(0o755)
-    with MakeStart(tmp_path, CC=str(compiler), **WITHOUT_BUILD) as start:
+    with MakeStart(tmp_path, ("-C", str(clone), *THIS_VENV), CC=str(compiler)) as start:
         priority = tmp_path / "cc.priority"
         until("the compiler to run", priority.exists, 120)
         assert priority.read_text() == "19\n"
@@ -85,11 +94,7 @@ def test_a_hanging_compiler_neither_delays_the_broker_nor_outlives_it(stop, tmp_
 
 
 @pytest.mark.needs("history")
-def test_a_fresh_clone_serves_and_gets_sql_in_the_background(tmp_path):
-    clone = tmp_path / "clone"
-    clone.mkdir()
-    for name in ("Makefile", "pyproject.toml", "README.md", "LICENSE", "deploy", "protocol", "sprawl", "tools"):
-        (shutil.copytree if (TOP / name).is_dir() else shutil.copy)(TOP / name, clone / name)
+def test_a_fresh_clone_serves_and_gets_sql_in_the_background(clone, tmp_path):
     with MakeStart(tmp_path, ("-C", str(clone), f"PYTHON={sys.executable}"), SPRAWL_COMPILE="0") as start:
         start.until_said("SQL, tables and schemas are installed")
         assert call(start.http_port, "POST", "/v1/sql", {"query": "SELECT 1 + 1"})["rows"] == [[2]]
