@@ -108,7 +108,9 @@ async def test_screens_show_all_brokers_and_groups(cluster: Cluster) -> None:
         await hands.until(lambda: hands.keys == GROUPS, "the groups of all coordinators are listed")
         await hands.say("partitions orders")
         await hands.until(lambda: "orders-2" in hands.keys, "partitions are listed")
-        assert all(row.cells[6] is not None for row in hands.screen.listing.shown), "each leader tells its log end"
+        await hands.until(
+            lambda: all(row.cells[6] is not None for row in hands.screen.listing.shown), "all log ends are shown"
+        )
 
 
 def test_a_tunnel_keeps_the_rights_of_its_user(cluster: Cluster) -> None:
