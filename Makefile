@@ -81,9 +81,9 @@ test-all: ## run all CI checks; continues after a failure, and lists all failure
 	@.ci/run --no-install
 
 test-release: export SPRAWL_COMPILE := trained
-test-release: newest search ## before a release: all rolling upgrades, Ceph, newest libraries, new examples, and a shuffled order
+test-release: ## before a release: all rolling upgrades, Ceph, newest libraries, new examples, and a shuffled order
 	.ci/install --release
-	seed=$$(date +%s); echo "--shuffle $$seed"; PATH="$$PATH:$(CURDIR)/.cache/programs/bin" $(MAKE) --keep-going unit compat PYTEST_ARGS="--shuffle $$seed"
+	seed=$$(date +%s); echo "--shuffle $$seed"; PATH="$$PATH:$(CURDIR)/.cache/programs/bin" $(MAKE) --keep-going newest search unit compat PYTEST_ARGS="--shuffle $$seed"
 
 lint: export MYPY_NUM_WORKERS = $(CORES)
 lint: $(TOOLS) ## check style, types and imports
