@@ -10,8 +10,9 @@ This page lists the results of Sprawl's long-running tests, such as crash, failo
 too long for `make test`. Each result applies to the commit in its row. [Simulation](inside/simulation.md) and
 [chaos tests](inside/chaos.md) describe what the tests check.
 
-Kafka's own request tests are not in the table. Many of them fail because of
-[known differences](differences.md#differences-in-responses).
+Kafka's request tests run with Sprawl in place of Kafka's test cluster, through an adapter that is not in this
+repository. Each cluster variant counts as a test. A test ends at the first
+[known difference](differences.md#differences-in-responses) that it detects, so its later assertions are not checked.
 
 This page is generated. To run a test and store its result, use `python -m tools.trial "NAME" -- COMMAND`.
 
