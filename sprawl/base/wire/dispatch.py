@@ -19,6 +19,7 @@ from sprawl.base.security.logins import ConnectionLogin
 from sprawl.base.security.peers import PeerIdentity
 from sprawl.base.wire.produce_window import WindowShare
 from sprawl_protocol.api import CONTROLLER_APIS, ApiKey
+from sprawl_protocol.compiler import put_varint
 from sprawl_protocol.errors import ApiError, ErrorCode, ObsoleteVersionError, ProtocolError
 from sprawl_protocol.framing import parse_request_header
 from sprawl_protocol.message import Request, Response
@@ -563,9 +564,18 @@ def _reject_oversized_string(
     The response may echo the string, so it is replaced with question marks. Raises `ProtocolError` if another string
     also overflows.
     """
-    request = served.parse(body.replace(overflow.data, b"?" * len(overflow.data)), 0)
+    request = served.parse(_mask_string(body, overflow.data), 0)
     error = ApiError(ErrorCode.INVALID_REQUEST, str(overflow))
     return Pending(request, served, correlation_id, _error_response(request, served.version, error))
+
+
+def _mask_string(body: bytes, string: bytes) -> bytes:
+    """Replaces a string with question marks. The match includes its length prefix, whose bytes may resemble it."""
+    compact_prefix = bytearray()
+    put_varint(compact_prefix, len(string) + 1)
+    for prefix in (len(string).to_bytes(2, "big"), bytes(compact_prefix)):
+        body = body.replace(prefix + string, prefix + b"?" * len(string))
+    return body
 
 
 def _error_response(request: Request, version: int, error: ApiError) -> Response:
