@@ -117,7 +117,7 @@ def begun(bootstrap: str, name: str) -> Producer:
 
 
 def test_an_open_transaction_is_found_and_aborted(bootstrap: str) -> None:
-    ask(bootstrap, "topic", "create", "paid", "-p", "1", "-r", "1")
+    ask(bootstrap, "topic", "create", "paid", "-p", "1", "-r", "1", "--if-not-exists")
     producer = begun(bootstrap, "payments")
     assert "payments" in [row["id"] for row in ask(bootstrap, "txn", "list", "--state", "Ongoing")]
     found = ask(bootstrap, "txn", "describe", "payments")
@@ -132,7 +132,9 @@ def test_an_open_transaction_is_found_and_aborted(bootstrap: str) -> None:
 
 
 def test_hanging_transaction_is_aborted_by_partition_and_start_offset(bootstrap: str) -> None:
+    ask(bootstrap, "topic", "create", "paid", "-p", "1", "-r", "1", "--if-not-exists")
     ask(bootstrap, "topic", "create", "paid", "-p", "1", "-r", "1", expected=CONFLICT)
+    ask(bootstrap, "topic", "produce", "paid", "--value", "before the transaction")
     producer = begun(bootstrap, "hanging")
     (since,) = [each for row in ask(bootstrap, "txn", "producers", "paid", "0") if (each := row["open_since_offset"])]
     ask(bootstrap, "txn", "abort", "--hanging", f"paid:0:{since + 1}", "--yes", expected=NOT_FOUND)

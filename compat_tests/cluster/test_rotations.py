@@ -159,8 +159,13 @@ def test_the_authority_changes_although_one_node_is_ahead(secured):
     trust_both, renew, drop_old = blocks_of("new-authority.md")
     hasty, *others = secured.nodes
 
+    def renewals(node):
+        return node.said().count("new certificate or trust store")
+
+    earlier = {node.directory: renewals(node) for node in secured.nodes}
+
     def until_renewals(nodes, count):
-        until("renewals", lambda: all(node.said().count("new certificate or trust store") == count for node in nodes))
+        until("renewals", lambda: all(renewals(node) == earlier[node.directory] + count for node in nodes))
 
     secured.run(trust_both + renew + drop_old, hasty)
     hasty.until_said("would reject each other")

@@ -80,6 +80,8 @@ def log_in(page: Browser, node: str, user: str, password: str) -> None:
 
 def test_a_user_logs_in_and_sees_only_what_acls_allow(page: Browser, node: str, ask: Ask) -> None:
     ask("POST", "/v1/topics", {"name": "secret-plans"})
+    page.open(f"{node}/console/")
+    page.run("localStorage.clear()")  # other tests leave their SQL history
     log_in(page, node, "guest", "wrong")
     page.shows("wrong user name or password")
     log_in(page, node, "guest", GUEST)
@@ -238,7 +240,7 @@ def test_every_view_works_at_a_real_broker(page: Browser, node: str, ask: Ask) -
     ask("POST", "/v1/topics", {"name": "clicks", "partitions": 2})
     ask("PATCH", "/v1/groups/clicks-reader/configs", {"share.auto.offset.reset": "earliest"})
     rule = {"resource_type": "topic", "resource": "clicks", "pattern": "literal", "host": "*"}
-    ask("POST", "/v1/acls", {**rule, "principal": "User:guest", "operation": "read", "permission": "allow"})
+    ask("POST", "/v1/acls", {**rule, "principal": "User:analyst", "operation": "read", "permission": "allow"})
     log_in(page, node, "admin", PASSWORD)
     page.shows("User:admin on broker 1")
     page.problems()
@@ -249,7 +251,7 @@ def test_every_view_works_at_a_real_broker(page: Browser, node: str, ask: Ask) -
         ("groups", "No groups yet"),
         ("balancer", "Last checked"),
         ("events", "Events"),
-        ("acls", "User:guest"),
+        ("acls", "User:analyst"),
         ("alerts", "What to do"),
         ("", "Throughput"),
     ):

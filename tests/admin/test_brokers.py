@@ -80,10 +80,11 @@ def test_a_broker_is_drained_and_resumes(cluster: Cluster) -> None:
     assert (code, "was not drained" in said) == (0, True), said
 
 
-def test_a_drain_that_could_not_end_is_refused(cluster: Cluster) -> None:
-    """The name sorts before internal topics, which have four replicas too while they move back after a drain."""
-    cluster.create_topic("Everywhere", partitions=1, replication_factor=4)
-    code, said = ask(cluster, "broker", "drain", "3")
+def test_a_drain_that_could_not_end_is_refused(routing: str) -> None:
+    """The name sorts before internal topics, which have four replicas too while they move."""
+    with Cluster(4, HOSTS, in_memory=True, sprawl_routing=routing) as cluster:  # the topic would block other drains
+        cluster.create_topic("Everywhere", partitions=1, replication_factor=4)
+        code, said = ask(cluster, "broker", "drain", "3")
     assert code == REFUSED
     assert "Everywhere-0 has 4 replicas, but only 3 active brokers remain without broker 3" in said
 

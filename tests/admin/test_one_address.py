@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from socket import socket
 from typing import Any, cast
 
@@ -49,6 +49,12 @@ GROUPS = ["a", "b", "c"]
 
 @pytest.fixture(scope="module")
 def cluster(routing: str) -> Iterator[Cluster]:
+    with new_cluster(routing) as running:
+        yield running
+
+
+@contextmanager
+def new_cluster(routing: str) -> Iterator[Cluster]:
     def unreachable(node: BrokerConfig) -> BrokerConfig:
         refusing = stack.enter_context(socket())
         refusing.bind(("127.0.0.1", 0))
@@ -136,18 +142,19 @@ def test_an_address_of_another_cluster_is_refused(cluster: Cluster) -> None:
     run(Target((address(cluster),), 60.0), ask_elsewhere)
 
 
-def test_a_dead_broker_is_silent_and_the_others_are_not(cluster: Cluster) -> None:
+def test_a_dead_broker_is_silent_and_the_others_are_not(routing: str) -> None:
     async def silent(session: Session) -> list[int]:
         return await session.silent([1, 2, 3])
 
     async def is_closed(session: Session) -> bool:
         return await session.is_port_closed(*await session.address(3))
 
-    where = Target((address(cluster),), 60.0)
-    assert not run(where, is_closed)
-    cluster.node(3).kill()
-    assert run(where, silent) == [3]
-    assert run(where, lambda session: session._is_gone(3))
+    with new_cluster(routing) as cluster:
+        where = Target((address(cluster),), 60.0)
+        assert not run(where, is_closed)
+        cluster.node(3).kill()
+        assert run(where, silent) == [3]
+        assert run(where, lambda session: session._is_gone(3))
 
 
 def test_a_description_says_which_offsets_it_lacks() -> None:

@@ -17,7 +17,7 @@ ID = {"name": "id", "type": "long"}
 NOTE = {"name": "note", "type": "string", "default": ""}
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
     with Cluster(1, in_memory=True) as running:
         yield running

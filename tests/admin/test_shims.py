@@ -49,7 +49,8 @@ def test_topics_are_made_listed_described_and_deleted(cluster: Cluster, capsys: 
     for kind in ("under-replicated", "unavailable", "under-min-isr"):
         assert topics("--describe", f"--{kind}-partitions") == (0, "")
     assert topics("--describe", "--topic", "t", "--at-min-isr-partitions")[1].splitlines() == parts
-    assert topics("--describe", "--topics-with-overrides")[1].splitlines()[:1] == [head]
+    with_overrides = topics("--describe", "--topics-with-overrides")[1].splitlines()
+    assert [line for line in with_overrides if "Topic: t\t" in line] == [head]
     assert topics("--list", "--topic", "no,[s-u]") == (0, "t\n"), "a pattern"
     assert topics("--describe", "--topic", "no")[0] == NOT_FOUND
     assert topics("--delete", "--topic", "t") == (0, "")

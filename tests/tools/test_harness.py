@@ -97,6 +97,6 @@ def test_the_quick_tests_include_each_optional_feature():
 @pytest.mark.long
 @pytest.mark.cpu_bound
 def test_each_line_of_the_quick_list_selects_a_test():
-    command = [sys.executable, "-m", "pytest", "--collect-only", "--quiet", "-m", "quick", *QUICK_PATHS]
+    command = [sys.executable, "-m", "pytest", "--collect-only", "--verbosity=-1", "-m", "quick", *QUICK_PATHS]
     collected = subprocess.check_output(command, cwd=TOP, text=True)
     assert [path for path in QUICK_PATHS if path not in collected] == []

@@ -29,7 +29,7 @@ UNTRUSTED = "[b]x[/i][@click=app.quit]漢字🙂\x1b[2J\u202e"
 ESCAPED = r"[b]x[/i][@click=app.quit]漢字🙂\x1b[2J\u202e"
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     bucket: Path = tmp_path_factory.mktemp("bucket")
     settings = {"remote.log.storage.system.enable": "true", "sprawl.tier.url": bucket.as_uri()}

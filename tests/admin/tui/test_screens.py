@@ -23,7 +23,7 @@ from sprawl_protocol.compression import Codec
 from tests.admin.tui.pilot import Hands, screens
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
     with Cluster(1, in_memory=True) as running:
         running.create_topic("orders", partitions=3)

@@ -17,7 +17,7 @@ from sprawl.testing import Cluster
 SCHEMAS = 60
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
     with Cluster(3, in_memory=True) as running:
         yield running
@@ -83,7 +83,9 @@ def test_requests_wait_for_the_next_leader_when_one_dies(cluster: Cluster) -> No
 @pytest.mark.long
 def test_schemas_are_there_after_a_restart(cluster: Cluster) -> None:
     url = cluster.schema_registry_url
+    assert ask(url, "POST", "/subjects/first/versions", enum(0))[0] == 200
     before = ask(url, "GET", "/schemas/ids/1")
+    assert before[0] == 200
     for node in cluster.nodes:
         node.restart()
         cluster.wait_until_ready()
