@@ -36,7 +36,8 @@ def test_stale_broker_never_reports_a_registered_id_as_unknown(settings):
             assert (await ask(broker, RestRequest("GET", "/schemas/ids/1"))).status == 404
 
         world.links.isolate(stale.name)
-        await asyncio.sleep(5)
+        quorum = current.node.services.quorum
+        await current.machine.run(quorum.until(lambda image: image.brokers[stale.node_id].fenced))
         body = json.dumps({"schema": '"string"'})
         registered = await ask(current, RestRequest("POST", "/subjects/orders-value/versions", body=body))
         lookup = RestRequest("GET", f"/schemas/ids/{json.loads(registered.body)['id']}")
