@@ -204,8 +204,9 @@ def test_without_a_majority_reads_go_on_and_writes_are_refused_until_it_is_back(
 
 
 @pytest.mark.long
-def test_a_node_that_cannot_read_a_metadata_record_stops(trio: Cluster, new_name: Callable[[], str]) -> None:
-    """The record is there and whole, and of a version that this software does not know: as after a downgrade."""
+def test_a_node_that_cannot_read_a_metadata_record_stops(start_cluster, new_name: Callable[[], str]) -> None:
+    """The record is intact but has an unknown version, as after a downgrade."""
+    trio = start_cluster(QUICK)  # the shared cluster must keep all its voters
     create_topic(trio.bootstrap, new_name(), 1)
     node = trio.node(3)
     node.kill()
@@ -214,8 +215,6 @@ def test_a_node_that_cannot_read_a_metadata_record_stops(trio: Cluster, new_name
     assert node.ended() not in (None, 0), "it skipped the record"
     assert "newer version" in node.said()
     create_topic(trio.bootstrap, new_name(), 1, {"min.insync.replicas": "1"})
-    node.wipe()
-    node.format(trio.cluster_id, trio.secret)
 
 
 def make_newer(node: Node) -> None:

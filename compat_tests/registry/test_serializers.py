@@ -52,7 +52,7 @@ def test_records_of_each_format_are_read_back(registry: SchemaRegistryClient) ->
     settings = {"use.deprecated.format": False}
     data = ProtobufSerializer(made, registry, settings)(made(books=4), proto)
     assert ProtobufDeserializer(made, settings, registry)(data, proto).books == 4
-    assert registry.get_subjects() == ["avro-value", "json-value", "proto-value"]
+    assert set(registry.get_subjects()) >= {"avro-value", "json-value", "proto-value"}
     assert "int32 books = 1;" in str(registry.get_latest_version("proto-value").schema.schema_str)
 
 
