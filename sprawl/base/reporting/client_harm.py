@@ -218,6 +218,8 @@ class ClientHarm:
 def _condition(key: _HarmKey, counts: _HarmCounts, total: int) -> ActiveCondition:
     subject = Subject(SubjectType.CLIENT, f"{key.principal} on {key.host}")
     client = f"client {counts.client_ids.most_common(1)[0][0]} ({subject.name})"
+    if len(counts.client_ids) > 1:
+        client += ", along with that user's other clients on the host,"
     if key.kind is HarmKind.PRODUCERS:
         cause = f"{client} has allocated {total:,} new producer IDs in 5 minutes, and brokers must keep state for each"
         return ActiveCondition(subject, total, cause, "reuse one producer for all records")

@@ -39,7 +39,8 @@ def test_a_producer_for_each_record_is_named_although_its_client_id_counts_up() 
         harm.new_producer(client("innocent"))
         named = texts(harm, poll * 10)
     assert [text.split(" in 5 minutes")[0] for text in named] == [
-        "client producer-N (User:ann on 10.0.0.1) has allocated 804 new producer IDs"
+        "client producer-N (User:ann on 10.0.0.1), along with that user's other clients on the host, "
+        "has allocated 804 new producer IDs"
     ]
     assert not texts(harm, 400)
 
