@@ -48,6 +48,7 @@ _IDENTITY: Final = (
         "await self._bucket.fence.verify(name + LOG, name + MANIFEST)",
         "pass",
         is_directory=True,
+        swaps_during_uploads=True,
         diskless=(),
     ),
     _identity_bug(

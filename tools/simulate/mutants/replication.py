@@ -53,7 +53,7 @@ _BUSY_REPLICAS: Final = Mutant(
     "",
     f"{_FETCHER}._apply_response",
     "if not _only_appends(partition, data) or",
-    "if (data.records and await sleep(0.3)) or not _only_appends(partition, data) or",
+    "if (data.records and await sleep(1)) or not _only_appends(partition, data) or",
 )
 """Fetched records wait, as they do for the lock of a busy replica. So the replica's role can change meanwhile."""
 
@@ -215,8 +215,8 @@ MUTANTS: Final = (
         f"{_FETCHER}._matches_request",
         "return False",
         "pass",
-        kinds=(FaultKind.KILL, FaultKind.ELECT, FaultKind.MOVE),
-        world={**RECORDS, "partitions": 4},
+        kinds=(FaultKind.KILL,),
+        world=FAILOVERS,
         beside=_BUSY_REPLICAS,
     ),
     Mutant(

@@ -19,6 +19,7 @@ from sprawl.base.objects.errors import ForeignBucket, StoreUnavailable
 from sprawl.base.objects.marker import MARKER, Marker
 from sprawl.base.objects.store import ObjectStore
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.security.access import NODE, Principal
 from sprawl.broker.tiers.catalog.segments import LOG, object_name
 from sprawl.broker.tiers.service import TierService
@@ -41,6 +42,7 @@ _OUTAGE_SECONDS: Final = 1.1
 _DETECTION_SECONDS: Final = 20.0
 _IN_FLIGHT_SECONDS: Final = 12.0
 """Time for which a check may continue after its last response from a wrong store."""
+_UPLOAD_TIMEOUT_SECONDS: Final = 20.0
 _ON_DISK_MS: Final = 40_000
 _OWN_TOPICS: Final = (ARCHIVE, INVOICES, LEDGER, ORDERS)
 
@@ -57,6 +59,12 @@ class MountedBuckets(OperatorBuckets):
         self.now = now
         self._is_directory = is_directory
         self._outage_until: dict[str, float] = {}
+        self._upload_events: dict[str, asyncio.Event] = {}
+
+    async def until_upload(self, machine: str) -> None:
+        """Returns just before the machine's next segment reaches its store, or after a timeout."""
+        self._upload_events[machine] = asyncio.Event()
+        await wait_for_event(self._upload_events[machine], _UPLOAD_TIMEOUT_SECONDS)
 
     def mount(self, machine: str, store: Bucket) -> None:
         self.mounts[machine] = store
@@ -69,6 +77,9 @@ class MountedBuckets(OperatorBuckets):
 
     async def request(self, runtime: Runtime, method: str, *arguments: object) -> object:
         machine = runtime.boot_id.rpartition("-")[0]
+        if method == "put" and str(arguments[0]).endswith(LOG) and machine in self._upload_events:
+            self._upload_events.pop(machine).set()
+            await asyncio.sleep(0.001)  # the waiting task runs first
         if self.now() < self._outage_until.get(machine, 0):
             raise StoreUnavailable("connection refused", outcome_unknown=False)
         store = self.mounts.get(machine, self.bucket)
@@ -108,6 +119,7 @@ class BucketStory(OperatorWorld):
         step = steps[self.choices.option("step", rng.choice([*steps, "swap_stores", "swap_stores"]))]
         nodes = rng.choice([1, 3, 3])
         self._is_directory = self.choices.chance("is_directory", 0.6)
+        self.swaps_during_uploads = self.choices.chance("swaps_during_uploads", 0.3)
         self._starts_unshared = self.choices.chance("starts_unshared", 0.3) and nodes > 1
         self._wrong_stores: list[tuple[Bucket, dict[str, Any]]] = []
         self.is_taken = False
@@ -202,7 +214,10 @@ async def swap_stores(world: OperatorWorld) -> None:
     async def swap(member: SimulatedMember) -> None:
         for _ in range(rng.randint(1, 4)):
             await asyncio.sleep(rng.uniform(0, 6))
-            world.tier.mount(member.name, await world.wrong_store())
+            store = await world.wrong_store()
+            if world.swaps_during_uploads:
+                await world.tier.until_upload(member.name)
+            world.tier.mount(member.name, store)
             if member.up and not member.held and rng.random() < 0.3:
                 member.restart()
             await asyncio.sleep(rng.choice([0.05, 0.5, 3, 12]) * rng.uniform(0.5, 1.5))
