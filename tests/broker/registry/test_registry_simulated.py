@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from contextlib import suppress
 
 import pytest
 
@@ -13,6 +14,7 @@ from sprawl.base.wire.client import ClientError
 from sprawl.broker.registry.service import RegistryCaller
 from sprawl_protocol.errors import ApiError
 from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import Simulation
 
 
@@ -21,11 +23,7 @@ async def ask(broker, request):
     return await broker.machine.run(registry.answer(RegistryCaller(ANONYMOUS), request))
 
 
-@pytest.mark.parametrize(
-    "settings",
-    [{}, {"sprawl.routing": "any", "authorizer.class.name": "StandardAuthorizer", "super.users": "User:ANONYMOUS"}],
-)
-def test_stale_broker_never_reports_a_registered_id_as_unknown(settings):
+def look_up_on_stale_broker(settings):
     async def story():
         cluster.start()
         brokers = list(cluster.members.values())
@@ -41,8 +39,9 @@ def test_stale_broker_never_reports_a_registered_id_as_unknown(settings):
         body = json.dumps({"schema": '"string"'})
         registered = await ask(current, RestRequest("POST", "/subjects/orders-value/versions", body=body))
         lookup = RestRequest("GET", f"/schemas/ids/{json.loads(registered.body)['id']}")
-        with pytest.raises((ApiError, ClientError)):
-            await ask(stale, lookup)
+        with suppress(ApiError, ClientError):
+            response = await ask(stale, lookup)
+            raise AssertionError(f"the stale broker returned {response.status}")
 
         world.links.heal()
         assert (await ask(stale, lookup)).status == 200
@@ -51,3 +50,18 @@ def test_stale_broker_never_reports_a_registered_id_as_unknown(settings):
     with Simulation(1, strict=False) as world:
         cluster = SimulatedCluster(world, 3, {"broker.session.timeout.ms": "1000", **settings})
         world.run(story(), limit=120)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [{}, {"sprawl.routing": "any", "authorizer.class.name": "StandardAuthorizer", "super.users": "User:ANONYMOUS"}],
+)
+def test_stale_broker_never_reports_a_registered_id_as_unknown(settings):
+    look_up_on_stale_broker(settings)
+
+
+def test_lookup_that_skips_the_controller_is_caught():
+    where = "sprawl.broker.registry.service:RegistryService.answer"
+    bug = Mutant("trusts stale metadata", where, "await self._topic.confirm_absence()", "pass")
+    with planted(bug), pytest.raises(AssertionError, match="stale broker returned 404"):
+        look_up_on_stale_broker({})
