@@ -112,7 +112,7 @@ class HotspotsPanel(HotspotsView):
                 for row in partitions
             ]
             legend = (
-                Styled("mean in+out", Tone.FAINT),
+                Styled("mean in+out+replication", Tone.FAINT),
                 Styled("last hour", Tone.MUTED),
                 Styled("next 30 min", Tone.ACCENT),
             )
