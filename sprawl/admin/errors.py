@@ -38,7 +38,7 @@ def fail(message: str, code: int) -> NoReturn:
             if code == CONFLICT
             else "nothing to do"
         )
-        click.echo(f"{message}; {outcome}", err=True)
+        click.echo(f"{message.removesuffix('.')}; {outcome}", err=True)
         raise CommandExit
     click.echo(f"Error: {message}", err=True)
     raise CommandExit(code)

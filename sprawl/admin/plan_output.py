@@ -28,3 +28,8 @@ async def warn_of_unread(
 def print_plan(plan: ActionPlan) -> None:
     for line in plan.summary:
         click.echo(visible(line), err=True)
+
+
+def print_dry_run(plan: ActionPlan) -> None:
+    print_plan(plan)
+    click.echo("nothing was changed; remove --dry-run to proceed", err=True)

@@ -17,7 +17,7 @@ from sprawl.admin.operations.plans.balancer import (
 )
 from sprawl.admin.options import Confirmed, DryRun, NodeTarget, Output, OutputOption, for_people, show, show_rows
 from sprawl.admin.output import Cells
-from sprawl.admin.plan_output import print_plan
+from sprawl.admin.plan_output import print_dry_run, print_plan
 from sprawl.admin.session import ask
 from sprawl.admin.times import utc
 from sprawl.base.contract.balancer import BalancerState, MadeMoves, MoveRow, NewPlan, PinOrder, PlanApproval
@@ -119,7 +119,7 @@ def balancer_pause(where: NodeTarget, dry_run: DryRun = False) -> None:
     Example: `sprawl-admin balancer pause`
     """
     if dry_run:
-        print_plan(balancer_pause_plan(pauses=True))
+        print_dry_run(balancer_pause_plan(pauses=True))
         return
 
     ask(where, "POST", "/v1/balancer/pause", answer=BalancerState)
@@ -133,7 +133,7 @@ def balancer_resume(where: NodeTarget, dry_run: DryRun = False) -> None:
     Example: `sprawl-admin balancer resume`
     """
     if dry_run:
-        print_plan(balancer_pause_plan(pauses=False))
+        print_dry_run(balancer_pause_plan(pauses=False))
         return
 
     mode = ask(where, "POST", "/v1/balancer/resume", answer=BalancerState).mode

@@ -15,7 +15,7 @@ from sprawl.admin.operations.cluster.alerts import list_alerts, silence_alert, u
 from sprawl.admin.operations.plans.fixed import silence_plan
 from sprawl.admin.options import DryRun, NodeTarget, OutputOption, Watch, for_people, show_rows, shown_again
 from sprawl.admin.output import Cells, Output, chosen, flat_rows
-from sprawl.admin.plan_output import print_plan
+from sprawl.admin.plan_output import print_dry_run
 from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import lasted, utc
@@ -96,7 +96,7 @@ def alert_silence(
     Example: `sprawl-admin alert silence SprawlLagGrowing --subject billing/orders --minutes 120`
     """
     if dry_run:
-        print_plan(silence_plan(name, minutes))
+        print_dry_run(silence_plan(name, minutes))
         return
 
     until = run(where, lambda session: silence_alert(session, name, subject, minutes))

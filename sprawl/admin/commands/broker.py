@@ -40,7 +40,7 @@ from sprawl.admin.options import (
     shown_again,
 )
 from sprawl.admin.output import Cells, all_cells
-from sprawl.admin.plan_output import print_plan
+from sprawl.admin.plan_output import print_dry_run, print_plan
 from sprawl.admin.session import Session, ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import utc
@@ -181,7 +181,7 @@ def broker_drain(
     """
     chosen = _choose(where, broker, machine)
     if dry_run:
-        print_plan(run(where, lambda session: drain_plan(session, chosen.brokers)))
+        print_dry_run(run(where, lambda session: drain_plan(session, chosen.brokers)))
         return
     if no_wait:
         run(where, lambda session: drain(session, chosen.brokers, None))
@@ -213,7 +213,7 @@ def broker_resume(where: Target, broker: IdOrNone = None, machine: MachineName =
     """
     chosen = _choose(where, broker, machine)
     if dry_run:
-        print_plan(run(where, lambda session: drain_cancellation_plan(session, chosen.brokers)))
+        print_dry_run(run(where, lambda session: drain_cancellation_plan(session, chosen.brokers)))
     elif run(where, lambda session: resume(session, chosen.brokers)):
         click.echo(f"{chosen.name}: drain canceled; partitions move back gradually")
     else:

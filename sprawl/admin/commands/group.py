@@ -47,7 +47,7 @@ from sprawl.admin.options import (
     shown_again,
 )
 from sprawl.admin.output import Cells, Output, all_cells, say, show, visible
-from sprawl.admin.plan_output import print_plan
+from sprawl.admin.plan_output import print_dry_run, print_plan
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import age_text, change, counts_text, lasted, typed_ms, typed_seconds, utc
@@ -280,7 +280,7 @@ class Commands:
             fail("--for: the maximum is 365d. Omit --for to pause the group until it is resumed.", USAGE)
 
         if dry_run:
-            print_plan(run(where, lambda session: pause_plan(HttpPauseOrders(session, group))))
+            print_dry_run(run(where, lambda session: pause_plan(HttpPauseOrders(session, group))))
             return
 
         async def work(session: Session) -> PauseStatus:
@@ -300,7 +300,7 @@ class Commands:
         Example: `sprawl-admin {noun} resume {example}`
         """
         if dry_run:
-            print_plan(run(where, lambda session: resume_plan(HttpPauseOrders(session, group))))
+            print_dry_run(run(where, lambda session: resume_plan(HttpPauseOrders(session, group))))
             return
 
         was_paused = run(where, lambda session: GroupControl.over_http(session, group).resume(), once=True)

@@ -33,7 +33,7 @@ from sprawl.admin.options import (
     show_rows,
 )
 from sprawl.admin.output import all_cells
-from sprawl.admin.plan_output import print_plan
+from sprawl.admin.plan_output import print_dry_run, print_plan
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import utc
@@ -178,7 +178,7 @@ def partition_elect(
     if dry_run:
         if topic is None or partition is None or unclean:
             fail("--dry-run requires a topic and a partition, and cannot be combined with --unclean.", USAGE)
-        print_plan(run(where, lambda session: election_plan(session, topic, partition)))
+        print_dry_run(run(where, lambda session: election_plan(session, topic, partition)))
         return
 
     if unclean and not yes:

@@ -52,7 +52,7 @@ from sprawl.admin.options import (
     show_rows,
 )
 from sprawl.admin.output import Cells
-from sprawl.admin.plan_output import print_plan, warn_of_unread
+from sprawl.admin.plan_output import print_dry_run, print_plan, warn_of_unread
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import lasted, utc
@@ -135,7 +135,7 @@ def topic_create(
     """
     topic = NewTopic(name, partitions, replicas, settings_in(settings or ()))
     if dry_run:
-        print_plan(run(where, lambda session: creation_plan(session, topic)))
+        print_dry_run(run(where, lambda session: creation_plan(session, topic)))
         return
 
     made = run(where, lambda session: create_topic(session, topic))

@@ -308,3 +308,8 @@ async def test_no_undo_is_promised_without_retention_or_to_an_owner_who_cannot_c
         assert "may be permanent" in plan.lines[1]
         assert set(plan.lines) <= set(await dry_run(cluster, plan))
         await plan.do(access)
+
+
+@pytest.mark.parametrize("command", ["topic create unborn", "balancer pause", "group pause billing"])
+def test_dry_run_says_that_nothing_was_changed(cluster: Cluster, command: str) -> None:
+    assert admin(cluster, f"{command} --dry-run")[-1] == "nothing was changed; remove --dry-run to proceed"
