@@ -23,7 +23,7 @@ AVRO = {"type": "record", "name": "Order", "fields": [{"name": "books", "type": 
 JSON = {"title": "Order", "type": "object", "properties": {"books": {"type": "integer"}}}
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def registry(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SchemaRegistryClient]:
     with SprawlServer(tmp_path_factory.mktemp("registry")) as machine:
         yield SchemaRegistryClient({"url": f"http://{HOST}:{machine.http_port}"})
@@ -52,7 +52,7 @@ def test_records_of_each_format_are_read_back(registry: SchemaRegistryClient) ->
     settings = {"use.deprecated.format": False}
     data = ProtobufSerializer(made, registry, settings)(made(books=4), proto)
     assert ProtobufDeserializer(made, settings, registry)(data, proto).books == 4
-    assert set(registry.get_subjects()) >= {"avro-value", "json-value", "proto-value"}
+    assert registry.get_subjects() == ["avro-value", "json-value", "proto-value"]
     assert "int32 books = 1;" in str(registry.get_latest_version("proto-value").schema.schema_str)
 
 
