@@ -25,6 +25,7 @@ from uuid import UUID
 
 from sprawl.base.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.base.contract.deleted_topics import KeptLog
+from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import FileSystem, KeyValueStore, Runtime
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
 from sprawl.base.runtime.interface import is_full, is_out_of_files
@@ -135,6 +136,7 @@ class LogManager:
         self.volume = Volume(runtime.clock.monotonic)
         self._write_ahead = WriteAheadLog(runtime, directory, settings.wal_segment_bytes, self.budget, self.volume)
         self._keep_in_store = keep_in_store
+        self.repairs = FileRepairs()
 
         self._disk_full = asyncio.Event()
         self._low_space = asyncio.Event()

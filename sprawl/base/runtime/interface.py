@@ -372,11 +372,15 @@ class Runtime(Protocol):
 
 
 _DISK_FULL_ERRNOS: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
+_DAMAGE_ERRNOS: Final = frozenset({errno.EIO, errno.EBADMSG, errno.ENOENT, getattr(errno, "EUCLEAN", errno.EIO)})
 _ERRNO_BY_MESSAGE: Final = {
     "No space left on device": errno.ENOSPC,
     "disk is full": errno.ENOSPC,
     "Disk quota exceeded": errno.ENOSPC,
     "Too many open files": errno.EMFILE,
+    "Corruption": errno.EBADMSG,
+    "Input/output error": errno.EIO,
+    "No such file or directory": errno.ENOENT,
 }
 
 
@@ -390,6 +394,11 @@ def is_directory(files: FileSystem, path: str) -> bool:
 
 def is_full(problem: OSError) -> bool:
     return problem.errno in _DISK_FULL_ERRNOS
+
+
+def is_damage(problem: Exception) -> bool:
+    """Returns True if stored data is corrupt, unreadable or missing, as opposed to a shortage that can pass."""
+    return isinstance(problem, OSError) and problem.errno in _DAMAGE_ERRNOS
 
 
 def is_out_of_files(problem: Exception) -> bool:
