@@ -41,12 +41,15 @@ class Inode:
         "_undone",
         "damaged",
         "data",
+        "fails_store_reads",
         "modified_ms",
         "number",
         "overwrites",
+        "sizes_before_cuts",
         "state",
         "store",
         "submitted",
+        "unreadable",
     )
 
     def __init__(self, number: int) -> None:
@@ -64,6 +67,11 @@ class Inode:
         self.overwrites = 0
         self.submitted = 0
         """The file's size at the start of its latest fsync, so that overlapping fsyncs transfer each byte once."""
+        self.unreadable: list[tuple[int, int]] = []
+        """The byte ranges whose reads fail with EIO."""
+        self.fails_store_reads = False
+        self.sizes_before_cuts: list[int] = []
+        """The size before each truncation by another program, which open files do not notice."""
 
     @property
     def stable(self) -> int:
@@ -88,6 +96,23 @@ class Inode:
         del self.data[size:]
         self.submitted = min(self.submitted, size)
         self._doomed = [(start, min(end, size)) for start, end in self._doomed if start < size]
+        self.unreadable = [(start, min(end, size)) for start, end in self.unreadable if start < size]
+
+    def cut(self, size: int) -> None:
+        """Truncates the file durably, as another program would."""
+        self.sizes_before_cuts.append(len(self.data))
+        self.truncate(size)
+        self._undone = b""
+        self._overwritten = {
+            number: (offset, old[: size - offset])
+            for number, (offset, old) in self._overwritten.items()
+            if offset < size
+        }
+
+    def check_readable(self, path: str, offset: int, size: int) -> None:
+        for start, end in self.unreadable:
+            if offset < end and start < offset + size:
+                raise OSError(errno.EIO, strerror(errno.EIO), path)
 
     def rewrite(self, offset: int) -> None:
         """The bytes from `offset` on are dirty again: the next sync writes also those of a sync that failed."""
@@ -102,8 +127,9 @@ class Inode:
             self.overwrites += 1
             self._overwritten[self.overwrites] = (offset, bytes(self.data[offset:end]))
         self.data[offset:end] = data
-        parts = [part for low, high in self._doomed for part in ((low, min(high, offset)), (max(low, end), high))]
-        self._doomed = [(low, high) for low, high in parts if low < high]
+        self._doomed = _without(self._doomed, offset, end)
+        if self.unreadable:
+            self.unreadable = _without(self.unreadable, offset, end)
 
     def synced(self, size: int, overwrites: int = 0) -> None:
         """A sync that began when the file had `size` bytes, and so many overwrites, has succeeded."""
@@ -123,6 +149,7 @@ class Inode:
         self._undone = b""
         self._doomed.clear()
         self._overwritten.clear()
+        self.unreadable.clear()
 
     def flip(self, offset: int, mask: int) -> None:
         self.data[offset] ^= mask
@@ -144,6 +171,7 @@ class Inode:
         self._doomed.clear()
         self._stable = len(self.data)
         self._undone = b""
+        self.unreadable = [(start, min(end, self._stable)) for start, end in self.unreadable if start < self._stable]
 
     def _undo_overwrites(self, rng: random.Random) -> None:
         """Each sector keeps its writes up to a point of its own."""
@@ -171,6 +199,11 @@ class Inode:
         if end > start:
             size = end - start
             self.data[start:end] = bytes(size) if rng.random() < 0.5 else rng.randbytes(size)
+
+
+def _without(ranges: list[tuple[int, int]], start: int, end: int) -> list[tuple[int, int]]:
+    parts = [part for low, high in ranges for part in ((low, min(high, start)), (max(low, end), high))]
+    return [(low, high) for low, high in parts if low < high]
 
 
 _SECONDS_PER_BYTE: Final = 1e-9
@@ -222,6 +255,33 @@ class SimulatedDisk:
                 inode.damaged = True
         if len(files) == 1 and files[0].store is None and files[0].state is None:
             files[0].flip(offset, mask)
+
+    def make_unreadable(self, path: str, offset: int) -> None:
+        """Makes reads of the sector at `offset` fail with EIO, until its bytes are overwritten or truncated."""
+        inode = self.names.get(path)
+        assert 0 <= offset < len(inode.data), f"{path} has no byte {offset}"
+        start = offset - offset % SECTOR
+        inode.unreadable.append((start, min(start + SECTOR, len(inode.data))))
+
+    def fail_store_reads(self, path: str) -> None:
+        """Makes all reads of a key-value store fail with EBADMSG, until it is deleted. It still opens and writes."""
+        self.names.get(f"{path}/CURRENT").fails_store_reads = True
+
+    def truncate(self, path: str, size: int) -> None:
+        """Truncates a file durably. Open files keep their `size`, so reads are short and appends leave a hole."""
+        inode = self.names.get(path)
+        assert 0 <= size <= len(inode.data), f"{path} is shorter than {size} bytes"
+        self.give_space(len(inode.data) - size)
+        inode.cut(size)
+
+    def delete(self, path: str) -> None:
+        """Deletes a file or a folder durably. Open files and stores remain usable, as on Linux."""
+        self.give_space(sum(len(inode.data) for inode in self.names.below(path)))
+        if self.names.is_directory(path):
+            self.names.remove_tree(path)
+        else:
+            self.names.remove(path)
+        self.names.sync_entry(path)
 
     def wipe(self) -> None:
         """A new, empty disk in the place of the old."""
@@ -388,6 +448,9 @@ class Names:
 
     def exists(self, path: str) -> bool:
         return normal(path) in self._tree
+
+    def is_directory(self, path: str) -> bool:
+        return self.exists(path) and self._tree[normal(path)] is None
 
     def inodes(self) -> list[Inode]:
         return [inode for inode in self._tree.values() if inode is not None]

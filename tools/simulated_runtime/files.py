@@ -29,13 +29,14 @@ _SECONDS_PER_BYTE: Final = 3e-10
 
 
 class SimulatedFile:
-    __slots__ = ("_closed", "_inode", "_path", "_process")
+    __slots__ = ("_closed", "_inode", "_known_cuts", "_path", "_process")
 
     def __init__(self, process: Process, path: str, inode: Inode) -> None:
         self._process = process
         self._path = path
         self._inode = inode
         self._closed = False
+        self._known_cuts = len(inode.sizes_before_cuts)
 
     @property
     def path(self) -> str:
@@ -43,7 +44,10 @@ class SimulatedFile:
 
     @property
     def size(self) -> int:
-        return len(self._inode.data)
+        inode = self._inode
+        if len(inode.sizes_before_cuts) > self._known_cuts:
+            return max(len(inode.data), *inode.sizes_before_cuts[self._known_cuts :])
+        return len(inode.data)
 
     def append(self, buffers: Sequence[Buffer]) -> int:
         self._check()
@@ -56,6 +60,9 @@ class SimulatedFile:
         if self.append_may_block():
             disk.evicted.remove(self._path)
             self._process.loop.charge(disk.read_time(1))
+        if self._inode.sizes_before_cuts:
+            self._fill_hole(self.size)
+            self._known_cuts = len(self._inode.sizes_before_cuts)
         self._inode.data += data
         self._inode.modified_ms = self._process.clock.wall_ms()
         self._process.loop.charge(_SECONDS_PER_APPEND + len(data) * _SECONDS_PER_BYTE)
@@ -77,7 +84,8 @@ class SimulatedFile:
         disk.fail_append(self._path)
         wanted = len(data)
         data = data[: disk.within_quota(self._inode, offset + wanted) - offset]
-        if (growth := offset + len(data) - self.size) > 0:
+        self._fill_hole(offset)
+        if (growth := offset + len(data) - len(self._inode.data)) > 0:
             disk.take_space(growth, self._path)
         self._inode.write_at(offset, bytes(data))
         self._inode.modified_ms = self._process.clock.wall_ms()
@@ -88,11 +96,13 @@ class SimulatedFile:
 
     def read_now(self, offset: int, size: int) -> bytes | bytearray | None:
         self._check()
-        if offset >= len(self._inode.data) or size <= 0:
+        size = min(size, self.size - offset)
+        if size <= 0:
             return b""
-        if self._process.node.disk.is_cold(self._path):
+        if self._process.node.disk.is_cold(self._path) or offset + size > len(self._inode.data):
             return None
         self._process.node.disk.fail_read(self._path)
+        self._inode.check_readable(self._path, offset, size)
         return self._inode.data[offset : offset + size]
 
     def part(self, offset: int, size: int) -> None:
@@ -106,6 +116,7 @@ class SimulatedFile:
 
         def fetch() -> bytes:
             disk.fail_read(self._path)
+            inode.check_readable(self._path, offset, size)
             return bytes(inode.data[offset : offset + size])
 
         queue_seconds = disk.enqueue(min(size, self.size - offset), self._process.loop.time())
@@ -135,19 +146,28 @@ class SimulatedFile:
 
         def again() -> None:
             disk.fail_append(self._path)
+            inode.check_readable(self._path, offset, self.size - offset)
             inode.rewrite(offset)
 
         await self._process.later(disk.read_time(self.size - offset), again)
 
     def truncate(self, size: int) -> None:
         self._check()
-        if size > len(self._inode.data):
-            raise ValueError(f"{self._path} has {len(self._inode.data)} bytes, and cannot be truncated to {size}")
+        if size > self.size:
+            raise ValueError(f"{self._path} has {self.size} bytes, and cannot be truncated to {size}")
+        self._fill_hole(size)
+        self._known_cuts = len(self._inode.sizes_before_cuts)
         self._process.node.disk.give_space(len(self._inode.data) - size)
         self._inode.truncate(size)
 
     def close(self) -> None:
         self._closed = True
+
+    def _fill_hole(self, end: int) -> None:
+        """Extends the file with zeros if another program has truncated it to less than `end`."""
+        if (missing := end - len(self._inode.data)) > 0:
+            self._process.node.disk.used += missing
+            self._inode.data += bytes(missing)
 
     def _check(self) -> None:
         self._process.check()
@@ -220,6 +240,7 @@ class SimulatedFileSystem:
         disk = self._disk()
         inode = disk.names.get(path)
         disk.fail_read(path)
+        inode.check_readable(path, 0, len(inode.data))
         return bytes(inode.data)
 
     def write_atomic(self, path: str, data: Buffer) -> None:

@@ -68,9 +68,10 @@ class StoreContents:
 
 
 class SimulatedStore:
-    __slots__ = ("_closed", "_contents", "_path", "_process")
+    __slots__ = ("_closed", "_contents", "_inode", "_path", "_process")
 
-    def __init__(self, process: Process, path: str, contents: StoreContents) -> None:
+    def __init__(self, process: Process, path: str, contents: StoreContents, inode: Inode) -> None:
+        self._inode = inode
         self._process = process
         self._path = path
         self._contents = contents
@@ -81,7 +82,7 @@ class SimulatedStore:
         return False
 
     def get(self, key: bytes) -> bytes | None:
-        self._check()
+        self._check_readable()
         return self._contents.values.get(key)
 
     def write(self, changes: Sequence[Change]) -> None:
@@ -91,7 +92,7 @@ class SimulatedStore:
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         contents = self._contents
         while True:
-            self._check()
+            self._check_readable()
             at = bisect_left(contents.keys, start)
             if at == len(contents.keys) or contents.keys[at] >= end:
                 return
@@ -102,7 +103,7 @@ class SimulatedStore:
     def scan_back(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         contents = self._contents
         while True:
-            self._check()
+            self._check_readable()
             at = bisect_left(contents.keys, end) - 1
             if at < 0 or contents.keys[at] < start:
                 return
@@ -134,6 +135,11 @@ class SimulatedStore:
             self._contents.flush()
             self._contents.opened = False
 
+    def _check_readable(self) -> None:
+        self._check()
+        if self._inode.fails_store_reads:
+            raise OSError(errno.EBADMSG, f"cannot read the key-value store {self._path}: Corruption: checksum mismatch")
+
     def _check(self) -> None:
         self._process.check()
         if self._closed:
@@ -157,7 +163,7 @@ def open_store(process: Process, path: str) -> SimulatedStore:
         raise OSError(errno.EAGAIN, f"cannot open the key-value store {path}: it is open already")
     contents.opened = True
     process.stores.append(contents)
-    return SimulatedStore(process, path, contents)
+    return SimulatedStore(process, path, contents, inode)
 
 
 def _contents_of(inode: Inode) -> StoreContents | None:

@@ -395,3 +395,95 @@ def test_the_removal_of_a_directory_spares_the_next_one_of_its_name() -> None:
     names.sync("/old")
     names.lose_power(Random(0))
     assert names.entries("/old") == ["file"]
+
+
+@pytest.mark.parametrize("cold_reads", [0.0, 1.0])
+@pytest.mark.parametrize("repair", ["overwrite", "truncate", "replace"])
+def test_sector_is_unreadable_until_rewritten(
+    machines: Callable[[int], Machine], repair: str, cold_reads: float
+) -> None:
+    machine = machines(1)
+    machine.disk.cold_reads = cold_reads
+    machine.run(write_some)
+    machine.disk.make_unreadable("/log", 600)
+    machine.power_failure()
+
+    async def scenario(runtime: Runtime) -> None:
+        file = runtime.files.open("/log")
+        assert await file.read(0, 512) == await file.read(1024, 512) == b"s" * 512
+        with pytest.raises(OSError, match=f"Errno {errno.EIO}]"):
+            await file.read(0, 513)
+        with pytest.raises(OSError, match=f"Errno {errno.EIO}]"):
+            runtime.files.read_bytes("/log")
+
+        if repair == "overwrite":
+            file.write_at(512, b"n" * 512)
+        elif repair == "truncate":
+            file.truncate(512)
+            file.append([b"n" * 512])
+        else:
+            runtime.files.write_atomic("/log", b"n" * 1024)
+
+    machine.run(scenario)
+    assert content(machine)[512:1024] == b"n" * 512
+
+
+def test_open_file_keeps_its_size_after_an_external_truncation(machines: Callable[[int], Machine]) -> None:
+    machine = machines(1)
+
+    async def scenario(runtime: Runtime) -> None:
+        file = runtime.files.open("/log", create=True)
+        file.append([b"abcdef"])
+        machine.disk.truncate("/log", 2)
+
+        assert (file.size, runtime.files.open("/log").size) == (6, 2)
+        assert file.read_now(0, 6) is None
+        assert await file.read(0, 6) == b"ab"
+        file.append([b"g"])
+        assert await file.read(0, 7) == b"ab\0\0\0\0g"
+        file.truncate(1)
+        assert file.size == 1
+
+    machine.run(scenario)
+
+
+@pytest.mark.parametrize("path", ["/folder", "/folder/log"])
+def test_open_file_outlives_an_external_deletion(machines: Callable[[int], Machine], path: str) -> None:
+    machine = machines(1)
+
+    async def scenario(runtime: Runtime) -> None:
+        runtime.files.make_dirs("/folder")
+        runtime.files.sync_dir("/")
+        runtime.files.write_atomic("/folder/log", b"abc")
+        file = runtime.files.open("/folder/log")
+        machine.disk.delete(path)
+
+        file.append([b"d"])
+        await file.sync()
+        assert await file.read(0, 4) == b"abcd"
+
+    machine.run(scenario)
+    machine.power_failure()
+    assert not machine.disk.names.exists(path)
+
+
+def test_corrupt_store_opens_and_fails_reads_until_deleted(machines: Callable[[int], Machine]) -> None:
+    machine = machines(1)
+
+    async def scenario(runtime: Runtime) -> None:
+        runtime.open_kv("/store").close()
+        machine.disk.fail_store_reads("/store")
+
+        store = runtime.open_kv("/store")
+        store.write([(b"a", b"1")])
+        with pytest.raises(OSError, match=f"Errno {errno.EBADMSG}]"):
+            store.get(b"a")
+        for scan in (store.scan, store.scan_back):
+            with pytest.raises(OSError, match=f"Errno {errno.EBADMSG}]"):
+                list(scan(b"a", b"z"))
+
+        store.close()
+        runtime.files.remove_tree("/store")
+        assert runtime.open_kv("/store").get(b"a") is None
+
+    machine.run(scenario)
