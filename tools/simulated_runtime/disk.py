@@ -17,7 +17,10 @@ from enum import Enum
 from errno import EEXIST, EISDIR, ENOENT, ENOTDIR, ENOTEMPTY
 from functools import lru_cache
 from os import strerror
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from tools.simulated_runtime.keyvalue import StoreContents
 
 SECTOR: Final = 512
 _TORN_MOST: Final = 8
@@ -41,7 +44,6 @@ class Inode:
         "_undone",
         "damaged",
         "data",
-        "fails_store_reads",
         "modified_ms",
         "number",
         "overwrites",
@@ -57,7 +59,7 @@ class Inode:
         self.data = bytearray()
         self.modified_ms = 0
         self.damaged = False
-        self.store: object | None = None  # a key-value store that lives here instead of bytes
+        self.store: StoreContents | None = None  # a key-value store that lives here instead of bytes
         self.state: dict[str, str] | None = None  # or small state
         self._stable = 0
         self._undone = b""
@@ -69,7 +71,6 @@ class Inode:
         """The file's size at the start of its latest fsync, so that overlapping fsyncs transfer each byte once."""
         self.unreadable: list[tuple[int, int]] = []
         """The byte ranges whose reads fail with EIO."""
-        self.fails_store_reads = False
         self.sizes_before_cuts: list[int] = []
         """The size before each truncation by another program, which open files do not notice."""
 
@@ -265,7 +266,9 @@ class SimulatedDisk:
 
     def fail_store_reads(self, path: str) -> None:
         """Makes all reads of a key-value store fail with EBADMSG, until it is deleted. It still opens and writes."""
-        self.names.get(f"{path}/CURRENT").fails_store_reads = True
+        store = self.names.get(f"{path}/CURRENT").store
+        assert store is not None, f"{path} is not a key-value store"
+        store.fails_reads = True
 
     def truncate(self, path: str, size: int) -> None:
         """Truncates a file durably. Open files keep their `size`, so reads are short and appends leave a hole."""

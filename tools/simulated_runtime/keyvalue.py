@@ -26,12 +26,13 @@ class StoreContents:
     The disk keeps it, not the process. A batch is there whole or not at all.
     """
 
-    __slots__ = ("_flushed", "_unflushed", "keys", "opened", "values")
+    __slots__ = ("_flushed", "_unflushed", "fails_reads", "keys", "opened", "values")
 
     def __init__(self) -> None:
         self.values: dict[bytes, bytes] = {}
         self.keys: list[bytes] = []
         self.opened = False
+        self.fails_reads = False
         self._flushed: dict[bytes, bytes] = {}
         self._unflushed: list[Sequence[Change]] = []
 
@@ -68,10 +69,9 @@ class StoreContents:
 
 
 class SimulatedStore:
-    __slots__ = ("_closed", "_contents", "_inode", "_path", "_process")
+    __slots__ = ("_closed", "_contents", "_path", "_process")
 
-    def __init__(self, process: Process, path: str, contents: StoreContents, inode: Inode) -> None:
-        self._inode = inode
+    def __init__(self, process: Process, path: str, contents: StoreContents) -> None:
         self._process = process
         self._path = path
         self._contents = contents
@@ -137,7 +137,7 @@ class SimulatedStore:
 
     def _check_readable(self) -> None:
         self._check()
-        if self._inode.fails_store_reads:
+        if self._contents.fails_reads:
             raise OSError(errno.EBADMSG, f"cannot read the key-value store {self._path}: Corruption: checksum mismatch")
 
     def _check(self) -> None:
@@ -163,7 +163,7 @@ def open_store(process: Process, path: str) -> SimulatedStore:
         raise OSError(errno.EAGAIN, f"cannot open the key-value store {path}: it is open already")
     contents.opened = True
     process.stores.append(contents)
-    return SimulatedStore(process, path, contents, inode)
+    return SimulatedStore(process, path, contents)
 
 
 def _contents_of(inode: Inode) -> StoreContents | None:
