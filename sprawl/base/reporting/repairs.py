@@ -5,8 +5,11 @@ Many happen during startup, before the broker has joined its cluster.
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 _MAX_PENDING: Final = 1000
@@ -23,6 +26,14 @@ class FileRepair:
 class FileRepairs:
     def __init__(self) -> None:
         self.pending: deque[FileRepair] = deque(maxlen=_MAX_PENDING)
+        self._deliver: Callable[[FileRepair], object] = self.pending.append
 
     def record(self, path: str, reason: str) -> None:
-        self.pending.append(FileRepair(path, reason))
+        """Records a repair. Any thread may call this."""
+        self._deliver(FileRepair(path, reason))
+
+    def publish_to(self, publish: Callable[[FileRepair], None]) -> None:
+        """Passes the pending repairs and all later ones to `publish`, on the event loop."""
+        self._deliver = partial(asyncio.get_running_loop().call_soon_threadsafe, publish)
+        while self.pending:
+            publish(self.pending.popleft())

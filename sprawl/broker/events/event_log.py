@@ -26,6 +26,7 @@ from typing import Any, Final
 
 from sprawl.base.client.topic_client import EARLIEST, LATEST
 from sprawl.base.reporting.logs import LogLimiter
+from sprawl.base.reporting.repairs import FileRepair
 from sprawl.base.runtime import Clock, Runtime
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.security.access import Operation, Requester, Resource, word
@@ -80,7 +81,8 @@ RECORDS_SKIPPED: Final = "records-skipped"
 UNREAD_DELETED: Final = "unread-records-deleted"
 UNREAD_EXPIRED: Final = "offsets-expired"
 STOPS_WAITING: Final = "retention-stops-waiting"
-_GRAVE: Final = LOSSES | {"alert", RECORDS_SKIPPED, UNREAD_DELETED, UNREAD_EXPIRED, STOPS_WAITING}
+FILE_REPAIRED: Final = "file-repaired"
+_GRAVE: Final = LOSSES | {"alert", RECORDS_SKIPPED, UNREAD_DELETED, UNREAD_EXPIRED, STOPS_WAITING, FILE_REPAIRED}
 """Events for which even a single node creates the topic."""
 
 
@@ -110,6 +112,10 @@ class EventLog:
         log.info("%s %s: %s %s", kind, subject, reason, more or "")
         now, id_ = self._runtime.clock.agreed_ms(), self._runtime.token_bytes(8).hex()
         self._keep(_event(id_, now, self._quorum.node_id, kind, subject, reason, more, own=True))
+
+    def record_repair(self, repair: FileRepair) -> None:
+        broker = self._quorum.node_id
+        self.record(FILE_REPAIRED, f"node {broker}", f"{repair.path}: {repair.reason}", broker=broker, path=repair.path)
 
     def audit(self, kind: str, subject: str, reason: str, **more: Any) -> None:
         """Records a client's action. Without access control, only `LOSSES` justify creating the topic."""

@@ -68,6 +68,7 @@ class MetadataFeature(NodeFeature):
         )
         self.audit = Audit(self.events, runtime.clock)
         quorum.subscribe_to_batches(self.events.witness)
+        node.logs.repairs.publish_to(self.events.record_repair)
         self.client_counters = ClientCounters(node.runtime.clock.monotonic)
         self.authorizer = self._authorizer()
         self.old_rights = OldRights(partial(is_super_user, config.super_principals))

@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from typing import Any, cast
 
+from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.wire.client import NotConnectedError
 from sprawl.broker.events.event_log import MAX_WAITING, EventLog
 from sprawl.cluster.controller.brokers import fence, unfence
@@ -244,5 +245,21 @@ def test_a_node_alone_makes_no_topic() -> None:
         one.fence(1)
         await asyncio.sleep(1)
         assert one.topic.made == 0
+
+    tell(story)
+
+
+def test_any_broker_publishes_repairs_from_before_and_after_its_start() -> None:
+    async def story(world: Simulation) -> None:
+        repairs = FileRepairs()
+        repairs.record("stamps", "checksum mismatch")
+        follower = Writing(world, FakeTopic(exists=False), leading=False)
+        repairs.publish_to(follower.log.record_repair)
+        await world.driver.runtime.in_thread(lambda: repairs.record("index.rocksdb", "rebuilt"))
+        await asyncio.sleep(1)
+        assert [(event["kind"], event["broker"], event["path"]) for event in follower.topic.values] == [
+            ("file-repaired", 1, "stamps"),
+            ("file-repaired", 1, "index.rocksdb"),
+        ]
 
     tell(story)
