@@ -262,6 +262,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Share group {{ $labels.consumergroup }} has {{ $value }} records of {{ $labels.topic }}-{{ $labels.partition }} that are blocked by earlier records with the same key. Run sprawl-admin share deliveries {{ $labels.consumergroup }} --waiting."
+      - alert: SprawlShareGroupStateLost
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlShareGroupStateLost"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "See sprawl-admin alert list."
       - alert: SprawlTierLagging
         expr: >-
           sum by (instance) (kafka_server_brokertopicmetrics_remotecopylagbytes) > 0 and sum by (instance) (delta(kafka_server_brokertopicmetrics_remotecopylagbytes[15m])) >= 0

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
+from sprawl.node.alerts.queues import share_group_state_lost
 from sprawl_protocol.messages import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsRequestPartition,
@@ -17,6 +19,8 @@ from sprawl_protocol.messages import (
 )
 from tests.scenarios.test_transactional_offsets_simulated import GROUP
 from tests.scenarios.test_transactions_simulated import Scene, disturb, tell
+from tools.harness.waiting import eventually
+from tools.sharing.judge import Place
 from tools.simulate.clients import TOPIC
 from tools.simulate.transactions import ask_coordinator
 from tools.simulate.workloads.sharers import Deliveries, Sharer
@@ -94,3 +98,40 @@ def share_while_nodes_die(seed: int, routing: str) -> None:
 @pytest.mark.parametrize("routing", ["direct", "any"])
 def test_records_are_finished_once_while_nodes_die(routing: str) -> None:
     share_while_nodes_die(5, routing)
+
+
+def alerted_groups(scene: Scene) -> list[str]:
+    condition = share_group_state_lost.new_condition()
+    brokers = [SimpleNamespace(services=member.node.services) for member in scene.cluster.members.values()]
+    return [active.subject.name for broker in brokers for active in condition(broker)]
+
+
+@pytest.mark.long
+def test_idle_group_that_loses_its_state_has_lag_and_an_alert_and_gets_its_backlog() -> None:
+    async def story(scene: Scene) -> None:
+        await begin_with_the_oldest(scene)
+        producer = scene.producer(2)
+        await producer.start()
+        for index in PARTITIONS:
+            await producer.write(index, *[b"job"] * RECORDS)
+        await producer.end(commit=True)
+        assert alerted_groups(scene) == []
+
+        services = scene.cluster.members[1].node.services
+        topic_id = services.image().topics[TOPIC].id
+        await services.shares.states.delete(GROUP, [(topic_id, index) for index in PARTITIONS])
+        assert await lags(scene) == {-1}
+        await asyncio.sleep(65)
+        assert await lags(scene) == {RECORDS + 1}, "the marker counts too"
+        assert alerted_groups(scene) == [GROUP]
+
+        seen = Deliveries()
+        member = Sharer(scene.world.driver.runtime, scene.names, GROUP, 0, seen)
+        member.hurries = True
+        reading = asyncio.create_task(member.run())
+        backlog = {Place(index, offset) for index in PARTITIONS for offset in range(RECORDS)}
+        await eventually(lambda: backlog <= seen.finished)
+        reading.cancel()
+        await asyncio.wait({reading})
+
+    tell(story)

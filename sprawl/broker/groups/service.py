@@ -34,6 +34,9 @@ log: Final = logging.getLogger("sprawl.groups.service")
 _AGAIN_SECONDS: Final = 5.0
 """Interval between checks for missing offsets in added partitions, because this broker may have gained groups."""
 _NOT_BACKED_UP: Final = (SAVED_OFFSET_KEY, MEMBER_STARTS_KEY, HISTORY_KEY, PAUSE_KEY)
+_SHARE_STATE_VERIFICATION: Final[Sweep[GroupCoordinatorShard]] = Sweep(
+    "verification of share partitions", 60_000, lambda shard: shard.shares.verify_all(), forgets=False
+)
 
 
 class GroupService:
@@ -53,9 +56,8 @@ class GroupService:
         def make_shard(writer: CoordinatorWriter) -> GroupCoordinatorShard:
             return GroupCoordinatorShard(runtime, settings, writer, node.image, share_states, self._additions)
 
-        self.topic: Final = CoordinatorTopic(
-            settings.topic, node, group_log, make_shard, [expiry_of_offsets(settings)], self._forget
-        )
+        sweeps = [expiry_of_offsets(settings), _SHARE_STATE_VERIFICATION]
+        self.topic: Final = CoordinatorTopic(settings.topic, node, group_log, make_shard, sweeps, self._forget)
         self.coordinator: Final = GroupCoordinator(self.topic.led, settings)
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import shlex
+from typing import Final
 
 from sprawl.base.contract.diagnosis import THIS_NODE, Level, Subject, counted
 from sprawl.base.reporting.alerts import ActiveCondition
 from sprawl.node.alerts.rule import AlertKind, Conditions, WatchedNode
+
+_STATE_LOSS_ALERT_MS: Final = 24 * 3_600_000
 
 
 @AlertKind(
@@ -52,3 +55,19 @@ def share_group_stuck(watch: WatchedNode) -> Conditions:
         command = shlex.join(["sprawl-admin", "share", "deliveries", group, "--waiting"])
         step = "fix or stop the consumer that holds this key"
         yield ActiveCondition(Subject.group(group, topic), 1, cause, step, command, f"group {group}, {topic}-{index}")
+
+
+@AlertKind("SprawlShareGroupStateLost", Level.WARNING, headline="Share group {name} lost its progress in {part}")
+def share_group_state_lost(watch: WatchedNode) -> Conditions:
+    """A share group's progress is missing from `__share_group_state`, for example after an unclean election or a quorum
+    recovery. The affected partitions [restart at the log start](share-groups.md#lost-state), so the group skips
+    nothing, but may receive records that it has already acknowledged. If your consumers tolerate duplicates, let them
+    catch up. Otherwise, use `sprawl-admin share seek` with `--live` and `--to-datetime` to move the group to a time up
+    to which it had processed all records. The alert ends after 24 hours, or when you reset or delete the group's
+    offsets for the topic."""
+    for group, topic, age_ms in watch.services.groups.service.coordinator.share_state_losses():
+        if age_ms < _STATE_LOSS_ALERT_MS:
+            cause = "its state was missing from __share_group_state, so records are redelivered from the log start"
+            step = "check its lag, and reset its offsets if its consumers cannot handle duplicates"
+            command = shlex.join(["sprawl-admin", "share", "describe", group])
+            yield ActiveCondition(Subject.group(group, topic), 1, cause, step, command)

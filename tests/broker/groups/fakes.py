@@ -224,7 +224,7 @@ class FakeShareStates:
 
     async def summaries(self, group_id, partitions):
         await asyncio.sleep(0)
-        states = {partition: PartitionState(1, offset) for partition, offset in self.offsets.items()}
+        states = {partition: PartitionState(self.epoch, offset) for partition, offset in self.offsets.items()}
         return {partition: self.refusal or states.get(partition, PartitionState(0, -1)) for partition in partitions}
 
 

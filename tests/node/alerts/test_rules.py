@@ -111,6 +111,11 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("ClientThrottled", {"quotas.throttled": {"quota of shop": 9.0}}, {"quota of shop": 9}),
         ("DeadLettersLost", {"services.shares.dead_letters.lost_recently()": 2}, {"node": 2}),
         ("ShareGroupStuck", {"services.shares.partitions.stuck()": {("g", "t", 0): "7"}}, {"group g, t-0": 1}),
+        (
+            "ShareGroupStateLost",
+            {"services.groups.service.coordinator.share_state_losses()": [("g", "t", 0), ("old", "t", DAY * 1000)]},
+            {"g/t": 1},
+        ),
         ("StoreNotTakingRecords", {"services.tiers.service.diskless.writer.waiting_seconds": 11}, {"node": 11}),
         ("TableLate", {"node_id": 1, "service.lags()": {"a": (700, 60), "b": (500, 60)}}, {"a": 700}),
         ("LinkLagging", {f"{LINKS}.lags()": {"old": 90.0, "new": 1.0}}, {"old": 90}),

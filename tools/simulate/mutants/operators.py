@@ -28,6 +28,12 @@ _STALE: Final = {
     "twists": {"stale survivor": True, "survivor runs on": False, "newer topic": True},
 }
 _STALE_WITHOUT_BUCKET: Final = {**_STALE, "tiered": False}
+_LOST_SHARE_STATE: Final = {
+    **_STALE_WITHOUT_BUCKET,
+    "workloads": ("records", "share-group"),
+    "settings": {"share.coordinator.state.topic.replication.factor": "1"},
+    "share_group_survives": True,
+}
 _RESTORED: Final = {
     **_PLAIN,
     "steps": [repairs.restore_all],
@@ -43,11 +49,14 @@ _OF_REPAIRS: Final = (
         "sprawl.broker.groups.share.group:ShareGroup.needs_verification",
         "return now",
         "return False and now",
-        world={
-            **_STALE_WITHOUT_BUCKET,
-            "workloads": ("records", "share-group"),
-            "settings": {"share.coordinator.state.topic.replication.factor": "1"},
-        },
+        world=_LOST_SHARE_STATE,
+    ),
+    Mutant(
+        "lost-share-state-skips-the-backlog",
+        "sprawl.broker.groups.coordinator.share_shell:ShareGroupShell._recreate_states",
+        "_LOG_START",
+        "UNCHOSEN_OFFSET",
+        world=_LOST_SHARE_STATE,
     ),
     Mutant(
         "recovery-ignores-the-bucket",

@@ -184,6 +184,8 @@ class SimulatedShareGroup(Workload):
         if stage.choices.chance("backoff", 0.5):
             settings |= {"share.release.backoff.mode": "exponential", "share.release.backoff.ms": "500"}
         self._settings = stage.choices.option("queue", settings)
+        self._group_survives = stage.choices.option("share_group_survives", False)
+        """True if the world loses only the group's states, so that it must skip nothing with any reset policy."""
         self._begin_history()
 
     def _begin_history(self) -> None:
@@ -229,7 +231,8 @@ class SimulatedShareGroup(Workload):
     async def _check_repaired(self, losses: NamedLosses) -> None:
         """The group may have lost its progress. It skips no record that it never had, and no new one, unless a plan has
         warned that new records get offsets which it has passed."""
-        await self._configure({**self._settings, "share.auto.offset.reset": "earliest"})
+        if not self._group_survives:
+            await self._configure({**self._settings, "share.auto.offset.reset": "earliest"})
         earlier = set(self._seen.judge.deliveries)
         owed: set[Place] = set()
         for index in range(self._stage.partitions):

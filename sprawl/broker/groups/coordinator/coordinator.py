@@ -168,6 +168,10 @@ class GroupCoordinator:
         """Returns a group that the caller must not change. Raises `ApiError`."""
         return self._led.shard_of(group_id).find(ShareGroup, group_id)
 
+    def share_state_losses(self) -> list[tuple[str, str, int]]:
+        """Returns the group, the topic and the age in milliseconds of each recorded loss of share partition state."""
+        return [loss for _, shard in self._led.loaded() for loss in shard.shares.losses()]
+
     async def reset_share_offsets(
         self, group_id: str, offsets: Mapping[tuple[UUID, int], int]
     ) -> Mapping[tuple[UUID, int], ApiError | None]:

@@ -5,20 +5,23 @@ Most heartbeats change nothing, and get an immediate response. The others are qu
 member waits for that, so that its first response has partitions.
 
 The group and its share partition states are in different topics, so an unclean election or a quorum recovery can lose
-only the states. The shell therefore verifies them periodically while the group has members, and recreates missing ones.
+either. In neither case does the group skip records: a missing state is recreated at the log start, and a state that the
+group does not list is adopted.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Final, Protocol
 from uuid import UUID
+from weakref import WeakValueDictionary
 
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.groups.consumer.members import JOINING
 from sprawl.broker.groups.coordinator.group_tasks import GroupTasks
@@ -35,6 +38,9 @@ log: Final = logging.getLogger("sprawl.groups.share_shell")
 
 _NO_STATE_EPOCH: Final = 0
 """The epoch in the summary of a missing state. A recreated state has it too, so any existing state fences it."""
+_LOG_START: Final = 0
+"""The start offset of a recreated state. The partition's leader raises it to the log start offset."""
+_GROUPS_PER_ITERATION: Final = 20
 
 
 class StateSummary(Protocol):
@@ -79,8 +85,11 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         self._is_created_in_pause = is_created_in_pause
         self._initializing = GroupTasks("states of its share partitions")
         self._verifying = GroupTasks("verification of its share partitions")
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._has_ended = False
 
     def end(self) -> None:
+        self._has_ended = True
         self._initializing.end()
         self._verifying.end()
         super().end()
@@ -90,8 +99,7 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
     async def heartbeat(self, group_id: str, beat: ShareHeartbeat) -> ShareHeartbeatAnswer:
         """Handles a heartbeat, and starts the work on the group's states that is due. Raises `ApiError`."""
         group = self._find(group_id)
-        if group is not None and group.needs_verification(self._now()) and not self._verifying.running(group_id):
-            self._verifying.begin(group_id, self._recreate_lost_states(group))
+        self._verify_if_due(group_id)
 
         quiet = None if group is None else group.quiet_answer(beat, self._now(), self._image())
         if quiet is not None and group is not None and not group.state.states.initializing:
@@ -107,6 +115,10 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
 
     # States of share partitions
 
+    def _lock(self, group_id: str) -> asyncio.Lock:
+        """Serializes initialization, verification and deletion, so that a deleted state never counts as lost."""
+        return self._locks.setdefault(group_id, asyncio.Lock())
+
     def _initialize(self, group_id: str) -> asyncio.Task[None] | None:
         """Begins to ask for the states that the group needs. Returns None if it has them all."""
         group = self._find(group_id)
@@ -120,14 +132,35 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         return self._initializing.begin(group_id, self._ask_for_states(group_id, wanted)) if wanted else None
 
     async def _ask_for_states(self, group_id: str, wanted: Mapping[TopicIdPartition, int]) -> None:
-        """Records that the states are being initialized, and then initializes them. Raises `ApiError`."""
+        """Adopts the wanted states that exist, and initializes the others. Raises `ApiError`."""
 
-        def begin(draft: ShareGroup) -> int:
+        def begin(draft: ShareGroup) -> tuple[int, frozenset[UUID]]:
+            deleting = draft.state.states.deleting
             draft.initializing(wanted, self._now(), self._image())
-            return draft.state.epoch
+            return draft.state.epoch, deleting
 
-        epoch = await self._submit(group_id, begin)
-        await self._store_offsets(group_id, epoch, wanted)
+        async with self._lock(group_id):
+            epoch, deleting = await self._submit(group_id, begin)
+            excluded = await self._adopt_states(group_id, [key for key in wanted if key[0] not in deleting])
+            if offsets := {partition: offset for partition, offset in wanted.items() if partition not in excluded}:
+                await self._store_offsets(group_id, epoch, offsets)
+
+    async def _adopt_states(self, group_id: str, partitions: Collection[TopicIdPartition]) -> set[TopicIdPartition]:
+        """Adopts existing states. Returns the partitions that have one or may have one. Raises `ApiError`."""
+        state_epochs: dict[TopicIdPartition, int] = {}
+        failed: dict[TopicIdPartition, ApiError] = {}
+        for partition, summary in (await self._states.summaries(group_id, partitions)).items():
+            if isinstance(summary, ApiError):
+                failed[partition] = summary
+            elif not _is_missing(summary):
+                state_epochs[partition] = summary.state_epoch
+
+        if failed:
+            _log_failures(group_id, failed)
+            await self._submit(group_id, lambda draft: draft.not_initialized(failed))
+        if state_epochs:
+            await self._submit(group_id, lambda draft: draft.adopt(state_epochs, self._image()))
+        return {*failed, *state_epochs}
 
     async def _store_offsets(
         self, group_id: str, epoch: int, offsets: Mapping[TopicIdPartition, int]
@@ -137,8 +170,7 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         done = frozenset(partition for partition, refusal in results.items() if refusal is None)
         failed = {partition: refusal for partition, refusal in results.items() if refusal is not None}
         if failed:
-            reason = next(iter(failed.values())).message
-            log.warning("share group %s: %d partitions not initialized: %s", group_id, len(failed), reason)
+            _log_failures(group_id, failed)
 
         def finish(draft: ShareGroup) -> None:
             draft.not_initialized(failed)
@@ -148,26 +180,54 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         await self._submit(group_id, finish)
         return results
 
-    async def _recreate_lost_states(self, group: ShareGroup) -> None:
-        """Recreates the missing states of assignable partitions. After an error, the next heartbeat tries again."""
-        group_id = group.state.group_id
-        summaries = await self._states.summaries(group_id, group.assignable_partitions(self._image()))
-        is_complete = not any(isinstance(summary, ApiError) for summary in summaries.values())
+    # Lost states
 
-        # Meanwhile, the members may have left, and an administrator may have deleted states.
-        assignable = group.assignable_partitions(self._image())
-        lost = {partition: UNCHOSEN_OFFSET for partition in assignable if _is_missing(summaries.get(partition))}
-        if lost:
-            log.warning(
-                "share group %s: the state of %d partitions was lost; they restart at share.auto.offset.reset",
-                group_id,
-                len(lost),
-            )
-            errors = await self._states.initialize(group_id, _NO_STATE_EPOCH, lost)
-            is_complete = is_complete and not any(errors.values())
+    async def verify_all(self) -> None:
+        """Starts the verifications that are due, because groups without members have no heartbeats to do so."""
+        async for group_id in cooperatively([group.state.group_id for group in self._groups()], _GROUPS_PER_ITERATION):
+            if not self._has_ended:
+                self._verify_if_due(group_id)
 
-        if is_complete:
+    def losses(self) -> Iterator[tuple[str, str, int]]:
+        """Yields the group, the topic and the age in milliseconds of each recorded loss of state."""
+        topics = self._image().topics_by_id
+        for group in self._groups():
+            for topic_id, lost_ms in group.state.states.lost_ms.items():
+                if topic_id in topics:
+                    yield group.state.group_id, topics[topic_id].name, self._now().wall_ms - lost_ms
+
+    def _groups(self) -> list[ShareGroup]:
+        return [group for group in self._shard.groups.values() if isinstance(group, ShareGroup)]
+
+    def _verify_if_due(self, group_id: str) -> None:
+        group = self._find(group_id)
+        if group is not None and group.needs_verification(self._now()) and not self._verifying.running(group_id):
+            self._verifying.begin(group_id, self._verify(group_id))
+
+    async def _verify(self, group_id: str) -> None:
+        """Recreates the group's missing states. After an error, the verification stays due. Raises `ApiError`."""
+        async with self._lock(group_id):
+            group = self._find(group_id)
+            if group is None:
+                return
+            summaries = await self._states.summaries(group_id, group.initialized_partitions(self._image()))
+            if lost := [partition for partition, summary in summaries.items() if _is_missing(summary)]:
+                await self._recreate_states(group_id, lost)
+
+        group = self._find(group_id)  # each write replaces the object
+        if group is not None and not any(isinstance(summary, ApiError) for summary in summaries.values()):
             group.membership.verified_ms = self._now().monotonic_ms
+
+    async def _recreate_states(self, group_id: str, lost: Collection[TopicIdPartition]) -> None:
+        """Records the loss, so that a failover cannot hide it, and then recreates the states. Raises `ApiError`."""
+        await self._submit(group_id, lambda draft: draft.mark_lost(lost, self._now(), self._image()))
+        log.warning(
+            "share group %s: the state of %d partitions was lost; they restart at the log start", group_id, len(lost)
+        )
+        errors = await self._states.initialize(group_id, _NO_STATE_EPOCH, dict.fromkeys(lost, _LOG_START))
+        for error in errors.values():
+            if error is not None:
+                raise error
 
     # Administration
 
@@ -187,12 +247,13 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
 
     async def delete_offsets(self, group_id: str, topic_ids: frozenset[UUID]) -> Mapping[UUID, ApiError | None]:
         """Deletes the states of topics. Returns the result for each topic that had one. Raises `ApiError`."""
-        gone = await self._submit(group_id, lambda draft: draft.deleting(topic_ids, self._image()))
         results: dict[UUID, ApiError | None] = {}
-        for (topic_id, _), refusal in (await self._states.delete(group_id, gone)).items():
-            results[topic_id] = results.get(topic_id) or refusal
-        deleted = frozenset(topic_id for topic_id, refusal in results.items() if refusal is None)
-        await self._submit(group_id, lambda draft: draft.deleted(deleted, self._image()))
+        async with self._lock(group_id):
+            gone = await self._submit(group_id, lambda draft: draft.deleting(topic_ids, self._image()))
+            for (topic_id, _), refusal in (await self._states.delete(group_id, gone)).items():
+                results[topic_id] = results.get(topic_id) or refusal
+            deleted = frozenset(topic_id for topic_id, refusal in results.items() if refusal is None)
+            await self._submit(group_id, lambda draft: draft.deleted(deleted, self._image()))
         return results
 
     async def delete_states(self, group: ShareGroup) -> None:
@@ -220,7 +281,12 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         return self._shard.new(ShareGroup, group_id), ()
 
 
-def _is_missing(summary: StateSummary | ApiError | None) -> bool:
-    if summary is None or isinstance(summary, ApiError):
+def _log_failures(group_id: str, failed: Mapping[TopicIdPartition, ApiError]) -> None:
+    reason = next(iter(failed.values())).message
+    log.warning("share group %s: %d partitions not initialized: %s", group_id, len(failed), reason)
+
+
+def _is_missing(summary: StateSummary | ApiError) -> bool:
+    if isinstance(summary, ApiError):
         return False
     return summary.state_epoch == _NO_STATE_EPOCH and summary.start_offset == UNCHOSEN_OFFSET

@@ -220,10 +220,26 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
 
     # States of share partitions
 
-    def assignable_partitions(self, image: MetadataImage) -> list[TopicIdPartition]:
-        """Returns the initialized partitions of the subscribed topics."""
-        subscribed = ids_of(self.state.subscribed_topics(), image)
-        return [partition for partition in self.state.states.initialized if partition[0] in subscribed]
+    def initialized_partitions(self, image: MetadataImage) -> list[TopicIdPartition]:
+        """Returns the existing partitions that must have a state, whether or not a member subscribes to them."""
+        topics = image.topics_by_id
+        return [
+            (topic_id, index)
+            for topic_id, index in self.state.states.initialized
+            if topic_id in topics and index < len(topics[topic_id].partitions)
+        ]
+
+    def mark_lost(self, partitions: Iterable[TopicIdPartition], now: Instant, image: MetadataImage) -> None:
+        """Records that the share coordinator has lost the states of these partitions."""
+        stored = self.state.states
+        lost_ms = {topic_id: now.wall_ms for topic_id, _ in partitions}
+        self._write_states(replace(stored, lost_ms={**stored.lost_ms, **lost_ms}), image)
+
+    def adopt(self, state_epochs: Mapping[TopicIdPartition, int], image: MetadataImage) -> None:
+        """Takes over existing states. Raises the group's epoch to theirs, so that they do not fence a later reset."""
+        epoch = max(self.state.epoch, *state_epochs.values())
+        self.membership.write(ShareEpochRecord(self.state.group_id, GroupEpoch(epoch, self.state.metadata_hash)))
+        self.initialized(frozenset(state_epochs), image)
 
     def needs_verification(self, now: Instant) -> bool:
         return now.monotonic_ms >= self.membership.verified_ms + self.membership.settings.initialize_retry_ms
@@ -285,6 +301,11 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
             ShareEpochRecord(self.state.group_id, GroupEpoch(self.state.epoch + 1, self.state.metadata_hash))
         )
         self.initializing(offsets, now, image)
+
+        stored = self.state.states
+        reset_topics = {topic_id for topic_id, _ in offsets}
+        lost_ms = {topic_id: time_ms for topic_id, time_ms in stored.lost_ms.items() if topic_id not in reset_topics}
+        self._write_states(replace(stored, lost_ms=lost_ms), image)
         return self.state.epoch
 
     def deleting(self, topic_ids: frozenset[UUID], image: MetadataImage) -> Partitions:
@@ -328,5 +349,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         topics = {partition[0] for partition in states.initializing | states.initialized} | states.deleting
         known = {topic: image.topics_by_id[topic].name for topic in topics if topic in image.topics_by_id}
         names = {topic: known.get(topic) or states.names.get(topic, "") for topic in topics}
-        if replace(states, names=names) != self.state.states:
-            self.membership.write(ShareStatesRecord(self.state.group_id, replace(states, names=names)))
+        lost_ms = {topic: states.lost_ms[topic] for topic, _ in states.initialized if topic in states.lost_ms}
+        states = replace(states, names=names, lost_ms=lost_ms)
+        if states != self.state.states:
+            self.membership.write(ShareStatesRecord(self.state.group_id, states))

@@ -37,6 +37,8 @@ class StoredStates:
     """Topics whose states are being deleted."""
     names: Mapping[UUID, str] = field(default_factory=dict)
     """Names of these topics, for Kafka's tools."""
+    lost_ms: Mapping[UUID, int] = field(default_factory=dict)
+    """The time at which a state of each topic was last found missing. Resetting the topic's offsets removes it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -86,6 +86,8 @@ class StateTopicPartitions(Struct):
     topic_id: UUID = field(uuid, default=NO_ID)
     topic_name: str = field(string, default="")
     partitions: list[int] = field(array(int32), default_factory=list)
+    lost_ms: int = field(int64, default=0, tagged="0+", tag=100)
+    """Sprawl's own field, which Kafka's tools and releases up to 0.8.0 ignore."""
 
 
 class StateTopic(Struct):
@@ -131,7 +133,12 @@ def _read_current(value: ShareGroupCurrentMemberAssignmentValue) -> ShareAssignm
 def _states(value: StoredStates) -> ShareGroupStatePartitionMetadataValue:
     def named(partitions: Partitions) -> list[StateTopicPartitions]:
         return [
-            StateTopicPartitions(topic_id=topic, topic_name=value.names.get(topic, ""), partitions=indexes)
+            StateTopicPartitions(
+                topic_id=topic,
+                topic_name=value.names.get(topic, ""),
+                partitions=indexes,
+                lost_ms=value.lost_ms.get(topic, 0),
+            )
             for topic, indexes in by_topic(partitions).items()
         ]
 
@@ -151,6 +158,7 @@ def _read_states(value: ShareGroupStatePartitionMetadataValue) -> StoredStates:
         initialized=read_partitions(value.initialized_topics),
         deleting=frozenset(topic.topic_id for topic in value.deleting_topics),
         names={topic.topic_id: topic.topic_name for topic in topics},
+        lost_ms={topic.topic_id: topic.lost_ms for topic in value.initialized_topics if topic.lost_ms},
     )
 
 

@@ -257,7 +257,7 @@ async def test_a_compacted_log_has_the_whole_group() -> None:
 
 
 @on_virtual_time
-async def test_lost_state_is_recreated_and_the_others_are_kept() -> None:
+async def test_lost_state_restarts_at_the_log_start_and_the_others_are_kept() -> None:
     async with Sharers() as it:
         answer = await it.beat()
         await it.beat(epoch=answer.epoch)
@@ -274,5 +274,86 @@ async def test_lost_state_is_recreated_and_the_others_are_kept() -> None:
         it.share_states.refusal = None
         await it.beat(epoch=answer.epoch)
         await settle()
-        assert it.share_states.offsets == {lost: -1, **dict.fromkeys(kept, 7)}
+        assert it.share_states.offsets == {lost: 0, **dict.fromkeys(kept, 7)}
         assert it.share_states.epoch == 0, "a concurrent reset must fence it"
+
+
+async def verified_losses(it):
+    await asyncio.sleep(60)
+    await it.led.shard(0).shares.verify_all()
+    await asyncio.sleep(1)
+    return [(group, topic) for group, topic, _ in it.coordinator.share_state_losses()]
+
+
+@pytest.mark.parametrize("action", ["reset", "delete"])
+@on_virtual_time
+async def test_loss_of_an_empty_group_is_reported_across_failovers_until_its_offsets_change(action) -> None:
+    topic = IMAGE.topics["t"].id
+    async with Sharers() as it:
+        await it.beat(topics=("t", "u"))
+        await it.beat(epoch=LEAVING)
+        await settle()
+        del it.share_states.offsets[topic, 2]
+        assert await verified_losses(it) == [(GROUP, "t")]
+        offsets = it.share_states.offsets = dict.fromkeys(it.share_states.offsets, 7)
+
+    async with Sharers(it.log) as it:
+        it.share_states.offsets = offsets
+        assert await verified_losses(it) == [(GROUP, "t")]
+        if action == "reset":
+            await it.coordinator.reset_share_offsets(GROUP, {(topic, 2): 9})
+        else:
+            await it.coordinator.delete_share_offsets(GROUP, frozenset({topic}))
+        assert await verified_losses(it) == []
+
+
+@on_virtual_time
+async def test_new_group_added_partitions_and_recreated_topic_are_no_loss() -> None:
+    async with Sharers() as it:
+        await it.beat()
+        assert await verified_losses(it) == []
+
+        it.image = image_of({"t": 6, "u": 1})
+        assert await verified_losses(it) == []
+
+        it.image = image_of({"u": 1})
+        it.share_states.offsets.clear()
+        recreated = replace(IMAGE.topics["t"], id=UUID(int=999))
+        it.image = replace(it.image, topics={"t": recreated}, topics_by_id={recreated.id: recreated})
+        await it.beat()
+        assert await verified_losses(it) == []
+        assert it.share_states.offsets == dict.fromkeys(all_of("t", it.image), -1)
+
+
+@on_virtual_time
+async def test_deletion_that_races_with_a_join_and_a_verification_is_no_loss() -> None:
+    async with Sharers() as it:
+        await it.coordinator.reset_share_offsets(GROUP, dict.fromkeys(all_of("t"), 7))
+        request = it.share_states.delete
+
+        async def delayed(*arguments):
+            await asyncio.sleep(0.5)
+            return await request(*arguments)
+
+        it.share_states.delete = delayed
+        await it.led.shard(0).shares.verify_all()
+        deletion = asyncio.create_task(it.coordinator.delete_share_offsets(GROUP, frozenset({IMAGE.topics["t"].id})))
+        await asyncio.sleep(0.1)
+        await it.beat()
+        await deletion
+
+        assert await verified_losses(it) == []
+        assert it.share_states.offsets == dict.fromkeys(all_of("t"), -1)
+
+
+@on_virtual_time
+async def test_lost_group_adopts_its_states_and_can_reset_them() -> None:
+    async with Sharers() as it:
+        it.share_states.offsets = dict.fromkeys(all_of("t"), 7)
+        it.share_states.epoch = 40
+        assert (await it.beat()).assigned == all_of("t")
+        assert set(it.share_states.offsets.values()) == {7}
+        assert await verified_losses(it) == []
+
+        await it.coordinator.reset_share_offsets(GROUP, dict.fromkeys(all_of("t"), 9))
+        assert it.share_states.epoch > 40
