@@ -1,9 +1,9 @@
 """Opens, maintains and closes all logs of a broker.
 
-It owns the partition directories, the write-ahead log, the index store and the memory budget. Background tasks apply
-retention, roll old segments, run due fsyncs and write checkpoints. While the disk is full, they also poll for free
-space, and skip the deletion delay. `failed` completes when a write or fsync has failed irrecoverably and the broker
-must stop.
+It owns the partition directories, the write-ahead log, the index store, the log bounds and the memory budget.
+Background tasks apply retention, roll old segments, run due fsyncs and write checkpoints. While the disk is full, they
+also poll for free space, and skip the deletion delay. `failed` completes when a write or fsync has failed irrecoverably
+and the broker must stop.
 
 After startup, nothing blocks on the disk in the event loop (`files/disk_work.py`).
 """
@@ -15,6 +15,7 @@ import errno
 import json
 import logging
 import posixpath
+import shlex
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, nullcontext
@@ -23,16 +24,19 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
+from msgspec.structs import replace
+
 from sprawl.base.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.base.contract.deleted_topics import KeptLog
 from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import FileSystem, KeyValueStore, Runtime
-from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
-from sprawl.base.runtime.interface import is_full, is_out_of_files
+from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, cooperatively
+from sprawl.base.runtime.interface import is_damage, is_full, is_out_of_files
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently, restarting
 from sprawl.storage.cleanup.log_retention import LogRetention, RetentionLimits
-from sprawl.storage.files.damage_markers import lost_records, was_damage_found
+from sprawl.storage.cleanup.scrubber import verify_suspects
+from sprawl.storage.files.damage_markers import suspect_segments, was_damage_found
 from sprawl.storage.files.directories import (
     DELETED,
     METADATA_FILE,
@@ -42,18 +46,20 @@ from sprawl.storage.files.directories import (
     directory_name,
     partition_directories,
     read_metadata,
+    repair_metadata,
     set_aside,
 )
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.index import IndexStore, LogIndex, log_id
 from sprawl.storage.files.kept_logs import KEPT, find_kept_logs, is_complete, remove_kept, restore_kept, write_marker
-from sprawl.storage.files.log_start_file import begin_reset, saved_start, saved_tier_start
+from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY, BoundsFile, LogBounds
 from sprawl.storage.files.reserve import DiskReserve
 from sprawl.storage.files.segments import Segments
 from sprawl.storage.files.volume import Volume
 from sprawl.storage.log.log import Log
 from sprawl.storage.log.log_state import LogState
-from sprawl.storage.log.recovery import Recovered, recover
+from sprawl.storage.log.opening import LogOpening, has_recorded_bounds
+from sprawl.storage.log.recovery import Recovered
 from sprawl.storage.log.tail import MemoryBudget
 from sprawl.storage.log.write_ahead import GUARD_FILE, SYNCS_AT_STOP, WriteAheadLog
 from sprawl.storage.wal.write_ahead_replay import RECEIPTS_DIRECTORY
@@ -69,7 +75,10 @@ _CLEAN_SHUTDOWN: Final = "clean-shutdown"
 It is written once everything is on stable storage, and durably removed before any log is opened. Recovery neither reads
 nor fsyncs these logs.
 """
+_NOT_DELETED: Final = (GUARD_FILE, RECEIPTS_DIRECTORY, BOUNDS_DIRECTORY)
+"""Names that only earlier releases must take for deleted partitions."""
 _TICK_SECONDS: Final = 1.0
+_RECOVERY_ATTEMPTS: Final = 3
 _DIRECTORY_REQUESTS: Final = 4
 """Disk requests for creating or removing a partition's files."""
 _TOO_MANY_FILES: Final = (
@@ -83,7 +92,7 @@ _CHECKPOINT_CONCURRENCY: Final = 16
 _CHEAP_CHECKPOINT_PRODUCERS: Final = 100
 """Logs with more producers are checkpointed one at a time, because each producer takes 1 µs of the event loop."""
 _HIGH_WATERMARK_SECONDS: Final = 5.0
-"""Interval for storing high watermarks, like Kafka's `replica.high.watermark.checkpoint.interval.ms`."""
+"""Interval for storing high watermarks and log ends, like Kafka's `replica.high.watermark.checkpoint.interval.ms`."""
 _URGENT_RETENTION_SECONDS: Final = 2.0
 """Interval between retention checks while disk space is low."""
 _LOW_SPACE_RATIO: Final = 0.05
@@ -137,6 +146,9 @@ class LogManager:
         self._write_ahead = WriteAheadLog(runtime, directory, settings.wal_segment_bytes, self.budget, self.volume)
         self._keep_in_store = keep_in_store
         self.repairs = FileRepairs()
+        self._bounds = BoundsFile(runtime, directory, self._release_reserve)
+        self._unindexed: asyncio.Queue[Log] = asyncio.Queue()
+        """Open logs whose index entries were lost."""
 
         self._disk_full = asyncio.Event()
         self._low_space = asyncio.Event()
@@ -182,23 +194,44 @@ class LogManager:
     def logs(self) -> list[Log]:
         return list(self._logs.values())
 
+    @property
+    def accept_loss_command(self) -> str:
+        return f"sprawl accept-loss --data-dir {shlex.quote(self._files.absolute(self.directory))}"
+
     async def start(self) -> None:
         """Opens the data directory. Raises `OSError` if it is unusable."""
         self._files.make_dirs(self.directory)
         self._files.sync_dir(posixpath.dirname(self.directory.rstrip("/")) or ".")
         for name in self._files.list(self.directory):
-            if name.endswith(DELETED) and not name.endswith(KEPT) and name not in (GUARD_FILE, RECEIPTS_DIRECTORY):
+            if name.endswith(DELETED) and not name.endswith(KEPT) and name not in _NOT_DELETED:
                 self._files.remove_tree(f"{self.directory}/{name}")
 
         self._find_kept()
         self._clean_ends = _consume_clean_shutdown(self._files, self.directory)
         self._files.sync_dir(self.directory)  # earlier releases claimed a directory before it was durable
 
+        await self._load_bounds()
         await self._write_ahead.start()
         if not await self._hold_reserve() and self._reserve.is_released:
             self._reject_records()
         self._store = IndexStore(self._open_index, self._runtime.in_disk_thread)
         self._background = restarting(self._run_maintenance, "storage ticks")
+
+    async def _load_bounds(self) -> None:
+        """Reads the log bounds, and corrects the topic IDs by which a WAL replay finds its logs. Raises `OSError`."""
+        if not self._bounds.load() and self._clean_ends:  # a crash may have interrupted a write
+            self._record_repair(BOUNDS_DIRECTORY, "a copy of the log bounds is damaged; writing it again")
+        await self._bounds.store()
+
+        for bounds in self._bounds:
+            if bounds.topic is not None:
+                name = directory_name(bounds.topic, bounds.partition)
+                if repair_metadata(self._files, f"{self.directory}/{name}", bounds.topic_id):
+                    self._record_repair(f"{name}/{METADATA_FILE}", "the topic ID was damaged or missing; restored it")
+
+    def _record_repair(self, name: str, reason: str) -> None:
+        log_.warning("%s/%s: %s", self.directory, name, reason)
+        self.repairs.record(name, reason)
 
     def _find_kept(self) -> None:
         """Keeps each partition's newest retained log. An older one is left from a failed removal. Raises `OSError`."""
@@ -210,17 +243,35 @@ class LogManager:
                 self._kept.setdefault(kept.topic_id, {})[kept.partition] = path, kept
 
     def _open_index(self) -> KeyValueStore:
+        """Opens the index, or an empty one in the place of a damaged one. Raises `OSError`."""
         path = f"{self.directory}/{INDEX_DIRECTORY}"
-        try:
-            return self._runtime.open_kv(path)
-        except OSError as error:
-            if is_full(error) or is_out_of_files(error):
-                raise
-            log_.warning("the index is damaged; rebuilding it from the logs: %s", error)
+        damage = None if self._store is None else self._store.damaged
+        if damage is None:
+            try:
+                return self._runtime.open_kv(path)
+            except OSError as error:
+                if is_full(error) or is_out_of_files(error):
+                    raise
+                damage = str(error)
+
+        self._record_repair(INDEX_DIRECTORY, f"the index is damaged; rebuilding it from the logs: {damage}")
+        if self._files.exists(path):
             self._files.remove_tree(path)
-            if self._power_failed:
-                self._power_failed = None  # without checkpoints to bound the truncation, keep everything
-            return self._runtime.open_kv(path)
+        self._files.sync_dir(self.directory)
+        if self._power_failed:
+            self._power_failed = None  # without checkpoints to bound the truncation, keep everything
+        for log in self.logs:
+            self._unindexed.put_nowait(log)
+        return self._runtime.open_kv(path)
+
+    async def _reopen_index(self) -> None:
+        """Reopens the index if it is broken, unless a flush is hanging. Raises `OSError`."""
+        assert self._store is not None, "started"
+        if self._store.broken is not None and not self._store.busy:
+            await self._store.try_flush()
+        if self._store.broken is not None and not self._store.busy:
+            self._store.reopen()
+            log_.warning("log index: open again")
 
     # -- logs -----------------------------------------------------------------------------------------------
 
@@ -246,20 +297,25 @@ class LogManager:
             await self._restore_kept(topic_id, partition, path)
         await self._replay(path)
         is_new = not self._files.exists(path)  # urgent, because leader changes wait until the partitions are open
+        recorded = self._bounds.get(topic_id, partition)
+        is_recorded = has_recorded_bounds(topic, config)
+        if recorded is not None and (not is_recorded or (is_new and recorded.topic != topic)):
+            await self._forget_bounds(topic_id, partition)  # an undelete does not rely on a missing retained log
         async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=True) if is_new else nullcontext():
             await self._disk.run(lambda: claim(self._files, path, topic_id))
 
+        directory = PartitionDirectory(topic_id, topic, partition, path)
         index = LogIndex(self._store, log_id(topic_id, partition))
         page_cache_id = f"{self._boot_id} {self._files.identity(f'{path}/{METADATA_FILE}')}" if self._boot_id else None
         high_watermark = index.high_watermark()  # first, because recovery may drop the log's index
-        recovered, start = await self._recover(path, index, config, page_cache_id)
+        recovered, bounds = await self._recover(directory, index, config, page_cache_id)
 
         segments = Segments(self._files, path, recovered.segments)
         if not len(segments):
             async with self.volume.background(is_urgent=True):
-                await self._disk.run(segments.add, start, self._runtime.clock.wall_ms())
+                await self._disk.run(segments.add, bounds.local_start, self._runtime.clock.wall_ms())
                 await self._disk.run(self._files.sync_dir, path)
-        recovered.epochs.truncate_start(start)
+        recovered.epochs.truncate_start(min(bounds.start, segments.active.next_offset))
 
         state = LogState(
             self._files,
@@ -274,10 +330,11 @@ class LogManager:
             recovered.aborted,
         )
         log = Log(
-            PartitionDirectory(topic_id, topic, partition, path),
+            directory,
             config,
             state,
-            log_start_offset=start,
+            bounds=bounds,
+            bounds_file=self._bounds if is_recorded else None,
             damaged=recovered.damaged,
             budget=self.budget,
             roll_jitter_ms=self._runtime.rng.randint(0, min(config.segment_jitter_ms, config.segment_ms)),
@@ -290,9 +347,12 @@ class LogManager:
         )
 
         log.checkpoints.restore_high_watermark(*high_watermark)
+        log.damage.check_sizes()
+        log.bounds.observe()
         if recovered.read_bytes:
             log.checkpoints.store(may_wait=True)  # otherwise, each restart in a crash loop would read more
         if log.damaged is not None or was_damage_found(self._files, path):
+            await verify_suspects(log, suspect_segments(self._files, path))
             log.damage.update_markers()
 
         self._logs[key] = log
@@ -314,48 +374,46 @@ class LogManager:
             await self._write_ahead.replay.finish(path)
 
     async def _recover(
-        self, path: str, index: LogIndex, config: TopicConfig, page_cache_id: str | None
-    ) -> tuple[Recovered, int]:
-        """Returns the recovered state and the log start offset. Raises `OSError`."""
-        clean_end = self._clean_ends.pop(posixpath.basename(path), None)
-        was_killed = self._power_failed is False and clean_end is None
-        trusts_page_cache = was_killed and config.durability is not Durability.FSYNC
-        lost = lost_records(self._files, path)
-        is_damaged = lost is not None or was_damage_found(self._files, path)
+        self, directory: PartitionDirectory, index: LogIndex, config: TopicConfig, page_cache_id: str | None
+    ) -> tuple[Recovered, LogBounds]:
+        """Recovers a log, and does so again if the index turns out to be damaged meanwhile. Raises `OSError`."""
+        store = self._store
+        assert store is not None, "started"
+        clean_end = self._clean_ends.pop(posixpath.basename(directory.path), None)
+        for _ in range(_RECOVERY_ATTEMPTS):
+            if store.damaged:
+                await store.try_flush()  # waits for a flush that is running
+                await self._reopen_index()
 
-        recovered = await recover(
-            self._files,
-            self._disk,
-            path,
-            index,
-            config.index_interval_bytes,
-            power_failed=False if is_damaged else self._power_failed,  # damage must not be cut off as a torn end
-            clean_end=clean_end,
-            page_cache_id=page_cache_id if trusts_page_cache else None,
-        )
-        if lost is not None:
-            log_.error("%s: %s; rejecting new records until it is repaired", path, lost)
-            recovered.damaged = lost
+            open_count = store.open_count
+            recovered, bounds = await LogOpening(
+                self._files,
+                self._disk,
+                self._bounds,
+                self.repairs,
+                directory,
+                index,
+                config,
+                power_failed=self._power_failed,
+                clean_end=clean_end,
+                page_cache_id=page_cache_id,
+            ).run()
+            if not store.damaged and store.open_count == open_count:
+                return recovered, bounds
+            recovered.close()
+        raise OSError(errno.EIO, f"the log index keeps failing: {store.damaged}")
 
-        stored_start = saved_start(self._files, path)
-        if not recovered.segments:
-            return recovered, stored_start
-        first = recovered.segments[0].base_offset
-        tiered = saved_tier_start(self._files, path)
-        start = max(stored_start, first if tiered is None else min(tiered, first))
-        end = recovered.segments[-1].next_offset
-        if start <= end:
-            return recovered, start
+    async def _forget_bounds(self, topic_id: UUID, partition: int) -> None:
+        """Records that a log may be missing from now on. Raises `OSError`."""
+        self._bounds.remove(topic_id, partition)
+        await self._bounds.store()
 
-        if recovered.damaged is None and config.durability is not Durability.FSYNC:
-            # Records below the start may be missing, because they were deleted before they were written or synced.
-            for segment in recovered.segments:
-                segment.file.close()
-            await self._disk.run(begin_reset, self._files, path, start)
-            return await self._recover(path, index, config, page_cache_id)
-        if not recovered.damaged:
-            recovered.damaged = f"its log start offset is {start}, but its segment files end at offset {end}"
-        return recovered, end
+    async def forget_unassigned(self, is_assigned: Callable[[UUID, int], bool]) -> None:
+        """Drops the bounds of replicas that were deleted or moved while the broker was offline. Raises `OSError`."""
+        async for bounds in cooperatively(self._bounds):
+            if not is_assigned(bounds.topic_id, bounds.partition):
+                self._bounds.remove(bounds.topic_id, bounds.partition)
+        await self._bounds.store()
 
     def apply_config(self, log: Log, config: TopicConfig) -> None:
         """Changes a log's settings. Segment age limits take effect within a second."""
@@ -366,7 +424,9 @@ class LogManager:
         """Deletes the log of a deleted topic, or of a moved replica that `may_return`, after `file.delete.delay.ms`."""
         await self._close_log(log)
         log.index.forget()
+        self._bounds.remove(log.topic_id, log.partition)
         if may_return:
+            await self._bounds.store()
             await log.index.flush()  # or a power failure could leave its checkpoint for the next log of this name
 
         deleted_path = await self._disk.run(lambda: self._rename_deleted(log))
@@ -379,7 +439,9 @@ class LogManager:
         await log.until_closed()
 
     def _rename_deleted(self, log: Log) -> str | None:
-        """Renames the directory for deletion. Returns None if a new topic with the same name owns it by now."""
+        """Renames the directory for deletion. Returns None if it is missing, or a new topic owns it by now."""
+        if not self._files.exists(log.directory):
+            return None
         if read_metadata(self._files, log.directory) not in (None, log.topic_id):
             return None
         return set_aside(self._files, log.directory, log.topic_id, DELETED)
@@ -402,7 +464,10 @@ class LogManager:
             await self.delete(log, may_return=True)
             return
 
+        log.bounds.observe()
         await self._close_log(log)
+        self._bounds.put(replace(log.bounds.current, topic=None))
+        await self._bounds.store()
         path = await self._disk.run(lambda: set_aside(self._files, log.directory, log.topic_id, KEPT))
         self._kept.setdefault(log.topic_id, {})[log.partition] = path, kept
 
@@ -438,6 +503,8 @@ class LogManager:
         for partition in partitions:
             self._forget_retained_log(topic_id, partition)
             LogIndex(self._store, log_id(topic_id, partition)).forget()
+            if (bounds := self._bounds.get(topic_id, partition)) is not None and bounds.topic is None:
+                self._bounds.remove(topic_id, partition)
 
         for path in paths:
             try:
@@ -462,6 +529,7 @@ class LogManager:
         log_.warning("%s %s; renamed to %s", log, reason, stray_path)
         log.index.forget()
         await log.index.flush()
+        await self._forget_bounds(log.topic_id, log.partition)
         return await self.open(log.topic_id, log.topic, log.partition, log.config, log.may_use_reserve)
 
     async def on_disk(self) -> list[PartitionDirectory]:
@@ -473,7 +541,7 @@ class LogManager:
 
         No other state remains, so the replica starts empty if it returns to this broker.
         """
-        self._forget(directory)
+        await self._forget(directory)
         stray_path = await self._disk.run(lambda: set_aside(self._files, directory.path, directory.topic_id, STRAY))
         log_.warning(
             "%s: its replica was deleted or moved while the broker was offline; renamed to %s",
@@ -483,13 +551,16 @@ class LogManager:
 
     async def discard(self, directory: PartitionDirectory) -> None:
         """Deletes a directory whose records also exist elsewhere."""
-        self._forget(directory)
+        await self._forget(directory)
         await self._disk.run(lambda: self._files.remove_tree(directory.path))
 
-    def _forget(self, directory: PartitionDirectory) -> None:
+    async def _forget(self, directory: PartitionDirectory) -> None:
         assert self._store is not None, "started"
         LogIndex(self._store, log_id(directory.topic_id, directory.partition)).forget()
         self._write_ahead.replay.forget(directory.path)
+        bounds = self._bounds.get(directory.topic_id, directory.partition)
+        if bounds is not None and bounds.topic in (None, directory.topic):
+            await self._forget_bounds(directory.topic_id, directory.partition)
 
     def _remove_later(self, delay_ms: int, work: Callable[[], None]) -> None:
         """Schedules work, or runs it immediately if the disk is full or nearly full."""
@@ -520,6 +591,29 @@ class LogManager:
             group.create_task(self._tick_loop(), name="storage ticks")
             group.create_task(self._retention_loop(), name="retention")
             group.create_task(self._checkpoint_loop(), name="checkpoints")
+            group.create_task(self._bounds_loop(), name="log bounds")
+            group.create_task(self._reindex_loop(), name="rebuild the index")
+
+    async def _bounds_loop(self) -> None:
+        """Stores new logs within a tick, and the log ends that `_store_high_watermarks` has observed."""
+        while True:
+            await sleep(_TICK_SECONDS)
+            await self._store_bounds()
+
+    async def _store_bounds(self) -> None:
+        try:
+            await self._bounds.store()
+        except OSError as error:
+            log_.error("cannot store the log bounds, so a loss of the newest records may go undetected: %s", error)
+
+    async def _reindex_loop(self) -> None:
+        while True:
+            log = await self._unindexed.get()
+            try:
+                await log.replacement.reindex()
+            except (OSError, ValueError) as error:
+                if not log.closed:
+                    log_.error("%s: cannot index it, so lookups take longer until the next start: %s", log, error)
 
     async def _tick_loop(self) -> None:
         clock = self._runtime.clock
@@ -554,7 +648,10 @@ class LogManager:
             changes = [change for log in chunk for change in log.checkpoints.high_watermark_changes()]
             if changes:
                 self._store.write(changes)
+            for log in chunk:
+                log.bounds.observe()
             await sleep(0)
+        self._bounds.check_files()
 
     async def _retention_loop(self) -> None:
         clock = self._runtime.clock
@@ -623,11 +720,7 @@ class LogManager:
             return
 
         self._disk_full.clear()
-        if self._store.broken is not None and not self._store.busy:
-            await self._store.try_flush()
-        if self._store.broken is not None and not self._store.busy:
-            self._store.reopen()
-            log_.warning("log index: open again")
+        await self._reopen_index()
 
         full = [log for log in self._full if log.full and not log.closed]
         if full:
@@ -692,6 +785,7 @@ class LogManager:
 
         await self._store_high_watermarks()
         await self._store.flush()
+        await self._store_bounds()
 
     async def overwrite_write_ahead(self) -> None:
         await self._write_ahead.overwrite()
@@ -716,6 +810,7 @@ class LogManager:
         for log in logs:
             await log.until_closed()
 
+        await self._store_bounds()  # waits for any write of a cancelled task
         await self._store.close()
         self._store = None
         if is_clean:
@@ -752,7 +847,12 @@ def _consume_clean_shutdown(files: FileSystem, root: str) -> dict[str, int]:
     if not files.exists(path):
         return {}
 
-    recorded = files.read_bytes(path)
+    try:
+        recorded = files.read_bytes(path)
+    except OSError as error:
+        if not is_damage(error):
+            raise
+        recorded = b""
     files.remove(path)
     files.sync_dir(root)
 

@@ -97,6 +97,26 @@ class LogRetention:
         if count and log.failed is None and not log.closed:
             await self._drop(log, count)
 
+    async def drop_damaged(self, log: Log, *, with_older: bool) -> None:
+        """Deletes damaged segments that need no repair, because they are below the log start or in the cloud tier.
+
+        A log has no gaps, so a segment after an intact one is deleted only `with_older` ones.
+        """
+        await self.drop_below_start(log)
+        if not log.config.remote_storage_enable or log.closed:
+            return
+
+        until = min(self._limits.high_watermark_of(log), self._limits.tiered_until(log))
+        count = 0
+        for number, segment in enumerate(log.segments.all[:-1], 1):
+            is_damaged = segment.base_offset in log.damaged_segments
+            if segment.next_offset > until or not (is_damaged or with_older):
+                break
+            if is_damaged:
+                count = number
+        if count:
+            await self._drop(log, count, tiered=True)
+
     async def _retain_locally(self, log: Log, now_ms: int) -> None:
         """Removes local segments that are also in the cloud tier, or that are below the log start offset."""
         await self.drop_below_start(log)

@@ -1,8 +1,8 @@
 """Detects corrupt records on disk while other replicas still have intact copies.
 
-The scrubber slowly reads and verifies every closed segment once per `sprawl.scrub.interval.ms`. A damaged replica
-leaves the ISR and is repaired from its leader, just as if a client's read had found the damage. Each log's index stores
-the time of the last complete check, so that a restart does not scrub all logs again.
+The scrubber slowly reads and verifies every segment once per `sprawl.scrub.interval.ms`, and looks for deleted files
+every minute. A damaged replica leaves the ISR and is repaired, just as if a client's read had found the damage. Each
+log's index stores the time of the last complete check, so that a restart does not scrub all logs again.
 """
 
 from __future__ import annotations
@@ -10,8 +10,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from math import inf
 from typing import Final
 
 from sprawl.base.runtime import Clock
@@ -50,19 +52,34 @@ class Scrubber:
         if interval_ms < 0:
             await asyncio.Event().wait()
 
+        poll_seconds = min(_POLL_SECONDS, interval_ms / 1000)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._check_files(poll_seconds), name="check segment files")
+            group.create_task(self._scrub_due_logs(poll_seconds), name="scrub segments")
+
+    async def _check_files(self, poll_seconds: float) -> None:
         while True:
-            await sleep(min(_POLL_SECONDS, interval_ms / 1000))
+            await sleep(poll_seconds)
+            for log in self._logs():
+                try:
+                    await log.damage.check_files()
+                except OSError as error:
+                    log_.error("segment check: cannot list the files of %s: %s", log, error)
+
+    async def _scrub_due_logs(self, poll_seconds: float) -> None:
+        while True:
+            await sleep(poll_seconds)
             async for log in cooperatively(self._logs(), _LOGS_PER_ITERATION):
-                if self._clock.wall_ms() - log.index.scrubbed_ms() >= interval_ms:
+                if self._clock.wall_ms() - log.index.scrubbed_ms() >= self._settings.interval_ms:
                     await self.scrub(log)
 
     async def scrub(self, log: Log) -> None:
-        """Checks all closed segments of a log."""
+        """Checks all segments of a log."""
         if log.closed or log.failed is not None or log.damaged is not None:
             return
 
         try:
-            for segment in log.segments.all[:-1]:
+            for segment in list(log.segments):
                 async for _ in batches(log, segment, self._throttler):
                     pass
                 self.bytes_read += segment.size
@@ -74,3 +91,12 @@ class Scrubber:
             log_.error("segment check: %s cannot be read: %s", log, error)
         except (ReadInvalidatedError, ValueError):
             return  # compacted, truncated or deleted meanwhile, so the next poll retries
+
+
+async def verify_suspects(log: Log, base_offsets: Collection[int]) -> None:
+    """Reads the segments that were damaged before a restart, which recovery may have skipped. Raises `OSError`."""
+    for segment in list(log.segments):
+        if segment.base_offset in base_offsets and segment.base_offset not in log.damaged_segments:
+            with suppress(ApiError):  # the log has recorded the damage
+                async for _ in batches(log, segment, IoThrottler(lambda: inf)):
+                    pass

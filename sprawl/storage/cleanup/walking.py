@@ -1,6 +1,6 @@
 """Reads a whole segment sequentially, yielding to other tasks in between.
 
-`batches` reads and verifies a log's closed segment, for compaction and the scrubber. `whole_batches` takes a segment's
+`batches` reads and verifies a log's segment, for compaction and the scrubber. `whole_batches` takes a segment's
 bytes from any other source, such as the bucket.
 """
 
@@ -16,7 +16,7 @@ from sprawl.base.runtime.cooperative import InThread
 from sprawl.storage.files.large_batches import cost_of
 from sprawl.storage.files.segment import Segment, size_at
 from sprawl.storage.log.log import Log
-from sprawl.storage.log.reading import SCAN_CHUNK
+from sprawl.storage.log.reading import SCAN_CHUNK, ReadInvalidatedError
 from sprawl_protocol.batches import end_of_whole
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, BatchHeader, read_header
@@ -48,13 +48,17 @@ async def batches(log: Log, segment: Segment, pace: IoThrottler) -> AsyncIterato
     """Yields each batch with its header.
 
     Raises `ApiError` at any damage, after reporting it to the log. Raises `OSError`, `ReadInvalidatedError` or
-    `ValueError` if the segment has been removed.
+    `ValueError` if the segment has been removed or truncated.
     """
     position = 0
     expected_offset = segment.base_offset
     cost = 0
-    while position < segment.size:
+    end = segment.size  # the active segment keeps growing
+    truncations = segment.truncations
+    while position < end:
         await log.volume.prefetch(segment.file, position, SCAN_CHUNK)
+        if segment.truncations != truncations:
+            raise ReadInvalidatedError
         data, headers = await log.reader.batches_at(segment, position, expected_offset)
         for pos, header in headers:
             yield data[pos : pos + header.size], header

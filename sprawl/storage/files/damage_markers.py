@@ -1,7 +1,8 @@
 """Marker files in a damaged log's directory, which persist its damaged state across restarts.
 
-    records-lost       WAL replay could not restore records, although the segments may look intact
-    damage-found       invalid bytes are corruption, and must not be mistaken for a write torn by a power failure
+    records-lost       records are missing, although the segments may look intact
+    damage-found       invalid bytes are corruption, and must not be mistaken for a write torn by a power failure.
+                       It lists the damaged segments, which the next start verifies
     no-other-replica   no replica can repair the log, so an operator may accept the loss (`storage/salvage.py`)
 
 The functions raise `OSError`. Only `mark_lost_records` fsyncs.
@@ -9,10 +10,12 @@ The functions raise `OSError`. Only `mark_lost_records` fsyncs.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import closing
 from typing import Final
 
 from sprawl.base.runtime import FileSystem
+from sprawl.base.runtime.interface import is_damage
 
 RECORDS_LOST: Final = "records-lost"
 _DAMAGE_FOUND: Final = "damage-found"
@@ -26,11 +29,19 @@ def mark_lost_records(files: FileSystem, directory: str, reason: str) -> None:
 def lost_records(files: FileSystem, directory: str) -> str | None:
     """Returns the reason given to `mark_lost_records`, or None."""
     path = f"{directory}/{RECORDS_LOST}"
-    return files.read_bytes(path).decode(errors="replace").strip() if files.exists(path) else None
+    return (_read_text(files, path) or "acknowledged records may be missing") if files.exists(path) else None
 
 
-def mark_damage_found(files: FileSystem, directory: str) -> None:
-    files.open(f"{directory}/{_DAMAGE_FOUND}", create=True).close()
+def mark_damage_found(files: FileSystem, directory: str, segments: Collection[int] = ()) -> None:
+    listed = suspect_segments(files, directory)
+    with closing(files.open(f"{directory}/{_DAMAGE_FOUND}", create=True)) as file:
+        if new := sorted(set(segments) - listed):
+            file.append([f"{base}\n".encode() for base in new])
+
+
+def suspect_segments(files: FileSystem, directory: str) -> set[int]:
+    """Returns the base offsets given to `mark_damage_found`."""
+    return {int(word) for word in _read_text(files, f"{directory}/{_DAMAGE_FOUND}").split() if word.isdecimal()}
 
 
 def was_damage_found(files: FileSystem, directory: str) -> bool:
@@ -46,13 +57,26 @@ def mark_no_other_replica(files: FileSystem, directory: str, leader_epoch: int) 
 
 def sole_replica_epoch(files: FileSystem, directory: str) -> int | None:
     """Returns the partition's leader epoch if the log is damaged and has no other replica, and otherwise None."""
-    try:
-        return int(files.read_bytes(f"{directory}/{_NO_OTHER_REPLICA}"))
-    except (FileNotFoundError, ValueError):
-        return None
+    text = _read_text(files, f"{directory}/{_NO_OTHER_REPLICA}")
+    return int(text) if text.isdecimal() else None
+
+
+def forget_no_other_replica(files: FileSystem, directory: str) -> None:
+    if files.exists(f"{directory}/{_NO_OTHER_REPLICA}"):
+        files.remove(f"{directory}/{_NO_OTHER_REPLICA}")
 
 
 def forget_damage(files: FileSystem, directory: str) -> None:
     for name in (RECORDS_LOST, _NO_OTHER_REPLICA, _DAMAGE_FOUND):
         if files.exists(f"{directory}/{name}"):
             files.remove(f"{directory}/{name}")
+
+
+def _read_text(files: FileSystem, path: str) -> str:
+    """Returns an empty string for a missing or unreadable marker."""
+    try:
+        return files.read_bytes(path).decode(errors="replace").strip()
+    except OSError as error:
+        if not is_damage(error):
+            raise
+        return ""

@@ -10,12 +10,14 @@ from __future__ import annotations
 
 import itertools
 import logging
+import operator
 import posixpath
 from dataclasses import dataclass
 from typing import Final
 from uuid import UUID
 
 from sprawl.base.runtime import FileSystem
+from sprawl.base.runtime.interface import is_damage
 from sprawl_protocol.identifiers import text_of, uuid_of
 
 log = logging.getLogger("sprawl.storage.directories")
@@ -49,8 +51,26 @@ def read_metadata(files: FileSystem, path: str) -> UUID | None:
         lines = files.read_bytes(f"{path}/{METADATA_FILE}").decode().splitlines()
         fields = dict(line.split(": ", 1) for line in lines if line)
         return uuid_of(fields["topic_id"])
-    except (FileNotFoundError, UnicodeDecodeError, ValueError, KeyError):
+    except (ValueError, KeyError):
         return None
+    except OSError as error:
+        if not is_damage(error):
+            raise
+        return None
+
+
+def repair_metadata(files: FileSystem, path: str, topic_id: UUID) -> bool:
+    """Rewrites the metadata of a directory that is known to belong to the topic. Returns True if it was damaged.
+
+    Topic IDs are random, so one that differs in a single character is damaged, whereas others belong to other topics.
+    """
+    owner = read_metadata(files, path)
+    if owner == topic_id or not files.exists(path):
+        return False
+    if owner is not None and sum(map(operator.ne, text_of(owner), text_of(topic_id))) > 1:
+        return False
+    write_metadata(files, path, topic_id)
+    return True
 
 
 def claim(files: FileSystem, path: str, topic_id: UUID) -> None:

@@ -34,6 +34,7 @@ from uuid import UUID
 
 from sprawl.base.contract.unread import TombstoneSpan
 from sprawl.base.runtime import KeyValueStore
+from sprawl.base.runtime.interface import is_damage
 from sprawl.storage.files.segment import Segment
 from sprawl.storage.files.tombstones import TombstoneTally
 from sprawl.storage.files.transactions import TransactionIndexEntry
@@ -93,7 +94,7 @@ class IndexStore:
     """The RocksDB store for all logs.
 
     If it fails, usually on a full disk, the logs continue without it and lookups scan more of their files, until
-    `reopen` restores it.
+    `reopen` restores it. A `damaged` store appears empty and ignores writes, until its owner replaces it.
     """
 
     def __init__(
@@ -107,6 +108,8 @@ class IndexStore:
         self._store = open_store()
         self._flushing: asyncio.Future[None] | None = None
         self.broken: str | None = None
+        self.damaged: str | None = None
+        """The error that showed that the store is corrupt. It is then also `broken`."""
         self.is_behind = False
         """True if writes piled up in memory at the latest write, because the disk is slow."""
         self.open_count = 1
@@ -118,9 +121,15 @@ class IndexStore:
         return self._flushing is not None and not self._flushing.done()
 
     def get(self, key: bytes) -> bytes | None:
-        return self._store.get(key)
+        try:
+            return None if self.damaged else self._store.get(key)
+        except OSError as error:
+            self._on_read_error(error)
+            return None
 
     def write(self, changes: Sequence[Change]) -> None:
+        if self.damaged:
+            return
         try:
             self._store.write(changes)
             self.is_behind = self._store.is_behind
@@ -128,12 +137,27 @@ class IndexStore:
             self._mark_broken(error)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        return self._store.scan(start, end)
+        return self._until_damage(self._store.scan, start, end)
 
     def scan_back(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        return self._store.scan_back(start, end)
+        return self._until_damage(self._store.scan_back, start, end)
+
+    def _until_damage(
+        self, scan: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]], start: bytes, end: bytes
+    ) -> Iterator[tuple[bytes, bytes]]:
+        try:
+            yield from () if self.damaged else scan(start, end)
+        except OSError as error:
+            self._on_read_error(error)
+
+    def _on_read_error(self, error: OSError) -> None:
+        if not is_damage(error):
+            raise error
+        self._mark_broken(error)
 
     def delete_range(self, start: bytes, end: bytes) -> None:
+        if self.damaged:
+            return
         try:
             self._store.delete_range(start, end)
         except OSError as error:
@@ -166,6 +190,7 @@ class IndexStore:
         self._close()
         self._store = self._open()
         self.broken = None
+        self.damaged = None
         self.is_behind = False
         self.open_count += 1
 
@@ -182,7 +207,9 @@ class IndexStore:
             log_.warning("log index: cannot write the last changes, so the next start takes longer: %s", error)
 
     def _mark_broken(self, error: OSError) -> None:
-        if self.broken is None:
+        if is_damage(error):
+            self.damaged = str(error)
+        elif self.broken is None:
             log_.error("log index: write failed, so lookups take longer until it is reopened: %s", error)
         self.broken = str(error)
 
@@ -257,10 +284,9 @@ class LogIndex:
         packed = self._store.get(self._id + b"s" + _LONG.pack(segment))
         return None if packed is None else SegmentSummary(*_SEGMENT.unpack(packed))
 
-    def closed_before(self, segment: int) -> list[int]:
-        """Returns the base offsets of earlier segments, in ascending order."""
-        found = self._store.scan(self._id + b"s", self._id + b"s" + _LONG.pack(segment))
-        return [_LONG.unpack(key[-_LONG.size :])[0] for key, _ in found]
+    def summaries_before(self, segment: int) -> dict[int, SegmentSummary]:
+        """Returns the earlier segments by base offset, in ascending order."""
+        return _summaries(self._store.scan(self._id + b"s", self._id + b"s" + _LONG.pack(segment)))
 
     def forget_segment(self, segment: int) -> None:
         self._store.write([(self._id + kind + _LONG.pack(segment), None) for kind in (b"s", b"q", b"n")])
@@ -284,8 +310,7 @@ class LogIndex:
 
     def swaps(self) -> dict[int, SegmentSummary]:
         """Returns unfinished replacements by segment."""
-        found = self._store.scan_back(self._id + b"n", self._id + b"n" + _LONG.pack(_KEY_LIMIT))
-        return {_LONG.unpack(key[-_LONG.size :])[0]: SegmentSummary(*_SEGMENT.unpack(value)) for key, value in found}
+        return _summaries(self._store.scan_back(self._id + b"n", self._id + b"n" + _LONG.pack(_KEY_LIMIT)))
 
     def aborted(self, transaction: TransactionIndexEntry) -> Change:
         numbers = transaction.producer_id, transaction.first_offset, transaction.last_stable_offset
@@ -452,6 +477,10 @@ class LogIndex:
     def forget(self) -> None:
         self._last_checkpoint = None
         self._store.delete_range(self._id, self._id + b"\xff")
+
+
+def _summaries(entries: Iterable[tuple[bytes, bytes]]) -> dict[int, SegmentSummary]:
+    return {_LONG.unpack(key[-_LONG.size :])[0]: SegmentSummary(*_SEGMENT.unpack(value)) for key, value in entries}
 
 
 def _parse_checkpoint(fields: dict[str, Any]) -> Checkpoint:

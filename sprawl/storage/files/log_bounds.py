@@ -65,7 +65,6 @@ class BoundsFile:
         self._root = directory
         self._directory = f"{directory}/{BOUNDS_DIRECTORY}"
         self._paths = [f"{self._directory}/{name}" for name in _COPIES]
-        """The copies in the order of writing. An invalid one comes first, so that the valid one stays meanwhile."""
         self._make_room = make_room
         self._bounds: dict[tuple[UUID, int], LogBounds] = {}
         self._version = 0
@@ -99,8 +98,6 @@ class BoundsFile:
         self._bounds = {(bounds.topic_id, bounds.partition): bounds for bounds in intact or ()}
         if first != second:
             self._version += 1
-        if second is None:
-            self._paths.reverse()
         if intact is None:
             log.warning("%s has no intact copy, so this start cannot detect missing segments", self._directory)
         return first is not None and second is not None

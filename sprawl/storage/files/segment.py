@@ -35,6 +35,10 @@ class TornError(DamagedError):
         super().__init__(segment, position, "the file ends within a batch")
 
 
+class UnreadableError(DamagedError):
+    """The disk has repeatedly failed to read a part of the file."""
+
+
 def file_name(base_offset: int) -> str:
     return f"{base_offset:020d}{SUFFIX}"
 
@@ -73,6 +77,8 @@ class Segment:
     """True if offsets are missing before the last batch, as compaction leaves them."""
     reads: int = 0
     """Number of reads from the file for clients and replicas."""
+    truncations: int = 0
+    """Number of truncations, each of which invalidates the position of a scan."""
 
     @property
     def is_empty(self) -> bool:

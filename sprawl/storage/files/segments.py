@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
@@ -90,7 +91,8 @@ class Segments:
         removed = self.all[:count]
         self.all[:count] = []
         for segment in removed:
-            self._files.rename(segment.file.path, segment.file.path + DELETED)
+            if self._files.exists(segment.file.path):  # another program may have removed it
+                self._files.rename(segment.file.path, segment.file.path + DELETED)
         return removed
 
     def replace(self, run: Sequence[Segment], new: Segment) -> None:
@@ -110,6 +112,17 @@ class Segments:
             self._files.remove(f"{self._directory}/{file_name(base)}")
         if later_bases:
             self._files.sync_dir(self._directory)
+
+    def move_files_to(self, directory: str) -> None:
+        """Durably moves the segment files, except those that `directory` has already. Blocks, and raises `OSError`."""
+        self._files.make_dirs(directory)
+        for name in map(file_name, base_offsets_in(self._files, self._directory)):
+            if not self._files.exists(f"{directory}/{name}"):
+                self._files.rename(f"{self._directory}/{name}", f"{directory}/{name}")
+
+        parent = posixpath.dirname(directory)
+        for changed in (directory, parent, posixpath.dirname(parent)):
+            self._files.sync_dir(changed)
 
     def end_with(self, segment: Segment) -> None:
         """Closes the segments after `segment`, whose files have been removed."""

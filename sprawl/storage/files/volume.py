@@ -21,6 +21,7 @@ from math import exp, inf
 from typing import Final
 
 from sprawl.base.runtime import File
+from sprawl.base.runtime.interface import is_damage
 
 log_ = logging.getLogger("sprawl.storage.volume")
 
@@ -270,9 +271,14 @@ class Volume:
         end = min(position + size, file.size)
         for start in range(position, end, SLICE_BYTES):
             length = min(SLICE_BYTES, end - start)
-            if file.read_now(start + length - 1, 1) is None:
-                async with self.background(length):
-                    await file.read(start, length)
+            try:
+                if file.read_now(start + length - 1, 1) is None:
+                    async with self.background(length):
+                        await file.read(start, length)
+            except OSError as error:
+                if not is_damage(error):
+                    raise
+                return  # the read that follows reports the damage
 
     def _enqueue(self, waiter: _Waiter) -> None:
         (self._urgent if waiter.is_urgent else self._ordinary).append(waiter)

@@ -1,12 +1,19 @@
-"""Marks a log as damaged when a read finds corruption, and as intact again after a repair or truncation."""
+"""Marks a log as damaged when records are corrupt or missing, and as intact again after a repair or truncation."""
 
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
-from sprawl.storage.files.damage_markers import forget_damage, mark_damage_found, mark_no_other_replica
-from sprawl.storage.files.segment import DamagedError
+from sprawl.storage.files.damage_markers import (
+    forget_damage,
+    forget_no_other_replica,
+    mark_damage_found,
+    mark_lost_records,
+    mark_no_other_replica,
+)
+from sprawl.storage.files.directories import claim
+from sprawl.storage.files.segment import DamagedError, Segment, base_offsets_in
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.syncing import LogSync
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -16,16 +23,86 @@ if TYPE_CHECKING:
 
 log_ = logging.getLogger("sprawl.storage.damage")
 
+_COPY_DIRECTORY: Final = "damaged-copy"
+_MAX_LISTED_RANGES: Final = 5
+
 
 class LogDamage:
     """The only writer of `Log.damaged` and its related fields."""
 
-    __slots__ = ("_log", "_state", "_sync")
+    __slots__ = ("_log", "_state", "_sync", "has_copy")
 
     def __init__(self, log: Log, state: LogState, sync: LogSync) -> None:
         self._log = log
         self._state = state
         self._sync = sync
+        self.has_copy = state.files.exists(self.copy_path)
+        """True while the segments from before a refetch are kept in `copy_path`."""
+
+    @property
+    def copy_path(self) -> str:
+        return f"{self._state.directory}/{_COPY_DIRECTORY}"
+
+    async def remove_copy(self) -> None:
+        """Removes the segments that were kept during a refetch. Raises `OSError`."""
+        if self._state.files.exists(self.copy_path):
+            await self._state.disk.run(self._state.files.remove_tree, self.copy_path)
+        self.has_copy = False
+
+    def describe_offsets(self) -> str:
+        """Lists the offset ranges in which records are damaged or missing."""
+        log = self._log
+        ranges: list[range] = []
+        for segment in log.segments:
+            if segment.base_offset in log.damaged_segments:
+                start = max(segment.base_offset, log.damaged_from)
+                if ranges and ranges[-1].stop == start:
+                    start = ranges.pop().start
+                ranges.append(range(start, segment.next_offset))
+
+        parts = [f"{offsets.start} to {offsets.stop - 1}" for offsets in ranges if offsets]
+        if log.was_opened_damaged or not parts:
+            end = log.bounds.current.end
+            parts = [f"{log.damaged_from} to {end - 1}" if log.damaged_from < end else f"{log.damaged_from} and later"]
+        return "offsets " + ", ".join(parts[:_MAX_LISTED_RANGES]) + " and others" * (len(parts) > _MAX_LISTED_RANGES)
+
+    def check_sizes(self) -> None:
+        """Marks the segments whose files were shorter than indexed when the log was opened."""
+        for segment in self._log.segments:
+            if segment.file.size < segment.size:
+                self._observe_missing(segment, segment.file.size, f"has {segment.file.size} of {segment.size} bytes")
+
+    async def check_files(self) -> None:
+        """Marks the segments that another program has deleted, although they are still open. Raises `OSError`."""
+        log = self._log
+        state = self._state
+        async with state.lock:
+            if log.closed:
+                return
+            segments = list(log.segments)
+            present = await state.disk.run(self._list_segments)
+
+        for segment in segments:
+            is_needed = segment.next_offset > log.log_start_offset or segment is log.segments.active
+            if segment.base_offset not in present and is_needed and not log.closed:
+                self._observe_missing(segment, 0, "is missing")
+
+    def _list_segments(self) -> set[int]:
+        """Returns the base offsets of the segment files. It restores a deleted directory, which a repair needs."""
+        state = self._state
+        if not state.files.exists(state.directory):
+            claim(state.files, state.directory, self._log.topic_id)
+        return set(base_offsets_in(state.files, state.directory))
+
+    def _observe_missing(self, segment: Segment, position: int, problem: str) -> None:
+        offsets = f"offsets {segment.base_offset} to {segment.next_offset - 1}" if segment.size else "no records"
+        self.observe(DamagedError(segment, position, f"the file with {offsets} {problem}"))
+
+    @property
+    def lacks_files(self) -> bool:
+        """True if a damaged segment has no file, so that truncating it would not repair the log."""
+        damaged = (segment for segment in self._log.segments if segment.base_offset in self._log.damaged_segments)
+        return not all(self._state.files.exists(segment.file.path) for segment in damaged)
 
     def observe(self, error: DamagedError) -> ApiError:
         """Marks the log as damaged, which stops appends. Returns the error for the reader that found the damage."""
@@ -37,7 +114,6 @@ class LogDamage:
             log.damaged = str(error)
             log.damaged_from = offset
             log.index.forget_written()
-            self.update_markers()
             log_.error(
                 "%s is damaged from offset %d onward; rejecting new records until it is repaired: %s",
                 log,
@@ -46,8 +122,10 @@ class LogDamage:
             )
 
         log.damaged_from = min(log.damaged_from, offset)
-        log.damaged_segments.add(error.segment)
-        log.owner.log_damaged()
+        if error.segment not in log.damaged_segments:
+            log.damaged_segments.add(error.segment)
+            self.update_markers()
+            log.owner.log_damaged()
         return ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is damaged: {error}")
 
     def check_epochs(self, current_epoch: int) -> None:
@@ -62,17 +140,34 @@ class LogDamage:
             return
 
         epoch, start = next(entry for entry in log.epochs.entries if entry[0] > current_epoch)
-        log.damaged = f"offset {start} has leader epoch {epoch}, but the partition's newest one is {current_epoch}"
+        reason = f"offset {start} has leader epoch {epoch}, but the partition's newest one is {current_epoch}"
+        self._distrust_from(start, reason)
+
+    async def mark_incomplete(self, offset: int, reason: str) -> None:
+        """Marks the log as damaged, because it lacks committed records from `offset` onward."""
+        self._distrust_from(offset, reason)
+        try:
+            await self._state.disk.run(mark_lost_records, self._state.files, self._state.directory, reason)
+        except OSError as error:
+            log_.error("%s: cannot record the missing records for the next start: %s", self._log, error)
+        self._log.owner.log_damaged()
+
+    def _distrust_from(self, start: int, reason: str) -> None:
+        log = self._log
+        log.damaged = reason
         log.damaged_from = max(start, log.log_start_offset)
         log.was_opened_damaged = True
         self.update_markers()
         log_.error("%s is damaged; rejecting new records until it is repaired: %s", log, log.damaged)
 
     async def mark_repaired(self, base_offset: int) -> None:
-        """Records that the damaged segment with this base offset was replaced by an intact one. Raises `OSError`."""
+        """Records that the damaged segment with this base offset was replaced or deleted. Raises `OSError`."""
         log = self._log
         log.damaged_segments.discard(base_offset)
-        if log.damaged_segments or log.was_opened_damaged:
+        if log.was_opened_damaged:
+            return
+        if log.damaged_segments:
+            log.damaged_from = max(log.damaged_from, min(log.damaged_segments))
             return
 
         # If a power failure restored the marker file, a torn write after the repair would count as damage.
@@ -82,7 +177,7 @@ class LogDamage:
         if log.damaged_segments:
             self.update_markers()  # a reader has found more meanwhile
         else:
-            log_.warning("%s: damaged segment replaced; accepting records again", log)
+            log_.warning("%s: damaged segment replaced or deleted; accepting records again", log)
             self._mark_intact()
 
     def truncated(self, end_offset: int) -> None:
@@ -104,10 +199,14 @@ class LogDamage:
         self.update_markers()
         log.owner.log_changed()
 
+    def forbid_salvage(self) -> None:
+        """Withdraws the `sole_replica_epoch`, because another replica can repair the log. Raises `OSError`."""
+        forget_no_other_replica(self._state.files, self._state.directory)
+
     def update_markers(self, *, sole_replica_epoch: int | None = None) -> None:
         """Persists whether the log is damaged, for the next startup.
 
-        `sole_replica_epoch` is the partition's leader epoch, if the partition has no other replica.
+        `sole_replica_epoch` is the partition's leader epoch, if no other replica is known to be complete.
         """
         log = self._log
         if log.closed:
@@ -118,7 +217,7 @@ class LogDamage:
             if log.damaged is None:
                 forget_damage(files, log.directory)
             else:
-                mark_damage_found(files, log.directory)
+                mark_damage_found(files, log.directory, log.damaged_segments)
                 if sole_replica_epoch is not None:
                     mark_no_other_replica(files, log.directory, sole_replica_epoch)
         except OSError as error:

@@ -93,6 +93,8 @@ class LogFlusher:
         """End offset of the records that the write-ahead log has made durable, at the topic's durability level."""
         self._direct_offset = 0
         """End offset of the records that need a segment fsync. Later records in the WAL wait for it too."""
+        self._inherited_end = log.log_end_offset
+        """End offset of the records that may have become durable under another setting."""
         self._hit_disk_full = False
         """True if the last write failed because the disk was full."""
 
@@ -107,6 +109,13 @@ class LogFlusher:
         active = self.log.segments.active
         return active.size - active.synced + self._tail.logged_bytes
 
+    @property
+    def synced_offset(self) -> int:
+        """End offset of the records that survive a power failure, in the segments or in the write-ahead log."""
+        stable = self._sync.stable_offset
+        is_durable_synced = self.durability is Durability.FSYNC and stable >= self._inherited_end
+        return self.log.durable_offset if is_durable_synced else stable
+
     def schedule(self, batch_size: int) -> None:
         """Schedules one write, to the WAL or the segment, for all batches of this event loop iteration."""
         if self._is_scheduled:
@@ -119,7 +128,9 @@ class LogFlusher:
 
     def config_changed(self) -> None:
         config = self.log.config
-        self.writes_directly = self.writes_directly or config.durability is not self.durability
+        if config.durability is not self.durability:
+            self.writes_directly = True
+            self._inherited_end = self.log.log_end_offset
         self.durability = config.durability
         self._may_use_wal = _may_use_wal(self.log.topic, config)
         if self._tail.unwritten_bytes and self.durability is not Durability.MEMORY:

@@ -14,6 +14,7 @@ A leader appends with `append_batch`, and a follower with `append_replicated`. T
     truncation   moves the log end back
     replacement  swaps segments for compacted or repaired ones
     checkpoints  save the next startup from reading the log
+    bounds       record where the log starts and ends, so that missing files are detected
     damage       records corruption and its repair
 
 The `LogOwner` is notified of each step.
@@ -28,8 +29,10 @@ from typing import Final
 
 from sprawl.base.config.topics import Durability, TopicConfig
 from sprawl.storage.files.directories import PartitionDirectory
+from sprawl.storage.files.log_bounds import BoundsFile, LogBounds
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.transactions import TransactionIndexEntry
+from sprawl.storage.log.bounds import RecordedBounds
 from sprawl.storage.log.checkpoints import LogCheckpoints
 from sprawl.storage.log.damage import LogDamage
 from sprawl.storage.log.flusher import DISK_FULL, LogFlusher
@@ -113,6 +116,7 @@ class Log:
         "_sync",
         "_writer",
         "aborted",
+        "bounds",
         "checkpoints",
         "closed",
         "config",
@@ -158,7 +162,8 @@ class Log:
         config: TopicConfig,
         state: LogState,
         *,
-        log_start_offset: int,
+        bounds: LogBounds,
+        bounds_file: BoundsFile | None,
         damaged: str | None,
         budget: MemoryBudget,
         roll_jitter_ms: int,
@@ -191,8 +196,8 @@ class Log:
         """First offset that a group in `sprawl.retention.wait.groups` has not consumed; None if disk space is low."""
         self.producers = state.producers
         self.aborted = state.aborted
-        self.log_start_offset = log_start_offset
-        self.stored_start_offset = log_start_offset
+        self.log_start_offset = min(bounds.start, segments.active.next_offset)  # a damaged log may end earlier
+        self.stored_start_offset = self.log_start_offset
         """The log start offset on stable storage. It trails `log_start_offset` by one fsync."""
 
         self.damaged = damaged
@@ -247,6 +252,7 @@ class Log:
         self.replacement = SegmentReplacement(self, state, log_files, self.tail, sync)
         self.checkpoints: LogCheckpoints = LogCheckpoints(self, sync, writer, page_cache_id)
         self.damage = LogDamage(self, state, sync)
+        self.bounds: RecordedBounds = RecordedBounds(self, bounds, bounds_file)
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.partition}"
@@ -430,6 +436,7 @@ class Log:
         self.config = config
         self.rules = config.append_rules
         self.flusher.config_changed()
+        self.bounds.observe()
 
     # -- rollback and truncation ----------------------------------------------------------------------------
 

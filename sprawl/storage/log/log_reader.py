@@ -20,7 +20,7 @@ from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.files.volume import Volume
 from sprawl.storage.log.log_state import LogState
-from sprawl.storage.log.reading import LogFiles, LogRead, LogRegion, ReadInvalidatedError
+from sprawl.storage.log.reading import LogFiles, LogRead, LogRegion, ReadInvalidatedError, read_segment
 from sprawl.storage.log.tail import Tail
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader
@@ -52,16 +52,20 @@ class ClosedPart:
     The list is complete if the part is below the last stable offset.
     """
     volume: Volume
+    on_damage: Callable[[DamagedError], ApiError]
 
     async def read(self, start: int, size: int) -> Buffer:
         """Reads from `start`, relative to the part's start.
 
-        Raises `OSError` or `ValueError` once the segment is removed.
+        Raises `ApiError` at damage, and `OSError` or `ValueError` once the segment is removed.
         """
         position = self.position + start
         size = min(size, self.size - start)
         await self.volume.prefetch(self.segment.file, position, size)
-        return await self.segment.file.read(position, size)
+        try:
+            return await read_segment(self.segment, position, size)
+        except DamagedError as error:
+            raise self.on_damage(error) from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -274,6 +278,7 @@ class LogReader:
             end.producers,
             tuple(state.aborted.overlapping(base, end.offset)),
             self._log.volume,
+            self._log.damage.observe,
         )
 
     async def batches_at(

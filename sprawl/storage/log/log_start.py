@@ -69,6 +69,7 @@ class LogStart:
                 start = log.log_start_offset
                 try:
                     await self._write(record_start, start)
+                    await log.bounds.record_start(start, log.segments[0].base_offset)
                 except OSError as error:
                     if not is_retry:
                         log_.error(
@@ -113,12 +114,19 @@ class LogStart:
             await self._sync.until_synced()
 
         async with self._state.lock:
-            if tiered and not log.closed:
-                await self._write(save_tier_start, log.log_start_offset)
-            is_unchanged = log.segments.has(expired) and expired[-1].next_offset == end
-            if not (is_unchanged and log.may_replace(is_repair=True) and self._sync.is_synced_through(expired[-1])):
+            if not self._may_drop(expired, end):
                 return []
+            if tiered:
+                await self._write(save_tier_start, log.log_start_offset)
+            elif end > log.log_start_offset:
+                log.log_start_offset = end  # before the wait, so that no truncation goes below the recorded start
+                log.epochs.truncate_start(end)
 
+            await log.bounds.record_start(log.log_start_offset, end)
+            if not tiered:
+                log.stored_start_offset = max(log.stored_start_offset, end)
+            if not self._may_drop(expired, end):
+                return []
             log.segments.take_first(len(expired))
         log.checkpoints.is_outdated = True
         for segment in expired:
@@ -128,12 +136,16 @@ class LogStart:
         if log.aborted.forget_before(end):
             log.index.forget_aborted_before(end)
 
-        if end > log.log_start_offset and not tiered:
-            log.log_start_offset = end
-            log.stored_start_offset = end
-            log.epochs.truncate_start(end)
         log.owner.log_changed()
+        for segment in expired:
+            if segment.base_offset in log.damaged_segments:
+                await log.damage.mark_repaired(segment.base_offset)
         return expired
+
+    def _may_drop(self, expired: list[Segment], end: int) -> bool:
+        log = self._log
+        is_unchanged = log.segments.has(expired) and expired[-1].next_offset == end
+        return is_unchanged and log.may_replace(is_repair=True) and self._sync.is_synced_through(expired[-1])
 
     def close(self) -> None:
         if self._store_task is not None:

@@ -15,11 +15,12 @@ from typing import Final
 from msgspec import Struct
 
 from sprawl.base.runtime import Buffer, FilePart
+from sprawl.base.runtime.interface import is_damage
 from sprawl.storage.files.batches_in_file import BatchesInFile
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.index import LogIndex, SegmentSummary
 from sprawl.storage.files.large_batches import InThread, TimestampMatch, first_record, max_timestamp_from
-from sprawl.storage.files.segment import DamagedError, Segment, TornError, checked, size_at
+from sprawl.storage.files.segment import DamagedError, Segment, TornError, UnreadableError, checked, size_at
 from sprawl.storage.files.segments import Segments
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.log.recent_places import RecentPositions
@@ -33,6 +34,10 @@ _MIN_READ_BYTES: Final = 16 * 1024
 _MIN_REGION_BYTES: Final = 64 * 1024
 """Size from which sending a file region is faster than sending its bytes from memory."""
 SCAN_CHUNK: Final = 256 * 1024
+_READ_RETRY_SECONDS: Final = (0.01, 0.1)
+"""Delays before a failed read is repeated. An error that outlasts them is damage."""
+_SEARCH_BYTES: Final = 2 * 1024 * 1024
+"""Bytes that a read skips before it lets other tasks run. Only a segment without index entries needs more."""
 _BATCHES_PER_ITERATION: Final = 500
 """Number of batches that are verified before other tasks run: 2 ms for the smallest batches."""
 
@@ -63,6 +68,20 @@ class ReadInvalidatedError(Exception):
     """Segments were removed or truncated during a read, so the result may be stale and the read must be retried."""
 
 
+async def read_segment(segment: Segment, position: int, size: int) -> Buffer:
+    """Reads from a segment's file. Raises `UnreadableError` after a persistent error, `OSError` and `ValueError`."""
+    delays = iter(_READ_RETRY_SECONDS)
+    while True:
+        try:
+            return await segment.file.read(position, size)
+        except OSError as error:
+            if not is_damage(error):
+                raise
+            if (delay := next(delays, None)) is None:
+                raise UnreadableError(segment, position, f"the disk cannot read it: {error}") from None
+        await sleep(delay)
+
+
 class LogFiles:
     def __init__(self, segments: Segments, index: LogIndex, epochs: LeaderEpochs, in_thread: InThread) -> None:
         self._segments = segments
@@ -83,10 +102,14 @@ class LogFiles:
     def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead | None:
         """Reads without blocking, or returns None if the disk is needed. Raises `DamagedError`."""
         segment, position, expected_offset = self._locate(offset)
+        search_end = position + _SEARCH_BYTES
         needed_bytes = 0
-        while True:
+        while position <= search_end:
             size = min(max(needed_bytes, max_bytes, _MIN_READ_BYTES), segment.size - position)
-            data: Buffer | None = segment.file.read_now(position, size) if size > 0 else b""
+            try:
+                data: Buffer | None = segment.file.read_now(position, size) if size > 0 else b""
+            except OSError:
+                return None  # `read` retries, and reports the error
             if data is None or len(data) < size:
                 return None
 
@@ -96,6 +119,7 @@ class LogFiles:
             if next_read is None:
                 return self._result(found, offset, segment)
             segment, position, expected_offset, needed_bytes = next_read
+        return None
 
     def file_region_now(self, offset: int, max_bytes: int, until: int, now_ms: int) -> LogRegion | None:
         """Returns a file region with recently written batches from `offset` onward, or None if there are none."""
@@ -119,13 +143,16 @@ class LogFiles:
     async def read(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
         """Like `read_now`, but waits for the disk. Raises `DamagedError`, `OSError`, `ReadInvalidatedError`."""
         segment, position, expected_offset = self._locate(offset)
+        search_end = position + _SEARCH_BYTES
         needed_bytes = 0
         while True:
             size = min(max(needed_bytes, max_bytes, _MIN_READ_BYTES), segment.size - position)
-            data: Buffer = await self._read_bytes(segment, position, size) if size > 0 else b""
+            data = await self._read_bytes(segment, position, size, yields=position > search_end) if size > 0 else b""
 
             order = BatchOrderCheck(segment, self._epochs, expected_offset)
             found = batches_in(order, segment, data, position, offset, until, max_bytes, minimum_one)
+            if len(data) < size and not len(found.data):
+                raise TornError(segment, found.position)
             next_read = self._next_read(found, segment, position, until, minimum_one)
             if next_read is None:
                 return self._result(found, offset, segment)
@@ -153,11 +180,13 @@ class LogFiles:
         self._cache_position(end, segment, end_position)
         return BatchesInFile(segment.file.path, position, size, begin, end, epochs[0][0])
 
-    async def _read_bytes(self, segment: Segment, position: int, size: int) -> Buffer:
+    async def _read_bytes(self, segment: Segment, position: int, size: int, *, yields: bool = False) -> Buffer:
         invalidations = self._invalidations
         try:
-            data = await segment.file.read(position, size)
-        except (OSError, ValueError):
+            if yields:
+                await sleep(0)
+            data = await read_segment(segment, position, size)
+        except (UnreadableError, OSError, ValueError):
             if invalidations == self._invalidations:
                 raise
             raise ReadInvalidatedError from None

@@ -13,8 +13,10 @@ Recovery trusts only data that was fsynced before the last checkpoint, and verif
 - Any other corrupt or misplaced batch is damage, and so is a final batch after a gap unless a checkpoint confirms it
   (`syncing.py`). Nothing is truncated. The log is served up to the damage, and rejects appends until it is repaired.
 - After a power failure, unsynced data may be torn anywhere, even before intact batches, and a segment may be missing
-  its end. The log is therefore truncated at the first error after the checkpoint. With `fsync` durability, all
-  acknowledged records precede it, and the other durability levels accept this risk.
+  its end. The log is therefore truncated at the first error after the checkpoint and the recorded end. With `fsync`
+  durability, all acknowledged records precede it, and the other durability levels accept this risk.
+- A log that starts later or ends earlier than its recorded bounds is damaged. If the index describes a closed segment
+  that is short or missing, the log opens in full, and only that segment needs a repair.
 - A missing or incorrect index is rebuilt from the files. Index entries after the checkpoint are never used, because
   that part of the log may have been truncated and rewritten.
 - An unfinished reset (`files/log_start_file.py`) or segment replacement is completed first. A segment whose offsets are
@@ -35,6 +37,7 @@ from sprawl.base.runtime import FileSystem
 from sprawl.storage.files.disk_work import DiskWork
 from sprawl.storage.files.epochs import LeaderEpochs
 from sprawl.storage.files.index import Change, Checkpoint, LogIndex, SegmentSummary
+from sprawl.storage.files.log_bounds import LogBounds
 from sprawl.storage.files.log_start_file import finish_reset, has_reset
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.segment import (
@@ -43,11 +46,14 @@ from sprawl.storage.files.segment import (
     DamagedError,
     Segment,
     TornError,
+    UnreadableError,
     base_offsets_in,
     checked,
     size_at,
 )
 from sprawl.storage.files.transactions import AbortedTransactions
+from sprawl.storage.log.missing_segments import finish_deletions, replace_missing
+from sprawl.storage.log.reading import read_segment
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import HEADER_SIZE, MAGIC, BatchHeader, check_crc, newest_timestamp, read_header
 
@@ -73,6 +79,11 @@ class Recovered:
     """Description of the damage at which the log ends, or None if the log is intact."""
     truncated_bytes: int = 0
     read_bytes: int = 0
+    stable_end: int = 0
+    """The records below this offset were on stable storage before the restart."""
+
+    def close(self) -> None:
+        _close(self.segments)
 
 
 @dataclass(slots=True)
@@ -86,6 +97,8 @@ class _RecoveryPoint:
     producers: ProducerStates = field(default_factory=ProducerStates)
     stable: tuple[int, int] | None = None
     """Segment and position of the last synced checkpoint, if recovery starts at a later, unsynced one."""
+    stable_end: int = 0
+    """The records below this offset must exist, whether or not recovery can start at a checkpoint."""
 
     def is_end_of(self, segments: list[Segment], clean_end: int | None) -> bool:
         if not segments or clean_end is None:
@@ -102,6 +115,7 @@ async def recover(
     index_interval: int,
     *,
     power_failed: bool | None,
+    bounds: LogBounds | None,
     clean_end: int | None,
     page_cache_id: str | None,
 ) -> Recovered:
@@ -113,22 +127,29 @@ async def recover(
     for name in files.list(directory):
         if name.endswith((DELETED, CLEANED)):
             files.remove(f"{directory}/{name}")
-    if has_reset(files, directory):
+    if bounds is None and has_reset(files, directory):
         await disk.run(finish_reset, files, directory)
 
+    bases = base_offsets_in(files, directory)
+    if bases and bounds is not None:
+        bases = finish_deletions(files, directory, bases, bounds.local_start)
+        bases = replace_missing(files, directory, index, bases, bounds.local_start)
+
     segments: list[Segment] = []
-    for base in base_offsets_in(files, directory):
+    for base in bases:
         path = f"{directory}/{base:020d}.log"
         file = files.open(path)
         modified_ms = files.modified_ms(path)
         segments.append(Segment(base, file, file.size, base, created_ms=modified_ms, modified_ms=modified_ms))
     await _complete_swaps(files, directory, index, segments)
     if segments:
-        _unindex_missing_segments(directory, index, segments[0].base_offset)
+        _unindex_deleted_segments(directory, index, segments[0].base_offset, is_recorded=bounds is not None)
 
     start = await _from_written_checkpoint(index, segments, page_cache_id)
     if start is None:
         start = await _from_synced_checkpoint(index, segments)
+    if bounds is not None:
+        start.stable_end = max(start.stable_end, bounds.end)
     aborted = await _load_aborted(index, start.offset)
     clean = start.checkpoint is not None and start.is_end_of(segments, clean_end)
     if start.checkpoint is None:
@@ -150,18 +171,13 @@ async def recover(
 
     if recovered.truncated_bytes:
         log.warning("%s: removed an incomplete write of %d bytes at the end", directory, recovered.truncated_bytes)
-    if recovered.damaged:
-        log.error(
-            "%s: %s; serving the earlier records, and rejecting new ones until it is repaired",
-            directory,
-            recovered.damaged,
-        )
     return recovered
 
 
-def _unindex_missing_segments(directory: str, index: LogIndex, first: int) -> None:
-    """Ignores missing oldest segments, because retention may have removed them just before a crash."""
-    if missing := index.closed_before(first):
+def _unindex_deleted_segments(directory: str, index: LogIndex, first: int, *, is_recorded: bool) -> None:
+    """Removes the index entries of segments before the first. Without recorded bounds, they may also have been lost."""
+    missing = list(index.summaries_before(first))
+    if missing and not is_recorded:
         log.warning(
             "%s: the files with offsets %d to %d are missing; continuing without them", directory, missing[0], first - 1
         )
@@ -214,7 +230,12 @@ async def _from_written_checkpoint(
 
 async def _from_synced_checkpoint(index: LogIndex, segments: list[Segment]) -> _RecoveryPoint:
     stored = index.last_checkpoint()
-    return _RecoveryPoint() if stored is None else await _from_checkpoint(index, segments, stored)
+    if stored is None:
+        return _RecoveryPoint()
+
+    start = await _from_checkpoint(index, segments, stored)
+    start.stable_end = stored[0].offset
+    return start
 
 
 async def _from_checkpoint(
@@ -224,7 +245,7 @@ async def _from_checkpoint(
     for segment, next_segment in zip_longest(segments, segments[1:]):
         if segment.base_offset < checkpoint.segment:
             summary = index.summary(segment.base_offset)
-            if summary is None or summary.size != segment.file.size:
+            if summary is None or not await _describes(summary, segment):
                 return _RecoveryPoint()
             if next_segment is not None and summary.next_offset != next_segment.base_offset:
                 return _RecoveryPoint()
@@ -239,6 +260,13 @@ async def _from_checkpoint(
     return _RecoveryPoint(checkpoint=checkpoint, segment=-1)
 
 
+async def _describes(summary: SegmentSummary, segment: Segment) -> bool:
+    """Returns True if the file has the indexed size or has lost its end, as opposed to having been replaced."""
+    if segment.file.size >= summary.size:
+        return segment.file.size == summary.size
+    return await _end_offset_of(segment) < summary.next_offset
+
+
 async def _matches_segment(checkpoint: Checkpoint, segment: Segment, next_segment: Segment | None) -> bool:
     """Returns False if the checkpoint's offset may no longer be at its position.
 
@@ -248,8 +276,11 @@ async def _matches_segment(checkpoint: Checkpoint, segment: Segment, next_segmen
         return checkpoint.position <= segment.file.size
     if checkpoint.position >= segment.file.size:
         return (checkpoint.position, checkpoint.offset) == (segment.file.size, next_segment.base_offset)
-    base_offset = int.from_bytes(await segment.file.read(checkpoint.position, 8), "big")
-    return base_offset == checkpoint.offset and await _is_batch_at(segment, checkpoint.position)
+    try:
+        base_offset = int.from_bytes(await read_segment(segment, checkpoint.position, 8), "big")
+        return base_offset == checkpoint.offset and await _is_batch_at(segment, checkpoint.position)
+    except UnreadableError:
+        return False
 
 
 class _Recovery:
@@ -275,6 +306,7 @@ class _Recovery:
         self._aborted = aborted
         self._changes: list[Change] = []
         self._read_bytes = 0
+        self._required_end = max(start.stable_end, start.offset)
 
     async def run(self, segments: list[Segment]) -> Recovered:
         kept: list[Segment] = []
@@ -296,6 +328,11 @@ class _Recovery:
                     self._load_from_index(segment)
                 else:
                     await self._read_segment(segment, next_base)
+            except UnreadableError as error:
+                segment.size = segment.synced = error.position
+                damaged = str(error)
+                _close(segments[index + 1 :])
+                break
             except DamagedError as error:
                 damaged, truncated_bytes = await self._end_within(segment, error, segments[index + 1 :])
                 break
@@ -306,7 +343,16 @@ class _Recovery:
         self._producers.commit()
         if not self._clean:
             self._index.write(self._changes)
-        return Recovered(kept, self._epochs, self._producers, self._aborted, damaged, truncated_bytes, self._read_bytes)
+        return Recovered(
+            kept,
+            self._epochs,
+            self._producers,
+            self._aborted,
+            damaged,
+            truncated_bytes=truncated_bytes,
+            read_bytes=self._read_bytes,
+            stable_end=self._start.stable_end,
+        )
 
     def _end_before(self, segments: list[Segment], expected_offset: int) -> tuple[str | None, int]:
         """Ends the log at `expected_offset`, where a gap starts. Returns any damage and the bytes truncated."""
@@ -343,14 +389,8 @@ class _Recovery:
                 segment.synced = segment.size
 
     def _may_truncate(self, offset: int) -> bool:
-        """Returns whether the power failure may have lost the records from `offset` onward.
-
-        A log without a checkpoint is younger than the checkpoint interval.
-        """
-        if not self._power_failed:
-            return False
-        checkpoint = self._start.checkpoint
-        return checkpoint is None or offset >= checkpoint.offset
+        """Returns whether the power failure may have lost the records from `offset` onward."""
+        return bool(self._power_failed) and offset >= self._required_end
 
     def _truncate(self, segment: Segment, position: int) -> int:
         size = segment.file.size - position
@@ -366,22 +406,19 @@ class _Recovery:
         return sum(segment.size for segment in segments)
 
     def _describe_missing(self, kept: list[Segment]) -> str | None:
-        """Describes any missing records that were on stable storage at the last checkpoint."""
+        """Describes any missing records that were on stable storage."""
         checkpoint = self._start.checkpoint
-        if checkpoint is None:
-            return None
-        if not kept or kept[-1].base_offset < checkpoint.segment:
+        if checkpoint is not None and (not kept or kept[-1].base_offset < checkpoint.segment):
             return f"the segment that began at offset {checkpoint.segment} is missing"
-        if (end := kept[-1].next_offset) < checkpoint.offset:
-            return (
-                f"records up to offset {checkpoint.offset - 1} were on stable storage, but the files end at offset "
-                f"{end}"
-            )
+        if kept and (end := kept[-1].next_offset) < self._required_end:
+            last = self._required_end - 1
+            return f"records up to offset {last} were on stable storage, but the files end at offset {end}"
         return None
 
     def _load_from_index(self, segment: Segment) -> None:
         summary = self._index.summary(segment.base_offset)
         assert summary is not None, "checked by _from_checkpoint"
+        segment.size = summary.size
         segment.next_offset = summary.next_offset
         segment.max_timestamp = summary.max_timestamp
         segment.max_timestamp_base = summary.max_timestamp_base
@@ -417,7 +454,7 @@ class _Recovery:
 
         end = segment.file.size
         while position < end:
-            data = memoryview(await segment.file.read(position, _CHUNK_BYTES))
+            data = memoryview(await read_segment(segment, position, _CHUNK_BYTES))
             used = 0
             while size := self._read_chunk(segment, data[used:], position + used, next_base, can_read_more=True):
                 used += size
@@ -428,7 +465,7 @@ class _Recovery:
                 if not HEADER_SIZE <= batch_size <= end - position:
                     segment.size = position
                     raise TornError(segment, position)
-                data = memoryview(await segment.file.read(position, min(batch_size + _CHUNK_BYTES, end - position)))
+                data = memoryview(await read_segment(segment, position, min(batch_size + _CHUNK_BYTES, end - position)))
                 used = self._read_chunk(segment, data, position, next_base, can_read_more=False)
             position += used
 
@@ -535,8 +572,7 @@ class _Recovery:
             raise DamagedError(segment, position, reason)
 
     async def _is_torn_tail(self, segment: Segment, error: DamagedError) -> bool:
-        checkpoint = self._start.checkpoint
-        if checkpoint is not None and segment.next_offset < checkpoint.offset:
+        if segment.next_offset < self._required_end:
             return False
 
         if isinstance(error, TornError):
@@ -560,18 +596,25 @@ def _close(segments: list[Segment]) -> None:
 
 
 async def _end_offset_of(segment: Segment) -> int:
-    """Returns the offset after the last batch, according to the batch headers."""
+    """Returns the offset after the last batch, according to the batch headers, or -1 if the file is damaged."""
     position = 0
+    batches = 0
     end = segment.base_offset
     while position < segment.file.size:
-        head = memoryview(await segment.file.read(position, HEADER_SIZE))
+        try:
+            head = memoryview(await read_segment(segment, position, HEADER_SIZE))
+        except UnreadableError:
+            return -1
         size = size_at(head, 0)
-        if len(head) < HEADER_SIZE or size < HEADER_SIZE:
+        if len(head) < HEADER_SIZE or not HEADER_SIZE <= size <= segment.file.size - position:
             return -1
         base_offset = int.from_bytes(head[:8], "big")
         last_offset_delta = int.from_bytes(head[_LAST_OFFSET_DELTA_POSITION : _LAST_OFFSET_DELTA_POSITION + 4], "big")
         end = base_offset + last_offset_delta + 1
         position += size
+        batches += 1
+        if batches % _BATCHES_PER_ITERATION == 0:
+            await sleep(0)
     return end
 
 

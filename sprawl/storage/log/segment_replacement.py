@@ -19,16 +19,17 @@ one's. After a crash before step 4, lookups scan the segment from its start unti
 from __future__ import annotations
 
 import logging
+from asyncio.tasks import sleep
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from sprawl.base.runtime import Buffer, File
 from sprawl.storage.files.index import Change, Checkpoint, LogIndex, SegmentSummary
-from sprawl.storage.files.segment import CLEANED, Segment
+from sprawl.storage.files.segment import CLEANED, DamagedError, Segment
 from sprawl.storage.files.volume import SLICE_BYTES
 from sprawl.storage.log.log_state import LogState
-from sprawl.storage.log.reading import LogFiles
+from sprawl.storage.log.reading import SCAN_CHUNK, LogFiles
 from sprawl.storage.log.syncing import LogSync
 from sprawl.storage.log.tail import Tail
 from sprawl_protocol.errors import ApiError
@@ -192,7 +193,8 @@ class SegmentReplacement:
             return  # its directory may have another name by now, and recovery takes the other steps
 
         for replaced in run[1:]:
-            self._files.remove(replaced.file.path)
+            if self._files.exists(replaced.file.path):  # another program may have removed it
+                self._files.remove(replaced.file.path)
             self._index.forget_segment(replaced.base_offset)
         base = segment.base_offset
         self._index.write([*new.position_changes, *self._index.closed(base, new.summary), *self._index.swapped(base)])
@@ -216,3 +218,42 @@ class SegmentReplacement:
             self._index.write(
                 [*scanned.position_changes, *self._index.closed(base, scanned.summary), *self._index.swapped(base)]
             )
+
+    async def reindex(self) -> None:
+        """Indexes all segments after the index was lost, newest first. Raises `OSError`, and `ValueError` once closed.
+
+        A segment's summary is written last, so a restart in between reads the whole log.
+        """
+        committed = self._log.high_watermark
+        self._index.write([self._index.committed(committed, self._state.epochs.epoch_of(committed - 1))])
+        for segment in reversed(list(self._segments)):
+            try:
+                while not await self._reindex_segment(segment):
+                    await sleep(0)
+            except DamagedError as error:
+                self._log.damage.observe(error)
+
+    async def _reindex_segment(self, segment: Segment) -> bool:
+        """Returns False if the segment was truncated meanwhile."""
+        base = segment.base_offset
+        scanned = Replacement(Segment(base, segment.file, 0, base))
+        truncations = segment.truncations
+        end = segment.size  # the log indexes later batches itself
+        while scanned.segment.size < end:
+            await sleep(0)
+            async with self._state.lock:
+                if self._log.closed or not self._segments.has([segment]):
+                    return True
+                if segment.truncations != truncations:
+                    return False
+
+                position = scanned.segment.size
+                await self._log.volume.prefetch(segment.file, position, SCAN_CHUNK)
+                batches = (await self._log_files.batches_at(segment, position, scanned.segment.next_offset))[1]
+                for _, header in batches:
+                    scanned.record_batch(header, self._index, self._log.config.index_interval_bytes)
+                self._index.write(scanned.position_changes)
+                scanned.position_changes.clear()
+
+        self._index.write(self._index.closed(base, SegmentSummary.of(segment)))
+        return True

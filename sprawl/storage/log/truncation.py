@@ -5,7 +5,8 @@
     reset_to_tier_end    all earlier records are in the cloud tier
 
 One truncation runs at a time. Meanwhile the log neither accepts nor writes records, and other tasks cannot change its
-segments. The log first voids its entries in the write-ahead log (`wal/generation.py`).
+segments. The log first voids its entries in the write-ahead log (`wal/generation.py`), and it records its new bounds
+(`bounds.py`) before it changes a segment.
 
 After a crash at any point, the log is a gapless prefix of the old one that ends at or after the target, because each
 step is durable before the next starts:
@@ -31,7 +32,7 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.storage.files.directories import STRAY
 from sprawl.storage.files.index import Checkpoint
-from sprawl.storage.files.log_start_file import begin_reset, finish_reset, forget_tier_start, save_tier_start
+from sprawl.storage.files.log_start_file import reset_files, save_tier_start
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.segment import DamagedError, Segment, file_name
 from sprawl.storage.log.log_state import LogState
@@ -93,9 +94,9 @@ class Truncation:
         disk = self._state.disk
         offset = max(offset, log.local_start_offset)
         end = log.log_end_offset
-        root, name = posixpath.split(self._state.directory)
-        stray_directory = f"{root}/cut.{log.topic_id.hex}.{log.partition}.{offset}.{self._state.clock.wall_ms()}{STRAY}"
-        path = f"{stray_directory}/{name}"
+        path = self.stray_path(offset)
+        stray_directory = posixpath.dirname(path)
+        root = posixpath.dirname(stray_directory)
 
         await disk.run(files.make_dirs, path)
         try:
@@ -112,11 +113,27 @@ class Truncation:
             raise
         return path
 
-    async def reset_to(self, offset: int) -> None:
-        """Drops everything, leaving an intact, empty log at `offset`. Raises like `truncate_to`."""
+    def stray_path(self, offset: int) -> str:
+        """Returns a new directory for records from `offset` onward, which only an operator removes."""
+        log = self._log
+        root, name = posixpath.split(self._state.directory)
+        return f"{root}/cut.{log.topic_id.hex}.{log.partition}.{offset}.{self._state.clock.wall_ms()}{STRAY}/{name}"
+
+    async def splits_transaction(self, offset: int) -> bool:
+        """Returns True if truncating the damage at `offset` would leave a transaction open. Raises `OSError`."""
+        self._log.write_pending()
+        async with self._state.lock:
+            boundary = await self._find_boundary(offset, offset)
+        return bool(boundary.producers.unstable.open)
+
+    async def reset_to(self, offset: int, *, keep_in: str | None = None) -> None:
+        """Drops everything, leaving an intact, empty log at `offset`. Raises like `truncate_to`.
+
+        With `keep_in`, the segment files move to that directory.
+        """
         await self._prepare()
         self._log.drop_unwritten(-1)
-        await self._run(lambda: self._reset(offset))
+        await self._run(lambda: self._reset(offset, keep_in=keep_in))
         self._log.truncated()
 
     async def reset_to_tier_end(
@@ -178,6 +195,7 @@ class Truncation:
             await self._reset(log.log_start_offset)
             return
 
+        await log.bounds.record_truncation(boundary.offset)
         self._writer.write_index()
         self._truncate_index(boundary)
         await self._flush_index()
@@ -269,6 +287,7 @@ class Truncation:
         if segment.file.size > boundary.position:
             segment.file.truncate(boundary.position)
 
+        segment.truncations += 1
         segment.size = boundary.position
         segment.next_offset = boundary.offset
         segment.max_timestamp = boundary.max_timestamp
@@ -279,32 +298,31 @@ class Truncation:
             segment.first_timestamp = -1
         self._log_files.invalidate_reads()
 
-    async def _reset(self, offset: int, start: int | None = None) -> None:
+    async def _reset(self, offset: int, start: int | None = None, *, keep_in: str | None = None) -> None:
         """Makes the log start and end at `offset`. With `start`, it starts there instead, in the cloud tier."""
-        files = self._state.files
-        directory = self._state.directory
-        if start is not None:
-            await self._state.disk.run(save_tier_start, files, directory, start)
+        state = self._state
+        bounds = self._log.bounds
+        start = offset if start is None else start
+        if start < offset:  # first, so that a full disk leaves the log unchanged
+            await state.disk.run(save_tier_start, state.files, state.directory, start)
 
         self._writer.reset()
         self._index.forget()
         await self._flush_index()
-
-        def reset_files() -> None:
-            begin_reset(files, directory, offset)
-            finish_reset(files, directory)
-            if start is None:
-                forget_tier_start(files, directory)
+        if keep_in is not None:
+            await state.disk.run(self._segments.move_files_to, keep_in)
 
         try:
-            await self._state.disk.run(reset_files)
+            await bounds.begin_reset(offset, start)
+            await state.disk.run(reset_files, state.files, state.directory, offset, start)
+            await bounds.finish_reset()
             await self._sync.until_synced()  # a reader may have found damage meanwhile
             self._segments.reset(offset, self._state.clock.wall_ms())
             self._log_files.invalidate_reads()
         except OSError as error:
             raise self._fail_log(error) from None
 
-        self._log.begin_at(offset, offset if start is None else start)
+        self._log.begin_at(offset, start)
 
     async def _flush_index(self) -> None:
         """Flushes the index. Raises `ApiError` if its changes are not durable."""

@@ -233,14 +233,15 @@ async def test_nothing_of_an_older_leader_epoch_is_appended(disk: Disk) -> None:
         append(log, epoch=7)
 
 
-async def test_a_disk_that_does_not_give_records_back_is_named(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_persistent_read_error_is_damage(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
     async with disk.log() as log:
         append(log)
         await written(log)
     async with disk.log() as log:  # whose records are in no memory
         monkeypatch.setattr(type(log.segments.active.file), "read_now", lambda *_: broken_disk())
         with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "read", "Errno 5"):
-            log.reader.read_now(0, 1000, 1)
+            await log.reader.read(0, 1000, 1)
+        assert log.damaged is not None
 
 
 @pytest.fixture

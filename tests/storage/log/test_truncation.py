@@ -299,7 +299,7 @@ async def test_missing_segments_are_repaired(disk: Disk) -> None:
         await log.truncation.truncate_to(4)
         assert log.damaged is None
         assert append(log) == 4
-    assert len(disk.segments) == 1
+    assert [int(segment.stem) for segment in disk.segments] == [0, 4]
     async with disk.log() as log:
         assert log.damaged is None
         assert await offsets(log) == list(range(5))

@@ -1,0 +1,56 @@
+"""Keeps one log's entry in the broker's record of log bounds (`files/log_bounds.py`) up to date."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from sprawl.storage.files.log_bounds import BoundsFile, LogBounds
+
+if TYPE_CHECKING:
+    from sprawl.storage.log.log import Log
+
+
+class RecordedBounds:
+    """The methods that wait return once the change is durable, and raise `OSError`."""
+
+    __slots__ = ("_file", "_log", "current")
+
+    def __init__(self, log: Log, bounds: LogBounds, file: BoundsFile | None) -> None:
+        """Adds the log to `file`, which is None for a log whose completeness is verified elsewhere."""
+        self._log = log
+        self._file = file
+        self._put(bounds)
+
+    def observe(self) -> None:
+        """Updates what may be stored later: the end of the synced records, and whether compaction is enabled."""
+        log = self._log
+        end = log.flusher.synced_offset
+        if end > self.current.end and log.is_steady():
+            self._put(replace(self.current, end=end))
+        if not self.current.was_compacted and log.config.compacts:
+            self._put(replace(self.current, was_compacted=True))
+
+    async def record_start(self, start: int, first_segment: int) -> None:
+        await self._store(replace(self.current, start=start, first_segment=first_segment))
+
+    async def record_truncation(self, end: int) -> None:
+        first_segment = self._log.segments[0].base_offset
+        await self._store(replace(self.current, first_segment=first_segment, end=min(self.current.end, end)))
+
+    async def begin_reset(self, offset: int, start: int) -> None:
+        await self._store(replace(self.current, start=start, first_segment=offset, end=offset, is_resetting=True))
+
+    async def finish_reset(self) -> None:
+        await self._store(replace(self.current, is_resetting=False))
+
+    def _put(self, bounds: LogBounds) -> None:
+        self.current = bounds
+        if self._file is not None and not self._log.closed:
+            self._file.put(bounds)
+
+    async def _store(self, bounds: LogBounds) -> None:
+        self._put(bounds)
+        if self._file is not None:
+            await self._file.store()
