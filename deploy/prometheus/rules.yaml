@@ -234,6 +234,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} cannot be opened or are damaged. See the broker's log."
+      - alert: SprawlRecordsMissing
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlRecordsMissing"} > 0
+        for: 0s
+        labels: {severity: critical}
+        annotations:
+          summary: "See sprawl-admin alert list."
       - alert: SprawlTooFewReplicas
         expr: >-
           sum(sprawl_topics_with_too_few_replicas) > 0

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any, Final
 from uuid import UUID
 
-from sprawl.broker.partitions.repair import SegmentRepair
+from sprawl.broker.partitions.segment_repair import SegmentRepair
 from sprawl.storage.cleanup.cleaner import Cleaner, CleanerSettings, due
 from sprawl.storage.log.writing import LARGE_RUN
 from sprawl_protocol.errors import ApiError
@@ -187,7 +187,7 @@ async def _damage(stage: StorageStage, disk: SimulatedDisk) -> None:
 async def _patch(stage: StorageStage, disk: SimulatedDisk) -> None:
     """Repairs the segment with a batch from another replica."""
 
-    async def read(partition: Any, offset: int, size: int, *, committed: bool) -> Any:
+    async def read(partition: Any, offset: int, size: int) -> Any:
         batch = next(batch for batch in stage.models[ORDERS].batches if batch.header.next_offset > offset)
         return SimpleNamespace(buffers=[batch.data])
 

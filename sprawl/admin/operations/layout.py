@@ -14,6 +14,7 @@ from uuid import UUID
 from sprawl.admin.operations.errors import ClusterRefusedError, must_succeed
 from sprawl.cluster.metadata.image import is_own_topic
 from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import MetadataResponsePartition
 from sprawl_protocol.messages.metadata import (
     Cursor,
     DescribeTopicPartitionsRequest,
@@ -42,6 +43,10 @@ class Placed:
     in_sync: tuple[int, ...]
     internal: bool = False
     """True for topics in which the cluster keeps its own state."""
+    unusable: tuple[int, ...] = ()
+    """Replicas that are damaged, cannot be opened, or whose brokers are offline."""
+    last_known_elr: tuple[int, ...] = ()
+    """The last complete replica, if the partition is offline because that one is damaged."""
 
     @property
     def name(self) -> str:
@@ -89,6 +94,10 @@ def _partitions_of(topic: DescribeTopicPartitionsResponseTopic | MetadataRespons
             tuple(partition.replica_nodes),
             tuple(partition.isr_nodes),
             is_own_topic(topic.name, topic.is_internal),
+            unusable=tuple(partition.offline_replicas),
+            last_known_elr=()
+            if isinstance(partition, MetadataResponsePartition)
+            else tuple(partition.last_known_elr or ()),
         )
         for partition in topic.partitions
     ]

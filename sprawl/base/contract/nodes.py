@@ -58,6 +58,23 @@ class UnreachableBrokers(Struct):
     unreachable: list[int]
 
 
+class LeaderLogQuery(Struct):
+    topic_id: UUID
+    partition: int
+    leader_epoch: int
+    follower: int
+    missing: tuple[int, int] | None = None
+    """Start and exclusive end of the committed records that the follower has, and the leader lacks."""
+
+
+class LeaderLog(Struct):
+    start: int
+    permits_loss: bool
+    """True if the leader's own settings allow it to lack committed records."""
+
+
+LEADER_LOG: Final = NodeCall[LeaderLogQuery, LeaderLog]("leader-log", seconds=2.0, channel="mending")
+"""Confirms that a leader's log is intact, before a follower discards records. A damaged leader rejects the call."""
 HANDOVER: Final = NodeCall[HandedPartitions, HandedPartitions | None](
     "hand-over", seconds=HANDOVER_SECONDS, channel="hand-over"
 )

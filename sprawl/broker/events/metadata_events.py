@@ -152,13 +152,16 @@ def _of_partition(step: Step, before: PartitionImage, after: PartitionImage) -> 
             yield "repaired", "its log is open again", replica, NO_LEADER
     for replica in sorted(set(before.lost) - set(after.lost)):
         if replica in after.replicas:
-            yield "repaired", "caught up with the leader", replica, NO_LEADER
+            source = "caught up with the leader" if before.isr else "repaired, or an operator accepted its loss"
+            yield "repaired", source, replica, NO_LEADER
 
 
 def _why_elected(step: Step, before: PartitionImage, after: PartitionImage) -> str:
     old, new = before.leader, after.leader
     if after.recovering and not before.recovering:
         return "unclean election, allowed by the topic: no in-sync replica is online, so records may be lost"
+    if new in before.lost and old == NO_LEADER:
+        return f"the replica on broker {new} was repaired, or an operator accepted its loss"
     if old == NO_LEADER:
         return f"broker {new} rejoined with all acknowledged records"
     gone = _why_gone(step.before.brokers.get(old), step.after.brokers.get(old))

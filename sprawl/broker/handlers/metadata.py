@@ -369,7 +369,7 @@ class MetadataHandlers(ApiHandlers):
                     isr_nodes=list(partition.isr),
                     eligible_leader_replicas=list(partition.eligible_leader_replicas),
                     last_known_elr=list(partition.last_known_elr),
-                    offline_replicas=view.offline(partition),
+                    offline_replicas=sorted({*view.offline(partition), *partition.lost, *partition.offline}),
                 )
                 for partition in partitions
             ],

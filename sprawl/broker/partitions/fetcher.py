@@ -205,6 +205,7 @@ class ReplicaFetcher:
                 replica.leader != self._leader
                 or (paused and key in paused)
                 or log_.damaged is not None  # `Repair` comes first
+                or replica.disputed is not None
                 or self._throttle.is_throttled(partition)
             ):
                 self._requests.remove(key)
@@ -334,6 +335,7 @@ class ReplicaFetcher:
         found, end = partition.unified_log.epoch_end(epoch)
         target = min(end, end_offset) if found == epoch else end
         target = max(min(target, partition.log.log_end_offset), partition.log.log_start_offset)
+        partition.replica.check_truncation(target)
         lost = partition.log.log_end_offset - target
         log.info(
             "%s: truncated %d records from offset %d onward, because the leader does not have them",
@@ -350,7 +352,7 @@ class ReplicaFetcher:
                 return  # the next leader may have the records
             log.error(
                 "%s: committed records from offset %d to %d are lost, because the new leader lacks them after an "
-                "unclean election or a start with an old disk. A copy for `sprawl-admin topic import` is in: %s",
+                "unclean election, a recovery or a power failure. A copy for `sprawl-admin topic import` is in: %s",
                 partition,
                 target,
                 partition.high_watermark,

@@ -12,6 +12,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import zip_longest
 from typing import Final, Protocol, TypeVar
 from uuid import UUID
@@ -472,7 +473,8 @@ class PartitionManager:
                 self._logs.apply_config(partition.log, config)
             if assignment.leader_epoch < partition.leader_epoch:
                 return  # `resign_lost_leaderships` has seen a later image
-            if assignment.leader == self._node_id:
+            lacks_end = partition.log.was_opened_damaged and assignment.replicas != (self._node_id,)
+            if assignment.leader == self._node_id and not lacks_end:  # or clients would adopt its offsets
                 partition.lead(assignment)
                 self._handover.role_changed(partition.replica)
             else:
@@ -480,7 +482,8 @@ class PartitionManager:
 
         if self._fetchers is not None:
             self._fetchers.update(partition)
-        if partition.log.damaged is not None or partition.replica.offline:
+        replica = partition.replica
+        if partition.log.damaged is not None or partition.log.damage.has_copy or replica.offline or replica.is_awaited:
             self._damaged()
 
     async def _remove_topic(self, image: MetadataImage, topic: TopicImage) -> None:
@@ -537,6 +540,7 @@ class PartitionManager:
 
         Local logs of diskless topics are deleted, because their records are in the object store.
         """
+        await self._logs.forget_unassigned(partial(self._may_return_here, image))
         directories = await self._logs.on_disk()
         copies = Counter((directory.topic_id, directory.partition) for directory in directories)
         for directory in directories:

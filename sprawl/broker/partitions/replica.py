@@ -47,7 +47,7 @@ class ReplicaEvents:
     isr_due: Callable[[Replica], None] = lambda _: None
     """Called when the ISR may have to change."""
     damaged: Callable[[], None] = lambda: None
-    """Called when a read has found damage in a log."""
+    """Called when a log is found damaged, or a follower finds that its leader lacks committed records."""
     log_changed: Callable[[Replica], None] = lambda _: None
     """Called after a log change that leaders and followers report to each other (`LogOwner.log_changed`)."""
     handover_due: Callable[[Replica], None] = lambda _: None
@@ -103,6 +103,12 @@ class Replica(LogOwner):
         """True if the controller has recorded that this log cannot be opened."""
         self.is_sole_replica = True
         """True if there is no other replica."""
+        self.is_awaited = False
+        """True if the partition is offline until this replica is repaired (`PartitionImage.awaits`)."""
+        self.unclean_epoch = -1
+        """The latest leader epoch whose leader was allowed to lack committed records."""
+        self.disputed: tuple[int, int] | None = None
+        """Start and exclusive end of the committed records that this follower keeps, although its leader lacks them."""
         self._is_removing = False
         """True if the current reassignment removes this replica."""
         self._adding: tuple[int, ...] = ()
@@ -208,6 +214,10 @@ class Replica(LogOwner):
         self.lost = self._node_id in image.lost
         self.offline = self._node_id in image.offline
         self.is_sole_replica = image.replicas == (self._node_id,)
+        self.is_awaited = image.awaits(self._node_id)
+        self.unclean_epoch = max(self.unclean_epoch, image.unclean_epoch)
+        if image.leader_epoch != self.leader_epoch:
+            self.disputed = None
         self._is_removing = self._node_id in image.removing_replicas
         self._adding = image.adding_replicas
 
@@ -558,6 +568,34 @@ class Replica(LogOwner):
         if start > self.log.stored_start_offset:
             self.log.start.advance(start)
 
+    @property
+    def permits_loss(self) -> bool:
+        """True if the topic's settings allow a leader to lack committed records. A mirror follows its source."""
+        config = self.log.config
+        is_synced = config.durability is Durability.FSYNC
+        return not is_synced or config.unclean_leader_election_enable or bool(config.sprawl_link)
+
+    def check_truncation(self, offset: int) -> None:
+        """Raises `ApiError` if truncating to `offset` would lose committed records without a recorded decision."""
+        committed = self.high_watermark
+        if offset >= committed or self.permits_loss or self.log.epochs.epoch_of(committed - 1) < self.unclean_epoch:
+            return
+
+        if self.disputed is None:
+            self.disputed = (offset, committed)
+            self._events.damaged()
+        raise ApiError(
+            ErrorCode.KAFKA_STORAGE_ERROR,
+            f"leader {self.leader} lacks the committed offsets {offset} to {committed - 1}, so broker {self._node_id} "
+            "keeps them and stays out of sync",
+        )
+
+    def permit_truncation(self) -> None:
+        """Ends a dispute, because the settings permit the current leader's loss."""
+        self.unclean_epoch = self.leader_epoch + 1
+        self.disputed = None
+        self.log_changed()
+
     async def truncate_to(self, offset: int) -> None:
         """Truncates the log to `offset`, where it diverges from the leader's. Raises `ApiError`, `OSError`."""
         await self.log.truncation.truncate_to(offset)
@@ -565,9 +603,9 @@ class Replica(LogOwner):
         self.high_watermark = min(self.high_watermark, self.log.log_end_offset)
         self.log.transactions_replicated(self.high_watermark)
 
-    async def reset_to(self, offset: int) -> None:
-        """Removes all records, because the leader's log starts after them, at `offset`. Raises like `truncate_to`."""
-        await self.log.truncation.reset_to(offset)
+    async def reset_to(self, offset: int, *, keep_in: str | None = None) -> None:
+        """Removes all records, like `Truncation.reset_to`, and continues at `offset`. Raises like `truncate_to`."""
+        await self.log.truncation.reset_to(offset, keep_in=keep_in)
         self.waiting.recheck()
         self.high_watermark = offset
 

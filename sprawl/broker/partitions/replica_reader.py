@@ -1,26 +1,23 @@
 """Reads a partition's committed records from its other replicas, to repair damaged or missing local records.
 
 It returns whole batches with valid checksums, from the first replica that has them on disk or in its cloud tier cache.
-It fetches as a consumer, because a damaged replica rejects consumer fetches.
+It fetches as a consumer, because a damaged replica rejects follower fetches.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
-from sprawl.base.runtime import Buffer
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.peers import PeerConnections
-from sprawl.broker.partitions.partition import READ_COMMITTED, Partition
+from sprawl.broker.partitions.partition import Partition
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.storage.log.reading import LogRead
-from sprawl_protocol.batches import empty_batch
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from sprawl_protocol.records import check_crc, headers
-from sprawl_protocol.transaction_markers import read_marker
 
 log = logging.getLogger("sprawl.partitions.replica_reader")
 
@@ -35,13 +32,10 @@ class ReplicaReader:
         self._peers = peers
         self._image = image
 
-    async def read(
-        self, partition: Partition, offset: int, max_bytes: int, *, committed: bool = False, brokers: Sequence[int] = ()
-    ) -> LogRead:
+    async def read(self, partition: Partition, offset: int, max_bytes: int, *, brokers: Sequence[int] = ()) -> LogRead:
         """Returns batches starting with the one that contains `offset`, or otherwise the next one.
 
-        With `committed`, aborted batches are replaced by empty ones. `brokers` selects the replicas to try. Raises
-        `ApiError` if no replica has the records.
+        `brokers` selects the replicas to try. Raises `ApiError` if no replica has the records.
         """
         image = self._image()
         known = image.partition(partition.topic_id, partition.index)
@@ -52,7 +46,7 @@ class ReplicaReader:
             if broker is None or not broker.active:
                 continue
             try:
-                found = await self._fetch(node_id, partition, offset, max_bytes, committed)
+                found = await self._fetch(node_id, partition, offset, max_bytes)
             except (ApiError, ClientError, ProtocolError) as problem:
                 log.info(
                     "%s: the replica on broker %d could not serve offset %d: %s", partition, node_id, offset, problem
@@ -62,7 +56,7 @@ class ReplicaReader:
                 return found
         raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{partition}: no other replica has offset {offset}")
 
-    async def _fetch(self, node_id: int, partition: Partition, offset: int, max_bytes: int, committed: bool) -> LogRead:
+    async def _fetch(self, node_id: int, partition: Partition, offset: int, max_bytes: int) -> LogRead:
         position = FetchPartition(
             partition=partition.index,
             fetch_offset=offset,
@@ -76,7 +70,6 @@ class ReplicaReader:
             max_bytes=max_bytes,
             session_id=0,
             session_epoch=-1,
-            isolation_level=READ_COMMITTED if committed else 0,
             topics=[FetchTopic(topic_id=partition.topic_id, partitions=[position])],
         )
         timeout = _WAIT_MS / 1000 + _TIMEOUT_MARGIN
@@ -87,35 +80,7 @@ class ReplicaReader:
         if data is None or code is not ErrorCode.NONE:
             raise ApiError(code, f"broker {node_id} returned {code.name}")
 
-        found = _checked(bytes(data.records or b""), offset)
-        aborted = [(entry.first_offset, entry.producer_id) for entry in data.aborted_transactions or ()]
-        if committed and aborted:
-            found.buffers = [without_aborted(found.buffers[0], aborted)]
-            found.size = len(found.buffers[0])
-        return found
-
-
-def without_aborted(batches: Buffer, aborted: Iterable[tuple[int, int]]) -> bytearray:
-    """Replaces aborted batches with empty ones. Raises `ProtocolError`.
-
-    `aborted` has first offsets and producer IDs, as in a fetch response.
-    """
-    upcoming = sorted(aborted, reverse=True)
-    skipped = set[int]()
-    out = bytearray()
-    view = memoryview(batches)
-    for position, header in headers(batches):
-        while upcoming and upcoming[-1][0] <= header.last_offset:
-            skipped.add(upcoming.pop()[1])
-        if header.is_control:
-            marker = read_marker(batches, position, header)
-            if marker is not None and not marker.commit:
-                skipped.discard(header.producer_id)
-        elif header.is_transactional and header.producer_id in skipped:
-            out += empty_batch(header.base_offset, header.next_offset, header.partition_leader_epoch)
-            continue
-        out += view[position : position + header.size]
-    return out
+        return _checked(bytes(data.records or b""), offset)
 
 
 def _checked(records: bytes, offset: int) -> LogRead:

@@ -14,6 +14,7 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
+from sprawl.cluster.controller.isr_changes import readmit
 from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_partitions, changed, is_active
 from sprawl.cluster.controller.slow_disks import stepped_aside
 from sprawl.cluster.controller.wanted_replicas import wanted_of
@@ -71,6 +72,16 @@ def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[Me
             ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE,
             f"Broker {partition.replicas[0]}, the preferred leader of {name}, is offline or not in the ISR.",
         )
+    if last_known := list(filter(active, partition.last_known_elr)):
+        raise ApiError(
+            ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
+            f"All replicas of {name} are damaged or offline. To accept the loss, stop broker {last_known[0]}, and run "
+            "`sprawl accept-loss` on its data directory.",
+        )
+    if incomplete := list(filter(active, partition.lost)):
+        record = readmit(image, topic, partition, incomplete[0], rules_of)
+        record.leader_recovery_state = 1
+        return [record]
     raise ApiError(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, f"All replicas of {name} are offline.")
 
 

@@ -119,8 +119,8 @@ def assign_directory(
     - **Not open** (OFFLINE), because of a full disk or too many open files, for example: the replica may have every
       record. So it stays eligible (KIP-966). It counts again when the broker reports the directory in which it opened.
 
-    If a damaged replica was the last in-sync one, the partition has no leader. An operator must decide then, because no
-    other replica may have some records: an unclean election, or a repair of the disk.
+    If a damaged replica was the last in-sync one, the partition has no leader, because no other replica may have some
+    records. That replica leads again when it reports its directory, after a repair or `sprawl accept-loss`.
 
     Raises `ApiError`.
     """
@@ -135,9 +135,27 @@ def assign_directory(
     broker = image.brokers.get(broker_id)
     if directory not in (LOST, OFFLINE) and (broker is None or directory not in broker.directories):
         raise ApiError(ErrorCode.LOG_DIR_NOT_FOUND, f"Broker {broker_id} is not registered with that directory.")
+    if directory not in (LOST, OFFLINE) and partition.awaits(broker_id):
+        return [readmit(image, topic, partition, broker_id, rules_of)]
     if _directories(partition)[partition.replicas.index(broker_id)] in (LOST, directory):
         return []  # a replica that lost its data counts again when it is in sync, not before
     return [_assigned(image, topic, partition, broker_id, directory, rules_of)]
+
+
+def readmit(
+    image: MetadataImage, topic: TopicImage, partition: PartitionImage, broker_id: int, rules_of: RulesOf
+) -> PartitionChangeRecord:
+    """Makes a replica that has reported a loss the only eligible one of an offline partition."""
+    directories = _directories(partition)
+    directories[partition.replicas.index(broker_id)] = image.only_directory(broker_id)
+    eligible = replace(partition, directories=tuple(directories), eligible_leader_replicas=(broker_id,))
+    record = changed(topic, eligible, rules_of(topic), is_active(image))
+    assert record is not None, "the replica either leads now, or is no longer the last known ELR"
+
+    if record.eligible_leader_replicas is None:
+        record.eligible_leader_replicas = [broker_id]
+    record.directories = record.directories or directories
+    return record
 
 
 def _assigned(
@@ -153,8 +171,7 @@ def _assigned(
     record = None
     if OFFLINE in (known[broker_id], directory) or directory == LOST:
         assigned = replace(partition, directories=tuple({**known, broker_id: directory}.values()))
-        without = (broker_id,) if directory == LOST else ()
-        record = changed(topic, assigned, rules_of(topic), is_active(image), without=without)
+        record = changed(topic, assigned, rules_of(topic), is_active(image))
     if record is None:
         record = PartitionChangeRecord(partition_id=partition.index, topic_id=topic.id)
     replicas = record.replicas or partition.replicas

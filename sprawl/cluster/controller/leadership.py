@@ -11,6 +11,8 @@
 - If the last member is fenced, the partition has no leader and an empty ISR, and that member stays eligible.
 - A broker that rejoins with a new disk has lost its records, so it is neither in sync nor eligible. The same applies to
   a replica that reports its own data loss (`isr_changes.py`), until the leader adds it to the ISR again.
+- If the last candidate reports a loss, it becomes the *last known ELR*. It is eligible again once it has been repaired,
+  or an operator has accepted its loss.
 - A replica that cannot be opened is not in sync and cannot lead, but stays eligible, because it may have all records.
 - A reassignment completes with the first change after which the target replicas are sufficient (`image.Move`). Removing
   a replica bumps the leader epoch, so that no broker treats it as a replica any longer.
@@ -94,7 +96,7 @@ def changed(
 ) -> PartitionChangeRecord | None:
     """Returns the record that brings a partition in line with the rules, or None if nothing changes.
 
-    `isr`: the set that the leader asks for. `move`: new replicas. `without`: replicas that lost their records.
+    `isr`: the set that the leader asks for. `move`: new replicas. `without`: replicas that lost their disks.
     `prefer_first`: let the first replica lead if it may. `unclean`: overrides the topic's rule. `last_choice`: replicas
     that become the leader only if no other replica can.
     """
@@ -103,6 +105,7 @@ def changed(
         hosts = rules.diskless_hosts
         return _changed_candidates(topic, partition, move, hosts, active, last_choice, prefer_first=prefer_first)
     caught_up = () if isr is None else tuple(isr)
+    replaced = without
     without = {*without, *set(partition.lost).difference(caught_up)}
     if offline := set(partition.offline).difference(caught_up):
         active = _active_without(offline, active)
@@ -126,7 +129,20 @@ def changed(
         election = _LeaderChoice(leader, (leader,), (), recovering=True)
     else:
         election = _LeaderChoice(NO_LEADER, in_sync, eligible)
-    return _named(_differences(partition, election, move), topic, partition)
+
+    record = _differences(partition, election, move)
+    last_known = _among(_last_known(partition, election, replaced), move.replicas)
+    if last_known != partition.last_known_elr:
+        record.last_known_elr = list(last_known)
+    return _named(record, topic, partition)
+
+
+def _last_known(partition: PartitionImage, election: _LeaderChoice, replaced: Collection[int]) -> tuple[int, ...]:
+    """Returns the damaged replica that was the last candidate for leadership, unless its disk was `replaced`."""
+    if election.in_sync or election.eligible:
+        return ()
+    former = (*partition.isr, *partition.eligible_leader_replicas) or partition.last_known_elr
+    return tuple(replica for replica in former if replica in partition.lost and replica not in replaced)
 
 
 def _among(brokers: Iterable[int], replicas: Collection[int]) -> tuple[int, ...]:

@@ -25,6 +25,7 @@ from sprawl.cluster.metadata.image import (
 )
 from sprawl.cluster.metadata.records import (
     NO_CHANGE,
+    NO_LEADER,
     BrokerRegistrationChangeRecord,
     ConfigRecord,
     FeatureLevelRecord,
@@ -177,6 +178,7 @@ class _Delta:
                 adding_replicas=tuple(record.adding_replicas),
                 removing_replicas=tuple(record.removing_replicas),
                 recovering=record.leader_recovery_state == 1,
+                unclean_epoch=_serving_epoch(record) if record.unclean_epoch < 0 else record.unclean_epoch,
             )
         )
         self._partition_count += 1
@@ -190,7 +192,7 @@ class _Delta:
             )
         before = partitions[record.partition_id]
         led = record.leader != NO_CHANGE
-        partitions[record.partition_id] = PartitionImage(  # `replace` takes twice as long, and there may be thousands
+        after = PartitionImage(  # `replace` takes twice as long, and there may be thousands
             before.index,
             leader=record.leader if led else before.leader,
             leader_epoch=before.leader_epoch + led if record.leader_epoch < 0 else record.leader_epoch,
@@ -203,7 +205,11 @@ class _Delta:
             adding_replicas=_changed(record.adding_replicas, before.adding_replicas),
             removing_replicas=_changed(record.removing_replicas, before.removing_replicas),
             recovering=before.recovering if record.leader_recovery_state < 0 else record.leader_recovery_state == 1,
+            unclean_epoch=before.unclean_epoch,
         )
+        if record.leader_epoch >= 0 or _is_unclean(before, after):  # only recoveries and links skip epochs
+            after = replace(after, unclean_epoch=_serving_epoch(after))
+        partitions[record.partition_id] = after
 
     # Settings, features, producer ids
 
@@ -330,3 +336,16 @@ _APPLY: Final[Mapping[type[MetadataRecord], Callable[[_Delta, Any], None]]] = {
     BrokerRegistrationChangeRecord: _Delta.broker_change,
     NoOpRecord: _Delta.no_op,
 }
+
+
+def _is_unclean(before: PartitionImage, after: PartitionImage) -> bool:
+    """Returns True if a change relies only on replicas that were not known to have all committed records."""
+    if before.leader != NO_LEADER and not after.recovering:
+        return False
+    candidates = {*after.isr, *after.eligible_leader_replicas}
+    return bool(candidates) and candidates.isdisjoint((*before.isr, *before.eligible_leader_replicas))
+
+
+def _serving_epoch(partition: PartitionImage | PartitionRecord) -> int:
+    """Returns the epoch of the current leader, or of the next one if there is none."""
+    return partition.leader_epoch + (partition.leader == NO_LEADER)

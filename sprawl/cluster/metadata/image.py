@@ -90,12 +90,16 @@ class PartitionImage:
     isr: tuple[int, ...]
     eligible_leader_replicas: tuple[int, ...] = ()
     last_known_elr: tuple[int, ...] = ()
+    """The last replica that had all committed records, while it is damaged and the partition is offline."""
     directories: tuple[UUID, ...] = ()
     """The directory id of each replica, in the order of `replicas`."""
     adding_replicas: tuple[int, ...] = ()
     removing_replicas: tuple[int, ...] = ()
     recovering: bool = False
     """True if the leader was elected uncleanly and has not recovered yet."""
+    unclean_epoch: int = field(default=-1, compare=False)
+    """The latest leader epoch whose leader was allowed to lack committed records, as after an unclean election or a
+    recovery. It is higher than necessary on a broker that has loaded a snapshot of release 0.8.0 or earlier."""
 
     @property
     def lost(self) -> tuple[int, ...]:
@@ -106,6 +110,10 @@ class PartitionImage:
     def offline(self) -> tuple[int, ...]:
         """The replicas whose logs do not open at present."""
         return self._replicas_in(OFFLINE)
+
+    def awaits(self, broker_id: int) -> bool:
+        """Returns True if the partition is offline, because its last complete replica is damaged on this broker."""
+        return broker_id in self.last_known_elr and not self.isr and not self.eligible_leader_replicas
 
     def _replicas_in(self, directory: UUID) -> tuple[int, ...]:
         if directory not in self.directories:

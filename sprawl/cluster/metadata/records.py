@@ -144,6 +144,8 @@ class PartitionRecord(MetadataRecord, key=3, versions="0-2", flexible="0+"):
         array(int32), "2+", default=None, nullable="2+", tag=1, tagged="2+"
     )
     last_known_elr: list[int] | None = field(array(int32), "2+", default=None, nullable="2+", tag=2, tagged="2+")
+    unclean_epoch: int = field(int32, default=-1, tag=100, tagged="0+")
+    """Sprawl's own, for snapshots (`PartitionImage.unclean_epoch`). -1: any earlier epoch may have lost records."""
 
 
 class ConfigRecord(MetadataRecord, key=4, versions="0", flexible="0+"):

@@ -153,4 +153,5 @@ def partition_record(topic: TopicImage, partition: PartitionImage) -> PartitionR
         directories=list(partition.directories),
         eligible_leader_replicas=list(partition.eligible_leader_replicas) or None,
         last_known_elr=list(partition.last_known_elr) or None,
+        unclean_epoch=partition.unclean_epoch,
     )

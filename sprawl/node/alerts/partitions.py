@@ -122,6 +122,33 @@ def replicas_offline(watch: WatchedNode) -> Conditions:
         yield ActiveCondition(THIS_NODE, count, cause, "find the reason in the broker's log")
 
 
+@AlertKind("SprawlRecordsMissing", Level.CRITICAL, headline="Records of {name}-{part} are missing")
+def records_missing(watch: WatchedNode) -> Conditions:
+    """The cluster cannot restore committed records by itself, and discards nothing until you decide. The alert lists
+    their offsets.
+
+    - **No complete replica.** The partition's only replica, or its last in-sync one, is damaged.
+      `sprawl-admin cluster doctor` shows [the command that accepts the loss](operations.md#a-replica-is-damaged).
+    - **Two histories.** The leader lost its newest records undetected, and committed others at their offsets before a
+      follower rejoined. That follower keeps the original records, and stays out of sync. To continue with the leader's
+      records, enable `unclean.leader.election.enable` for the topic until the follower is in sync. The follower first
+      saves its records for [import](import.md), and logs their location.
+    """
+    for partition in watch.ailments.incomplete:
+        subject = Subject.partition(partition.topic, partition.index)
+        replica = partition.replica
+        if partition.log.damaged is not None:
+            cause = f"{partition.log.damage.describe_offsets()} of {partition} are damaged or missing"
+            step = "restore the files from a backup, or accept the loss as the doctor describes"
+            yield ActiveCondition(subject, 1, cause, step, "sprawl-admin cluster doctor")
+        elif replica.disputed is not None:
+            start, end = replica.disputed
+            cause = f"leader {replica.leader} lacks the committed offsets {start} to {end - 1} of {partition}"
+            step = "to accept the loss, change this setting until all replicas are in sync"
+            command = f"sprawl-admin config alter topic {partition.topic} --set unclean.leader.election.enable=true"
+            yield ActiveCondition(subject, end - start, cause, step, command)
+
+
 @AlertKind(
     "SprawlTooFewReplicas",
     Level.WARNING,

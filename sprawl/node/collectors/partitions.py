@@ -7,12 +7,13 @@ so that sums over all brokers are correct.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from operator import attrgetter
 
 from sprawl.base.reporting.metrics import Registry, Rows
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, finish
 from sprawl.broker.partitions.partition import Partition
+from sprawl.broker.partitions.repair import has_no_source
 from sprawl.cluster.metadata.image import MetadataImage, PartitionImage
 from sprawl.storage.cleanup.cleaner import Cleaner
 from sprawl.storage.cleanup.scrubber import Scrubber
@@ -26,6 +27,8 @@ class ReplicaAilments:
     under_min_isr: int = 0
     offline: int = 0
     """Replicas that are damaged or cannot be opened."""
+    incomplete: list[Partition] = field(default_factory=list)
+    """Replicas that are damaged without a source for their repair, or whose leader lacks committed records."""
 
 
 class PartitionMetrics:
@@ -122,6 +125,10 @@ class PartitionMetrics:
                 yield
             if each.log.damaged is not None and not each.config.diskless_enable:
                 found.offline += 1
+                if has_no_source(each):
+                    found.incomplete.append(each)
+            elif each.replica.disputed is not None:
+                found.incomplete.append(each)
             if (insync := each.replica.insync) is not None and not insync.is_complete:
                 kept = image.partition(each.topic_id, each.index)
                 found.under_replicated += kept is not None and _under_replicated(each, kept)

@@ -28,13 +28,16 @@ from sprawl.broker.handlers.forwarder import Forwarder
 from sprawl.broker.handlers.log_dirs import LogDirHandlers
 from sprawl.broker.handlers.log_offsets import LogOffsetHandlers
 from sprawl.broker.handlers.produce import ProduceHandlers
+from sprawl.broker.partitions.directory_reports import DirectoryReports
 from sprawl.broker.partitions.fetch_requests import ReplicaFetchSettings
 from sprawl.broker.partitions.fetch_sessions import FetchSessions
 from sprawl.broker.partitions.fetcher import ReplicaFetcher, ReplicaFetchers
 from sprawl.broker.partitions.isr_keeper import IsrKeeper
+from sprawl.broker.partitions.leader_checks import LeaderChecks
 from sprawl.broker.partitions.manager import PartitionManager
-from sprawl.broker.partitions.repair import DirectoryReports, Repair, SegmentRepair
+from sprawl.broker.partitions.repair import Repair
 from sprawl.broker.partitions.replica_reader import ReplicaReader
+from sprawl.broker.partitions.segment_repair import SegmentRepair
 from sprawl.broker.partitions.throttle import LeaderThrottle, ReplicationThrottle
 from sprawl.broker.partitions.topic_traffic import TrafficByTopic
 from sprawl.broker.partitions.transaction_verification import TransactionGuard
@@ -178,8 +181,10 @@ class RecordsFeature(NodeFeature):
         )
         self._repair = Repair(
             lambda: partitions,
+            logs,
             reports.send,
             SegmentRepair(ReplicaReader(node.identity.node_id, node.peers, node.image)),
+            LeaderChecks(node.identity.node_id, self._metadata.calls, partitions),
         )
         logs.retention.limit(
             RetentionLimits(

@@ -6,8 +6,8 @@ from dataclasses import replace
 from pathlib import Path
 from uuid import UUID
 
+from sprawl.broker.partitions.directory_reports import DirectoryReports
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.partitions.repair import DirectoryReports
 from sprawl.cluster.metadata.image import LOST, OFFLINE, TopicIdPartition
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (

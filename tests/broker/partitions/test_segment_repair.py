@@ -13,8 +13,8 @@ from random import Random
 import pytest
 
 from sprawl.broker.partitions.partition import Partition
-from sprawl.broker.partitions.repair import SegmentRepair
-from sprawl.broker.partitions.replica_reader import ReplicaReader, without_aborted
+from sprawl.broker.partitions.replica_reader import ReplicaReader
+from sprawl.broker.partitions.segment_repair import SegmentRepair
 from sprawl.storage.cleanup.scrubber import Scrubber, ScrubSettings
 from sprawl.storage.log.reading import LogRead
 from sprawl_protocol.errors import ApiError
@@ -22,7 +22,7 @@ from sprawl_protocol.records import headers
 from tests import unguarded
 from tests.storage.cleanup.test_compaction import compact
 from tests.storage.conftest import Disk, append
-from tests.storage.transaction_model import History, read_committed
+from tests.storage.transaction_model import History
 from tools.corruption.damage import FileDamage, damaged
 
 SMALL = {"internal_segment_bytes": "3000"}
@@ -35,14 +35,9 @@ class Other(ReplicaReader):
         self.replica = replica
         self.gave = 0
 
-    async def read(self, partition: Partition, offset: int, max_bytes: int, *, committed: bool = False) -> LogRead:
+    async def read(self, partition: Partition, offset: int, max_bytes: int) -> LogRead:
         log = self.replica.log
-        end = log.log_end_offset
-        log.transactions_replicated(end)
-        found = await log.reader.read(offset, max_bytes, log.last_stable_offset(end) if committed else end)
-        if committed:
-            aborted = log.aborted_transactions(offset, found.next_offset)
-            found.buffers = [without_aborted(found.buffers[0], [(a.first_offset, a.producer_id) for a in aborted])]
+        found = await log.reader.read(offset, max_bytes, log.log_end_offset)
         self.gave += found.size
         return found
 
@@ -109,8 +104,8 @@ async def test_damaged_segment_is_repaired_byte_for_byte_from_replica(tmp_path: 
             assert [each.read_bytes() for each in disk.segments] == sound
 
 
-@pytest.mark.parametrize("case", ["first repair", "second repair", "lost index entry", "compaction turned off"])
-async def test_aborted_records_do_not_come_back_from_a_replica_that_is_not_compacted(tmp_path: Path, case: str) -> None:
+@pytest.mark.parametrize("case", ["compaction on", "lost index entry", "compaction turned off"])
+async def test_patch_from_a_less_compacted_replica_is_rejected(tmp_path: Path, case: str) -> None:
     one = Disk(tmp_path / "one")
     configs = {**SMALL, "cleanup_policy": "compact", "min_cleanable_dirty_ratio": "0", "delete_retention_ms": "0"}
     async with one.log(**configs) as log:
@@ -122,7 +117,6 @@ async def test_aborted_records_do_not_come_back_from_a_replica_that_is_not_compa
         log.roll()
         await log.make_stable()
         end = log.log_end_offset
-        seen = await read_committed(log, end)
     shutil.copytree(tmp_path / "one", tmp_path / "two")
     async with one.log(**configs) as log:
         log.transactions_replicated(end)
@@ -135,14 +129,13 @@ async def test_aborted_records_do_not_come_back_from_a_replica_that_is_not_compa
         await log.make_stable()
     if case == "compaction turned off":
         configs = SMALL
-    for _ in range(2 if case == "second repair" else 1):
-        harm(one.segments[0], lambda data: bytes(len(data)))
-        async with AsyncExitStack() as stack:
-            replica = await opened(stack, one, configs)
-            assert replica.log.damaged is not None
-            elsewhere = Other(await opened(stack, Disk(tmp_path / "two"), configs))
-            assert await SegmentRepair(elsewhere).patch(replica)
-            assert set(await read_committed(replica.log, end)) <= set(seen)
+    harm(one.segments[0], lambda data: bytes(len(data)))
+    async with AsyncExitStack() as stack:
+        replica = await opened(stack, one, configs)
+        elsewhere = Other(await opened(stack, Disk(tmp_path / "two"), configs))
+        assert not await SegmentRepair(elsewhere).patch(replica)
+        assert replica.log.damaged is not None
+        assert replica.log.bounds.current.was_compacted
 
 
 async def test_compacted_topic_is_repaired_after_an_open_transaction(tmp_path: Path) -> None:

@@ -46,10 +46,23 @@ UNDER_MIN_ISR: Final = ProblemKind(
 DAMAGED: Final = ProblemKind(
     "damaged", DoctorCheck.DAMAGE, Level.CRITICAL, "operations.md#a-replica-is-damaged", "Partition {names} is damaged"
 )
+REPAIRING: Final = ProblemKind(
+    "repairing",
+    DoctorCheck.DAMAGE,
+    Level.WARNING,
+    "operations.md#a-replica-is-damaged",
+    "Replicas are damaged: {names}",
+)
+_ACCEPT_LOSS: Final = "to review the loss before you accept it, stop broker {}, and run this command on its host"
 
 
 def check_leaders(facts: Facts) -> Iterator[Finding]:
-    offline = [place for place in facts.placed if place.leader < 0]
+    offline = []
+    for place in facts.placed:
+        if _awaits_repair(facts, place):
+            yield _without_complete_replica(facts, place)
+        elif place.leader < 0:
+            offline.append(place)
     if not offline:
         return
     homes = {broker for place in offline for broker in place.replicas}
@@ -59,6 +72,32 @@ def check_leaders(facts: Facts) -> Iterator[Finding]:
     recovery = bring_back(facts, homes & facts.away) if homes & facts.away else Recovery(step)
     cause = f"clients cannot produce to or consume from {partitions_counted(offline)} until a leader is elected"
     yield LEADERLESS.about(partitions_of(offline), cause, recovery.step, caused_by=recovery.caused_by)
+
+
+def _unusable_on_active(facts: Facts, place: Placed) -> set[int]:
+    """Returns the brokers that are online, but whose replicas are damaged or cannot be opened."""
+    return {broker for broker in place.unusable if broker in facts.active and broker not in place.in_sync}
+
+
+def _awaits_repair(facts: Facts, place: Placed) -> bool:
+    return place.leader < 0 and not _unusable_on_active(facts, place).isdisjoint(place.last_known_elr)
+
+
+def _without_complete_replica(facts: Facts, place: Placed) -> Finding:
+    last = place.last_known_elr[0]
+    cause = f"the last in-sync replica, on broker {last}, is damaged"
+    away = facts.away.intersection(place.replicas)
+    step = f"start {brokers_named(away)}, which may have the records. Otherwise, " if away else ""
+
+    if intact := [broker for broker in place.replicas if broker not in place.unusable]:
+        step += (
+            f"elect broker {intact[0]} in an unclean election, which loses any records written since it left the ISR"
+        )
+        command = f"sprawl-admin partition elect {place.topic} {place.partition} --unclean"
+    else:
+        step += _ACCEPT_LOSS.format(last)
+        command = _accept_loss_command(facts, place, last)
+    return LEADERLESS.about(partitions_of([place]), cause, step, command)
 
 
 def check_replicas(facts: Facts) -> Iterator[Finding]:
@@ -99,14 +138,22 @@ def check_damage(facts: Facts) -> Iterator[Finding]:
             step = f"wait for the repair from another replica; if it does not happen, read the log of {leader}"
             yield DAMAGED.about(partitions_of([place]), cause, step)
         else:
-            step = f"to review the loss before you accept it, stop {leader}, and run this command on its host"
-            command = f"sprawl accept-loss --data-dir {shlex.quote(_directory(facts, place))}"
+            step = _ACCEPT_LOSS.format(place.leader)
+            command = _accept_loss_command(facts, place, place.leader)
             yield DAMAGED.about(partitions_of([place]), f"{cause}. It has no other replica", step, command)
 
+    if repairing := [place for place in facts.placed if _unusable_on_active(facts, place)]:
+        named = brokers_named({broker for place in repairing for broker in _unusable_on_active(facts, place)})
+        cause = f"replicas of {partitions_counted(repairing)} on {named} are damaged or cannot be opened"
+        step = f"wait until they are repaired from their leaders, and find the cause in the log of {named}"
+        yield REPAIRING.about(partitions_of(repairing), cause, step)
 
-def _directory(facts: Facts, place: Placed) -> str:
-    """Returns the data directory that has the partition, or a placeholder if the broker does not say."""
-    for disk in facts.disks.get(place.leader, ()):
-        if any((held.topic, held.partition) == (place.topic, place.partition) for held in disk.held):
-            return disk.path
-    return "LOG_DIR"
+
+def _accept_loss_command(facts: Facts, place: Placed, broker: int) -> str:
+    """Returns the command with the partition's data directory, or with a placeholder if the broker reports none."""
+    directories = (
+        disk.path
+        for disk in facts.disks.get(broker, ())
+        if any((held.topic, held.partition) == (place.topic, place.partition) for held in disk.held)
+    )
+    return f"sprawl accept-loss --data-dir {shlex.quote(next(directories, 'LOG_DIR'))}"
