@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
+from pathlib import Path
 from typing import Any, Final
 
 import rocksdict
 import sqlitedict
 
 from sprawl.base.runtime.interface import SmallState, as_os_error
+from sprawl.base.runtime.real.store_history import flushed_sequence, nonempty_wal_files, record_flushed, truncate_at_gap
 
 CACHE_BYTES: Final = 8 << 20
 WRITE_BUFFER_BYTES: Final = 8 << 20
@@ -25,6 +28,8 @@ _UNLIMITED: Final = 1 << 30
 _FIRST_CHUNK_KEYS: Final = 4
 _CHUNK_KEYS: Final = 256
 _MIN_RANGE_DELETE_KEYS: Final = 64
+_MAX_VERIFIED_BYTES: Final = 256 << 10
+"""A store up to this size is read completely when it opens. Damage to a larger one fails the reads that reach it."""
 
 
 class StoreMemory:
@@ -47,13 +52,30 @@ class RocksStore:
     exceed `StoreMemory` only while the store `is_behind`.
     """
 
-    __slots__ = ("_db", "_path")
+    __slots__ = ("_db", "_flushed", "_path")
 
     def __init__(self, path: str, memory: StoreMemory) -> None:
         self._path = path
         with self._as_os_errors("open"):
+            self._flushed = flushed_sequence(path)
+            if wal_files := nonempty_wal_files(path):
+                truncate_at_gap(wal_files, _last_sequence_in_tables(path, memory))
             self._db = rocksdict.Rdict(path, _options(memory))
             self._db.set_write_options(_non_blocking_options())
+            try:
+                self._verify()
+            except Exception:
+                self._db.close()
+                raise
+
+    def _verify(self) -> None:
+        if (last := self._db.latest_sequence_number()) < self._flushed:
+            reason = f"the key-value store {self._path} has only {last} of {self._flushed} flushed writes"
+            raise OSError(errno.EBADMSG, reason)
+
+        if (self._db.property_int_value("rocksdb.live-sst-files-size") or 0) <= _MAX_VERIFIED_BYTES:
+            for _ in self.scan(b"", b"\xff" * 32):
+                pass
 
     @property
     def is_behind(self) -> bool:
@@ -118,11 +140,20 @@ class RocksStore:
 
     def flush(self) -> None:
         with self._as_os_errors("flush"):
+            sequence = self._db.latest_sequence_number()
             self._db.flush(True)
+            self._record_flushed(sequence)
 
     def close(self) -> None:
         with self._as_os_errors("close"):
-            self._db.close()
+            sequence = self._db.latest_sequence_number()
+            self._db.close()  # which flushes
+            self._record_flushed(sequence)
+
+    def _record_flushed(self, sequence: int) -> None:
+        if sequence > self._flushed:
+            record_flushed(self._path, sequence)
+            self._flushed = sequence
 
     def _chunk(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
         bounds = rocksdict.ReadOptions()
@@ -130,11 +161,14 @@ class RocksStore:
         pairs: list[tuple[bytes, bytes]] = []
         with self._as_os_errors("read"):
             cursor = self._db.iter(bounds)
-            cursor.seek(start)
-            while len(pairs) < limit and cursor.valid():
-                pairs.append((cursor.key(), cursor.value()))
-                cursor.next()
-            cursor.status()
+            try:
+                cursor.seek(start)
+                while len(pairs) < limit and cursor.valid():
+                    pairs.append((cursor.key(), cursor.value()))
+                    cursor.next()
+                cursor.status()
+            finally:
+                del cursor  # or an error's traceback would keep the store open and locked
         return pairs
 
     def _chunk_back(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
@@ -144,11 +178,14 @@ class RocksStore:
         pairs: list[tuple[bytes, bytes]] = []
         with self._as_os_errors("read"):
             cursor = self._db.iter(bounds)
-            cursor.seek_to_last()
-            while len(pairs) < limit and cursor.valid() and (key := cursor.key()) >= start:
-                pairs.append((key, cursor.value()))
-                cursor.prev()
-            cursor.status()
+            try:
+                cursor.seek_to_last()
+                while len(pairs) < limit and cursor.valid() and (key := cursor.key()) >= start:
+                    pairs.append((key, cursor.value()))
+                    cursor.prev()
+                cursor.status()
+            finally:
+                del cursor
         return pairs
 
     @contextmanager
@@ -159,6 +196,19 @@ class RocksStore:
             raise
         except Exception as error:  # rocksdict raises bare Exception
             raise as_os_error(f"cannot {action} the key-value store {self._path}", error) from error
+
+
+def _last_sequence_in_tables(path: str, memory: StoreMemory) -> int:
+    """Returns the sequence number of the last write in the tables that the MANIFEST lists."""
+    no_wal = Path(path, "empty")
+    no_wal.mkdir(exist_ok=True)
+    options = _options(memory)
+    options.set_wal_dir(str(no_wal))
+    try:
+        with closing(rocksdict.Rdict(path, options, access_type=rocksdict.AccessType.read_only())) as tables:
+            return tables.latest_sequence_number()
+    finally:
+        no_wal.rmdir()
 
 
 def _non_blocking_options() -> rocksdict.WriteOptions:
@@ -205,6 +255,8 @@ def _options(memory: StoreMemory) -> rocksdict.Options:
 
 
 _TABLE: Final = "state"
+_TRANSIENT_SQLITE_ERRORS: Final = frozenset({sqlite3.SQLITE_BUSY, sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_IOERR_WRITE})
+"""Errors that a lock, or a lack of file descriptors or disk quota, can cause."""
 
 
 class SqliteState(SmallState):
@@ -215,14 +267,16 @@ class SqliteState(SmallState):
 
     Existing values can be updated on a full disk, because the pages and SQLite's persistent journal are overwritten in
     place. A voter can therefore still store its vote.
+
+    All rows are read when the file opens, without sqlitedict, because a damaged row would kill its thread.
     """
 
-    __slots__ = ("_path", "_table")
+    __slots__ = ("_path", "_rows", "_table")
 
     def __init__(self, path: str) -> None:
         self._path = path
         with self._as_os_errors("open"):
-            _check_integrity(path)
+            self._rows = _read_rows(path)
             # Without autocommit, a failed commit would kill sqlitedict's thread, and all later calls would hang.
             self._table = sqlitedict.SqliteDict(
                 path, tablename=_TABLE, autocommit=True, journal_mode="PERSIST", encode=_encode, decode=json.loads,
@@ -231,27 +285,25 @@ class SqliteState(SmallState):
             self._table.conn.select_one("PRAGMA synchronous=FULL")
 
     def __getitem__(self, name: str) -> Any:
-        with self._as_os_errors("read"):
-            return self._table[name]
+        return json.loads(self._rows[name])
 
     def __setitem__(self, name: str, value: Any) -> None:
         with self._as_os_errors("write"):
             self._table[name] = value
             self._table.conn.check_raise_error()
+        self._rows[name] = _encode(value)
 
     def __delitem__(self, name: str) -> None:
         with self._as_os_errors("write"):
             del self._table[name]
             self._table.conn.check_raise_error()
+        del self._rows[name]
 
     def __iter__(self) -> Iterator[str]:
-        with self._as_os_errors("read"):
-            names: list[str] = list(self._table.keys())
-        return iter(names)
+        return iter(list(self._rows))
 
     def __len__(self) -> int:
-        with self._as_os_errors("read"):
-            return len(self._table)
+        return len(self._rows)
 
     def close(self) -> None:
         with self._as_os_errors("close"):
@@ -261,16 +313,28 @@ class SqliteState(SmallState):
     def _as_os_errors(self, action: str) -> Iterator[None]:
         try:
             yield
-        except (sqlite3.Error, RuntimeError) as error:
-            raise as_os_error(f"cannot {action} the state file {self._path}", error) from error
+        except (sqlite3.Error, RuntimeError, ValueError) as error:
+            failure = as_os_error(f"cannot {action} the state file {self._path}", error)
+            if failure.errno is None and getattr(error, "sqlite_errorcode", None) not in _TRANSIENT_SQLITE_ERRORS:
+                failure.errno = errno.EBADMSG
+            raise failure from error
 
 
-def _check_integrity(path: str) -> None:
-    """Checks the file with SQLite directly, because a damaged file would crash sqlitedict's thread with a traceback."""
+def _read_rows(path: str) -> dict[str, str]:
+    """Validates the file, and returns its JSON values by name. Raises `sqlite3.Error`, `ValueError`."""
     with closing(sqlite3.connect(path)) as connection:
-        (result,) = connection.execute("PRAGMA quick_check(1)").fetchone()
-    if result != "ok":
-        raise sqlite3.DatabaseError(result)
+        (result,) = connection.execute("PRAGMA integrity_check(1)").fetchone()
+        if result != "ok":
+            raise sqlite3.DatabaseError(result)
+        if connection.execute("SELECT 1 FROM sqlite_master").fetchone() is None:
+            return {}
+        rows: dict[str, str] = dict(connection.execute("SELECT key, value FROM state ORDER BY rowid"))
+
+    for name, value in rows.items():
+        if not isinstance(name, str) or not isinstance(value, str):
+            raise sqlite3.DataError(f"the entry {name!r} is not text")
+        json.loads(value)
+    return rows
 
 
 def _encode(value: Any) -> str:
