@@ -31,6 +31,7 @@ from sprawl.base.contract.gossip import GossipFinding
 from sprawl.base.contract.manifests import FeatureManifest
 from sprawl.base.reporting.fullness import UsedCapacity
 from sprawl.base.reporting.metrics import Registry
+from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import Runtime, SmallState
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.deferred_state import DeferredState
@@ -114,6 +115,8 @@ class _OpenDirectory:
     stamps: DirectoryStamps
     stored: StoredNode | None
     """The broker's state in the object store, if it has no volume."""
+    repairs: FileRepairs
+    """Repairs of the files that are opened before the logs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -282,7 +285,7 @@ class BrokerNode:
         config, runtime = self._config, self._runtime
         self._lock_directory()
         stored = await self._restored() if config.sprawl_diskless_node else None
-        identity, state = self._open_state()
+        identity, state, repairs = self._open_state()
         if stored is not None:
             self._run(self._until_taken_over(stored, state), "successor monitor")
         me = PeerIdentity(identity.node_id, identity.directory_id, identity.cluster_id)
@@ -300,7 +303,7 @@ class BrokerNode:
                 await reject_running_original(stamps, stranger)
             finally:
                 await stranger.close()
-        return _OpenDirectory(identity, me, state, secrets, stamps, stored)
+        return _OpenDirectory(identity, me, state, secrets, stamps, stored, repairs)
 
     async def _listen(self, directory: _OpenDirectory) -> _ClusterNetwork:
         """Opens the listeners. Until `_serve_clients`, they only serve other brokers."""
@@ -414,6 +417,7 @@ class BrokerNode:
             node_journals=None if directory.stored is None else directory.stored.journals,
             manifests=self._features,
         )
+        directory.repairs.publish_to(services.metadata.events.record_repair)
         for feature in services.features:
             self._undo.push_async_callback(feature.stop)
         self._routes.update(services.routes(self._routes.keys))
@@ -559,7 +563,7 @@ class BrokerNode:
             self.successor = str(reason)
             return self.successor
 
-    def _open_state(self) -> tuple[Identity, DeferredState]:
+    def _open_state(self) -> tuple[Identity, DeferredState, FileRepairs]:
         state = open_kept_twice(self._runtime, self._config.data_dir)
         self._undo.callback(state.close)
         node_id = self._config.id if self._config.id_given else None
@@ -567,7 +571,7 @@ class BrokerNode:
         deferred = DeferredState(state, self._runtime)
         self._undo.push_async_callback(deferred.until_idle)
         self._run(_completed(deferred.failed), "broker state monitor")
-        return identity, deferred
+        return identity, deferred, state.repairs
 
     def _stop_for_good(self, state: SmallState, peer: PeerIdentity, reason: str) -> None:
         """Keeps this node from forming a second cluster with other lost nodes, now and after any later start."""

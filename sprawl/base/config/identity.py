@@ -10,7 +10,7 @@ import base64
 import json
 import logging
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -18,7 +18,9 @@ from crc32c import crc32c
 
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.text_files import decode_text
+from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import SmallState
+from sprawl.base.runtime.interface import is_damage
 from sprawl_protocol.identifiers import new_uuid, text_of
 
 if TYPE_CHECKING:
@@ -115,6 +117,8 @@ def establish(state: SmallState, runtime: Runtime, *, node_id: int | None = None
 
 
 COPY_FILE: Final = STATE_FILE + ".copy"
+_UNPUBLISHED: Final = "unpublished_repairs"
+"""Passes repairs to the next process, because commands that prepare a start cannot publish events."""
 _DAMAGED: Final = ".damaged"
 _JOURNAL: Final = "-journal"
 """Suffix of SQLite's journal, which must not be applied to a new database with the same name."""
@@ -128,23 +132,30 @@ def has_state(runtime: Runtime, directory: str) -> bool:
 def open_kept_twice(runtime: Runtime, directory: str) -> KeptTwice:
     """Opens the state file and its copy, and replaces a damaged one. Raises `OSError` if neither file can be read."""
     files = runtime.files
-    paths = [f"{directory}/{name}" for name in (STATE_FILE, COPY_FILE)]
+    names = (STATE_FILE, COPY_FILE)
     opened: dict[str, SmallState] = {}
     damaged: dict[str, OSError] = {}
-    for path in [path for path in paths if files.exists(path)] or paths:
+    for name in [name for name in names if files.exists(f"{directory}/{name}")] or names:
         try:
-            opened[path] = runtime.open_state(path)
+            opened[name] = runtime.open_state(f"{directory}/{name}")
         except OSError as problem:
-            damaged[path] = problem
-    if not opened:
-        raise OSError(f"{next(iter(damaged.values()))}. {_WITHOUT}")
-    for path, damage in damaged.items():
-        log.error("%s; the damaged file was renamed, and replaced with its intact copy", damage)
+            damaged[name] = problem
+
+    def recreate(name: str) -> SmallState:
+        path = f"{directory}/{name}"
         for ending in (_JOURNAL, ""):
             if files.exists(path + ending):
                 files.rename(path + ending, path + _DAMAGED + ending)
+        opened[name] = runtime.open_state(path)
+        return opened[name]
+
     try:
-        return KeptTwice(*(opened.get(path) or runtime.open_state(path) for path in paths))
+        if damaged and not any(opened.values()):
+            raise OSError(f"{next(iter(damaged.values()))}. {_WITHOUT}")
+        for damage in damaged.values():
+            log.error("%s; the damaged file was renamed, and replaced with its intact copy", damage)
+        first, second = (opened[name] if name in opened else recreate(name) for name in names)
+        return KeptTwice(first, second, recreate)
     except OSError:
         for state in opened.values():
             state.close()
@@ -167,17 +178,35 @@ class KeptTwice(SmallState):
         {"value": {"epoch": 7, ...}, "generation": 41, "crc32c": 1234567890}
 
     For each name, the newest intact value wins. Code uses a value only after both files have it, so either file is
-    enough. The next start repairs the other file. If both are unreadable, the node does not start, because a voter that
-    has forgotten its vote must not vote again.
+    enough. The next start or failed write repairs the other file. If both are unreadable, the node does not start,
+    because a voter that has forgotten its vote must not vote again.
     """
 
-    __slots__ = ("_copies", "_rows")
+    __slots__ = ("_copies", "_recreate", "_rows", "repairs")
 
-    def __init__(self, first: SmallState, second: SmallState) -> None:
-        """Reconciles both copies, using the newest intact value of each entry. Raises `OSError`."""
-        self._copies = (second, first)
+    def __init__(
+        self, first: SmallState, second: SmallState, recreate: Callable[[str], SmallState] | None = None
+    ) -> None:
+        """Reconciles both copies, using the newest intact value of each entry. Raises `OSError`.
+
+        `recreate` replaces the file of a given name with an empty one.
+        """
+        self._copies = {COPY_FILE: second, STATE_FILE: first}
         """The two copies in the order of writing."""
+        self._recreate = recreate
         self._rows: dict[str, dict[str, Any]] = {}
+        self.repairs = FileRepairs()
+        self._choose_rows(first, second)
+
+        for file, copy in self._copies.items():
+            if self._rows and (not copy or any(_read(name, copy) is None for name in self._rows if name in copy)):
+                self.repairs.record(file, "damaged or missing; restored from the other copy")
+        for name, row in self._rows.items():
+            self._put(name, row)
+        for file, reason in self.pop(_UNPUBLISHED, {}).items():
+            self.repairs.record(file, reason)
+
+    def _choose_rows(self, first: SmallState, second: SmallState) -> None:
         used = [copy for copy in (first, second) if len(copy)]
         for name in sorted({*first, *second}):
             values = [_read(name, copy) for copy in used if name in copy]
@@ -204,7 +233,7 @@ class KeptTwice(SmallState):
                 )
             elif behind:
                 log.info("the broker was killed while it stored %r: using the new value", name)
-            self._put(name, newest)
+            self._rows[name] = newest
 
     def __getitem__(self, name: str) -> Any:
         return json.loads(json.dumps(self._rows[name]["value"]))
@@ -217,7 +246,7 @@ class KeptTwice(SmallState):
     def __delitem__(self, name: str) -> None:
         """Deletes a value. A crash in between leaves it in place."""
         del self._rows[name]
-        for copy in self._copies:
+        for copy in self._copies.values():
             copy.pop(name, None)
 
     def __iter__(self) -> Iterator[str]:
@@ -227,13 +256,28 @@ class KeptTwice(SmallState):
         return len(self._rows)
 
     def close(self) -> None:
-        for copy in self._copies:
+        try:
+            if self.repairs.pending:
+                self[_UNPUBLISHED] = {repair.path: repair.reason for repair in self.repairs.pending}
+                self.repairs.pending.clear()
+        except OSError as error:
+            log.warning("%s: a repair will be missing from the event log: %s", STATE_FILE, error)
+        for copy in self._copies.values():
             copy.close()
 
     def _put(self, name: str, row: dict[str, Any]) -> None:
-        for copy in self._copies:
-            if copy.get(name) != row:
-                copy[name] = row
+        for file, copy in self._copies.items():
+            try:
+                if _read(name, copy) != row or copy[name] != row:
+                    copy[name] = row
+            except OSError as error:
+                if self._recreate is None or not is_damage(error):
+                    raise
+                log.error("%s; writing a new file. Check the disk", error)
+                copy.close()
+                self._copies[file] = self._recreate(file)
+                self._copies[file].update({**self._rows, name: row})
+                self.repairs.record(file, f"rewritten from memory: {error}")
         self._rows[name] = row
 
 
@@ -246,10 +290,10 @@ def _checksum(name: str, value: Any, generation: int) -> int:
 
 
 def _read(name: str, copy: SmallState) -> dict[str, Any] | None:
-    """Returns a row, or None if it is damaged. Rows of old versions have no checksum, and rank lowest."""
+    """Returns a row, or None if it is missing or damaged. Rows of old versions have no checksum, and rank lowest."""
     try:
         value = copy[name]
-    except ValueError:
+    except (KeyError, ValueError):
         return None
     if not isinstance(value, dict) or value.keys() != _ROW:
         return _row(name, value, 0)

@@ -6,6 +6,7 @@ import logging
 import shutil
 import sqlite3
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -54,12 +55,35 @@ def flip_a_digit(path: Path) -> None:
     connection.close()
 
 
+def empty(path: Path) -> None:
+    path.write_bytes(b"")
+
+
+def replacing(old: bytes, new: bytes) -> Callable[[Path], object]:
+    return lambda path: path.write_bytes(path.read_bytes().replace(old, new))
+
+
 @pytest.mark.parametrize("name", [STATE_FILE, COPY_FILE])
-@pytest.mark.parametrize("harm", [Path.unlink, garble, cut, flip_a_digit])
+@pytest.mark.parametrize(
+    "harm",
+    [
+        Path.unlink,
+        garble,
+        cut,
+        empty,
+        flip_a_digit,
+        pytest.param(replacing(b'"epoch', b"#epoch"), id="invalid JSON"),
+        pytest.param(replacing(b"epoch", b"\xe5poch"), id="invalid UTF-8"),
+        pytest.param(replacing(b"value BLOB", b"valud BLOB"), id="renamed column"),
+    ],
+)
 def test_damaged_state_file_is_restored_from_its_copy(tmp_path: Path, name: str, harm: Callable[[Path], None]) -> None:
     keep(tmp_path, identity="me", quorum=VOTE)
     harm(tmp_path / name)
     assert has_state(RealRuntime(), str(tmp_path))
+    keep(tmp_path)
+    with closing(RealRuntime()) as runtime, closing(open_kept_twice(runtime, str(tmp_path))) as state:
+        assert [repair.path for repair in state.repairs.pending] == [name]
     assert kept(tmp_path) == {"identity": "me", "quorum": VOTE}
     (tmp_path / ({STATE_FILE, COPY_FILE} - {name}).pop()).unlink()
     assert kept(tmp_path) == {"identity": "me", "quorum": VOTE}, "it was made whole"
@@ -85,6 +109,25 @@ def test_error_for_two_damaged_state_files_names_sprawl_format(tmp_path: Path) -
     with pytest.raises(OSError, match="sprawl format"):
         kept(tmp_path)
     (tmp_path / COPY_FILE).unlink()
+    with pytest.raises(OSError, match="sprawl format"):
+        kept(tmp_path)
+
+
+@pytest.mark.parametrize("name", [STATE_FILE, COPY_FILE])
+@pytest.mark.parametrize("harm", [Path.unlink, garble, empty])
+def test_write_replaces_a_file_damaged_while_open(tmp_path: Path, name: str, harm: Callable[[Path], None]) -> None:
+    keep(tmp_path, identity="me")
+    with closing(RealRuntime()) as runtime, closing(open_kept_twice(runtime, str(tmp_path))) as state:
+        harm(tmp_path / name)
+        state["quorum"] = VOTE
+    (tmp_path / ({STATE_FILE, COPY_FILE} - {name}).pop()).unlink()
+    assert kept(tmp_path) == {"identity": "me", "quorum": VOTE}
+
+
+def test_empty_file_does_not_replace_a_damaged_one(tmp_path: Path) -> None:
+    keep(tmp_path, quorum=VOTE)
+    garble(tmp_path / STATE_FILE)
+    empty(tmp_path / COPY_FILE)
     with pytest.raises(OSError, match="sprawl format"):
         kept(tmp_path)
 
