@@ -314,9 +314,9 @@ def accept_loss(
     config: ConfigFile = None,
     set_: SetOption = None,
 ) -> None:
-    """Discard the damaged records of unreplicated partitions, so that they accept writes again.
+    """Discard the damaged records of partitions with no complete replica, so that they accept writes again.
 
-    Stop the broker first. All intact records keep their offsets.
+    Stop the broker first. Intact records keep their offsets. A transaction whose outcome was lost is aborted.
 
     Example: `sprawl accept-loss --data-dir /var/lib/sprawl --yes`
     """
@@ -327,13 +327,20 @@ def accept_loss(
         fail(str(problem), FAILED)
     for loss in losses:
         parts = [f"offsets {offsets[0]} to {offsets[-1]} are lost" for offsets in loss.lost]
+        if loss.new_start is not None:
+            parts.append(f"the log start offset advances to {loss.new_start}")
         if loss.may_lack_end:
             parts.append(
                 f"records from offset {loss.end_offset} onward may be lost, and new records will reuse their offsets"
             )
         click.echo(f"{loss.directory.topic}-{loss.directory.partition}: {'; '.join(parts) or 'no record is lost'}")
+        for span in loss.in_doubt:
+            click.echo(
+                f"  the records of producer {span.producer_id} at offsets {span.offsets[0]} to {span.offsets[-1]} are "
+                "aborted, because the outcome of their transaction is unknown"
+            )
     if not losses:
-        click.echo("No damage was detected in partitions with a single replica, so there is no loss to accept.")
+        click.echo("The broker has reported no damaged partition without a complete replica: no loss to accept.")
     else:
         click.echo(
             "The loss was accepted. You can now start the broker."

@@ -182,7 +182,7 @@ def check_startable(config: BrokerConfig) -> None:
 
 
 def accept_losses(config: BrokerConfig, *, dry_run: bool) -> list[LogLoss]:
-    """Repairs the damaged logs of a stopped node that have no other replica. Raises `ConfigError`, `OSError`."""
+    """Repairs the damaged logs of a stopped node that have no complete replica. Raises `ConfigError`, `OSError`."""
     from sprawl.storage.salvage import salvage_logs
 
     runtime = RealRuntime()

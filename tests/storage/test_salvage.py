@@ -1,11 +1,22 @@
 """`sprawl accept-loss` keeps every intact record of a damaged log, at its offset."""
 
+import errno
+import random
+from contextlib import closing
+
 import pytest
 
+from sprawl.storage.cleanup.log_retention import expired
+from sprawl.storage.files.damage_markers import mark_no_other_replica
+from sprawl.storage.files.log_bounds import BoundsFile, LogBounds
+from sprawl.storage.files.log_start_file import save_tier_start
+from sprawl.storage.manager import INDEX_DIRECTORY
 from sprawl.storage.salvage import salvage_logs
 from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.records import Record, build_batch, headers
+from sprawl_protocol.transaction_markers import ReadCommitted, TransactionMarker, build_marker
 from tests.api_errors import raises_code
-from tests.storage.conftest import append, offsets, written
+from tests.storage.conftest import TOPIC_ID, append, offsets, written
 
 BATCHES, PER_SEGMENT = 12, 4
 
@@ -27,7 +38,12 @@ async def find_damage(disk, *, alone=True):
         if log.damaged is None:
             with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "damaged"):
                 await offsets(log)
-        log.damage.update_markers(sole_replica_epoch=3 if alone else None)
+    if alone:
+        mark_alone(disk)
+
+
+def mark_alone(disk):
+    mark_no_other_replica(disk.runtime.files, str(disk.path / "orders-0"), 3)
 
 
 async def salvage(disk, *, dry_run=False):
@@ -77,17 +93,199 @@ async def test_records_before_the_damage_are_served_whatever_the_size_of_the_rea
             await log.reader.read(4, 1 << 20, log.log_end_offset)
 
 
-async def test_start_tells_once_that_the_oldest_segment_is_gone(disk, caplog):
-    await write(disk)
-    disk.segments[0].unlink()
-    for _ in range(2):
-        async with disk.log() as log:
-            assert (log.log_start_offset, log.damaged) == (8, None)
-    assert caplog.text.count("offsets 0 to 7 are missing;") == 1
-
-
 async def test_log_with_other_replicas_is_left_to_its_repair(disk):
     await write(disk)
     disk.flip(disk.segments[0], 100)
     await find_damage(disk, alone=False)
     assert await salvage(disk) == []
+
+
+async def record_bounds(disk, *, start=0, first_segment=0, end=2 * BATCHES):
+    bounds_file = BoundsFile(disk.runtime, str(disk.path))
+    bounds_file.put(LogBounds(TOPIC_ID, 0, "orders", start=start, first_segment=first_segment, end=end))
+    await bounds_file.store()
+
+
+@pytest.mark.parametrize("count", [1, 2, 3])
+@pytest.mark.parametrize("has_placeholders", [True, False])
+async def test_log_starts_after_its_lost_oldest_segments(disk, count, has_placeholders):
+    await write(disk)
+    await record_bounds(disk, start=3)
+    disk.forget_index()
+    for segment in disk.segments[:count]:
+        segment.unlink()
+        if has_placeholders:
+            segment.touch()
+    mark_alone(disk)
+
+    (loss,) = await salvage(disk)
+
+    start = 8 * count
+    assert (loss.lost, loss.new_start, int(disk.segments[0].stem)) == ([range(3, start)], start, start)
+    bounds_file = BoundsFile(disk.runtime, str(disk.path))
+    bounds_file.load()
+    assert [(bounds.start, bounds.first_segment) for bounds in bounds_file] == [(start, start)]
+    await check_sound_without(disk, range(start))
+
+
+async def test_log_start_stays_if_older_records_are_in_the_cloud_tier(disk):
+    await write(disk)
+    await record_bounds(disk, first_segment=8)
+    save_tier_start(disk.runtime.files, str(disk.path / "orders-0"), 0)
+    disk.segments[0].unlink()
+    disk.segments[0].write_bytes(b"")
+    mark_alone(disk)
+
+    assert [(loss.lost, loss.new_start) for loss in await salvage(disk)] == [([range(8, 16)], None)]
+    async with disk.log() as log:
+        assert (log.log_start_offset, log.local_start_offset, log.damaged) == (0, 8, None)
+
+
+async def test_filled_segment_blocks_neither_retention_nor_timestamp_lookups(disk):
+    async with disk.log() as log:
+        for timestamp in (1000, 2000, 3000):
+            log.roll()
+            append(log, timestamp=timestamp, epoch=3)
+            await written(log)
+    disk.segments[1].write_bytes(b"")
+    mark_alone(disk)
+    await salvage(disk)
+
+    async with disk.log() as log:
+        assert (await log.reader.offset_for_timestamp(1500))[0] == 2
+        limits = {"retention_ms": 1000, "retention_bytes": -1, "high_watermark": 3, "log_start_offset": 0}
+        assert expired(log.segments.all, now_ms=4001, **limits) == 3
+
+
+@pytest.mark.parametrize("code", [errno.EIO, errno.ENOMEM])
+async def test_unreadable_page_loses_its_batch_but_a_passing_error_loses_nothing(disk, monkeypatch, code):
+    async with disk.log() as log:
+        for _ in range(BATCHES):
+            append(log, 2, size=5000, epoch=3)
+        await written(log)
+    with closing(disk.runtime.files.open(str(disk.segments[0]))) as file:
+        file_type = type(file)
+    read = file_type.read
+
+    async def failing_read(file, position, size):
+        if position <= 15_000 < position + size:
+            raise OSError(code, "read failed")
+        return await read(file, position, size)
+
+    mark_alone(disk)
+    with monkeypatch.context() as patch:
+        patch.setattr(file_type, "read", failing_read)
+        if code == errno.EIO:
+            assert [loss.lost for loss in await salvage(disk)] == [[range(2, 4)]]
+        else:
+            with pytest.raises(OSError, match="read failed"):
+                await salvage(disk)
+    await salvage(disk)
+    await check_sound_without(disk, range(2, 4) if code == errno.EIO else ())
+
+
+@pytest.mark.parametrize("pattern", ["CURRENT", "*.sst"])
+async def test_damaged_index_is_removed_except_in_a_dry_run(disk, pattern):
+    await write(disk)
+    disk.flip(disk.segments[1], 100)
+    for path in (disk.path / INDEX_DIRECTORY).glob(pattern):
+        disk.flip(path, 10)
+    mark_alone(disk)
+
+    preview = await salvage(disk, dry_run=True)
+    assert (disk.path / INDEX_DIRECTORY).exists()
+    assert await salvage(disk) == preview
+    assert not (disk.path / INDEX_DIRECTORY).exists()
+    await check_sound_without(disk, range(8, 10))
+
+
+async def write_transactions(disk, steps):
+    """Writes one offset per step: `1` is a record of producer 1, `1c` and `1a` are its markers, and `!` damages it."""
+    async with disk.log() as log:
+        for offset, step in enumerate(steps):
+            if offset % 8 == 0:
+                log.roll()
+            producer_id = int(step[0])
+            if "c" in step or "a" in step:
+                batch = build_marker(TransactionMarker("c" in step, 0), producer_id, 0, 1000)
+            else:
+                records = [Record(0, 1000, b"key", b"value")]
+                batch = build_batch(records, producer_id=producer_id, producer_epoch=0, transactional=True)
+            log.append(memoryview(batch), headers(batch), 3, now_ms=5000)
+            await written(log)
+
+    for segment in disk.segments:
+        for position, header in headers(segment.read_bytes()):
+            if "!" in steps[header.base_offset]:
+                disk.flip(segment, position + header.size - 1)
+
+
+async def salvage_transactions(disk):
+    """Returns the offsets that are not aborted, the spans in doubt, and the producers with an open transaction."""
+    async with disk.log():
+        pass  # recovery changes the index before the operator runs the command
+    mark_alone(disk)
+    (loss,) = await salvage(disk)
+
+    async with disk.log() as log:
+        assert log.damaged is None
+        consumer = ReadCommitted(log.aborted_transactions(0, log.log_end_offset))
+        data = b"".join(segment.read_bytes() for segment in disk.segments)
+        seen = [header for position, header in headers(data) if consumer.sees(data, position, header)]
+        visible = [header.base_offset for header in seen if header.record_count]
+        return visible, loss.in_doubt, set(log.producers.unstable.open)
+
+
+@pytest.mark.parametrize(
+    ("script", "has_index", "visible", "in_doubt", "running"),
+    [
+        pytest.param("1 1a! 1 1c", True, [2], [], set(), id="abort before a commit"),
+        pytest.param("1 1c! 1 1a", True, [0], [], set(), id="commit before an abort"),
+        pytest.param("1 1c!", True, [0], [], set(), id="last marker"),
+        pytest.param("1 1! 1", True, [0, 2], [], {1}, id="running transaction"),
+        pytest.param("1 2 2!", True, [], [0, 1], set(), id="markers after the lost end"),
+        pytest.param("1 1c! 1 1c", False, [2], [0], set(), id="unknown outcome"),
+        pytest.param("1 2 2a! 2 2c 1c", False, [3], [0, 1], set(), id="more transactions than lost offsets"),
+    ],
+)
+async def test_lost_markers_are_replaced(disk, script, has_index, visible, in_doubt, running):
+    await write_transactions(disk, script.split())
+    if not has_index:
+        disk.forget_index()
+    seen, spans, still_open = await salvage_transactions(disk)
+    assert (seen, [span.offsets.start for span in spans], still_open) == (visible, in_doubt, running)
+
+
+async def test_checkpoint_without_its_aborts_proves_no_commit(disk):
+    await write_transactions(disk, ["1", "1a"])
+    disk.segments[0].write_bytes(disk.segments[0].read_bytes()[:-1])
+    visible, _, running = await salvage_transactions(disk)
+    assert (visible, running) == ([], set())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("also_lost", ["nothing", "index", "middle", "end"])
+@pytest.mark.parametrize("seed", range(10))
+async def test_random_damage_exposes_no_aborted_record_and_reports_each_hidden_commit(disk, seed, also_lost):
+    rng = random.Random(seed)
+    steps = [rng.choice("123") + rng.choice(["", "", "", "c", "a"]) for _ in range(29)] + ["1c", "2a", "3c"]
+    committed = {
+        offset
+        for offset, step in enumerate(steps)
+        if len(step) == 1 and next(later for later in steps[offset:] if later[:-1] == step).endswith("c")
+    }
+    lost = set(rng.sample(range(len(steps)), rng.randint(1, 8)))
+    await write_transactions(disk, [step + "!" * (offset in lost) for offset, step in enumerate(steps)])
+    await record_bounds(disk, end=len(steps))
+    if also_lost == "index":
+        disk.forget_index()
+    elif also_lost != "nothing":
+        number = 1 if also_lost == "middle" else 3
+        disk.segments[number].unlink()
+        lost.update(range(8 * number, 8 * number + 8))
+
+    visible, spans, running = await salvage_transactions(disk)
+
+    in_doubt = {offset for span in spans for offset in span.offsets if steps[offset] == str(span.producer_id)}
+    assert (set(visible), running) == (committed - lost - in_doubt, set())
+    assert also_lost != "nothing" or not in_doubt
