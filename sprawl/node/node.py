@@ -61,6 +61,7 @@ from sprawl.cluster.raft.last_contact import persist_last_contact
 from sprawl.cluster.raft.metadata_log import MetadataLog, metadata_topic_config
 from sprawl.cluster.raft.quorum import MetadataQuorum, QuorumDependencies
 from sprawl.cluster.raft.replica import SnapshotPolicy
+from sprawl.cluster.raft.startup_repair import drop_damaged_prefix, repair_topic_id
 from sprawl.node.initial_users import initial_users
 from sprawl.node.listeners import Listeners
 from sprawl.node.load import LoadMeter, ProcessCounts
@@ -368,6 +369,8 @@ class BrokerNode:
             frames=self._frames,
             keep_in_store=None if directory.stored is None else directory.stored.keep_log,
         )
+        if directory.stored is None:
+            repair_topic_id(runtime.files, config.data_dir, logs.repairs)
         await logs.start()
         self._undo.push_async_callback(logs.close)
         self._run(_completed(logs.failed), "log monitor")
@@ -605,8 +608,15 @@ class BrokerNode:
             voter."""
             return not quorum.leading or len(quorum.voters) < 2
 
+        await runtime.in_disk_thread(
+            partial(drop_damaged_prefix, runtime.files, config.data_dir, identity.cluster_id, logs.repairs)
+        )
         replica = await logs.open(METADATA_TOPIC_ID, METADATA_TOPIC, 0, metadata_topic_config(config), may_use_reserve)
-        metadata_log = MetadataLog(replica, replica.directory, runtime, identity.cluster_id, logs.quarantine)
+        metadata_log = MetadataLog(
+            replica, replica.directory, runtime, identity.cluster_id, logs.quarantine, logs.repairs
+        )
+        if power_failed(state, runtime) is False and not state_in(state).others_vote and directory.stored is None:
+            await metadata_log.reset_if_covered()
         joining = False
         self._is_new = metadata_log.end_offset == 0 and not state_in(state).begun
         if addresses.seeds and self._is_new:

@@ -15,12 +15,13 @@ from contextlib import suppress
 from math import inf
 from typing import Final, TypeVar
 
+from sprawl.base.reporting.logs import LogLimiter
 from sprawl.base.runtime.interface import is_full
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.wire.client import ClientError
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.cluster.metadata.addresses import AddressBook
-from sprawl.cluster.metadata.records import UnreadableRecordError, read_batches
+from sprawl.cluster.metadata.records import NewerRecordError, UnreadableRecordError, read_batches
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot
 from sprawl.cluster.metadata.voters import NOBODY, Address, ReplicaKey, Voters
 from sprawl.cluster.raft import requests
@@ -43,6 +44,7 @@ _REQUEST_TIMEOUT: Final = 1.0
 _RETRY_SECONDS: Final = 0.05
 _DISK_FULL_RETRY_SECONDS: Final = 0.5
 """The delay between retries while the disk is full, because those attempts fail immediately."""
+_DAMAGE_RETRY_SECONDS: Final = 0.5
 _SYNC_TIMEOUT_SECONDS: Final = 1.0
 """How long a replica with a slow disk waits for an fsync."""
 _MAX_SNAPSHOT_BYTES: Final = 2 * 1024 * 1024 * 1024
@@ -78,6 +80,7 @@ class Follower:
         self.image_current_at = -inf
         """Like `current_at`, but for the in-memory image, which does not wait for a slow disk."""
         self._next_target = 0
+        self._damage_warnings = LogLimiter()
         self._fetch_request = FetchRequest()
         """The latest request, which is reused until one of its inputs (`_fetch_state`) changes."""
         self._fetch_state: tuple[int, ...] | None = None
@@ -90,16 +93,18 @@ class Follower:
             scope.reschedule(0)
 
     async def run(self) -> None:
-        """Runs the loop. Raises only fatal errors: `UnreadableRecordError`, `ApiError`, `OSError`."""
+        """Runs the loop. Raises only fatal errors: `NewerRecordError`, `ApiError`, `OSError`."""
         while True:
             self._leader_changed.clear()
             raft = self._replica.raft
             if raft.role is Role.LEADER:
                 await self._leader_changed.wait()
+            elif self._replica.log.damage is not None:
+                await self._with_decisions_suspended(self._replica.rebuild_log())
             elif raft.leader_id == NOBODY:
                 await self._find_leader()
             else:
-                await self._fetch(raft.leader_id, raft.epoch)
+                await self._tolerate_damaged_response(raft.leader_id, self._fetch(raft.leader_id, raft.epoch))
 
     # -- leader discovery ---------------------------------------------------------------------------------------------
 
@@ -166,7 +171,7 @@ class Follower:
             return
 
         raft = self._replica.raft
-        if (raft.role, raft.leader_id, raft.epoch) != (Role.FOLLOWER, leader_id, epoch):
+        if (raft.role, raft.leader_id, raft.epoch) != (Role.FOLLOWER, leader_id, epoch) or self._replica.log.damage:
             return
         if data.error_code:
             log.debug("metadata log: broker %d rejected a fetch, retrying: error %d", leader_id, data.error_code)
@@ -193,6 +198,19 @@ class Follower:
             if 0 < data.high_watermark <= raft.high_watermark:
                 self.image_current_at = sent_at
             self._on_high_watermark(data.high_watermark)
+
+    async def _tolerate_damaged_response(self, leader_id: int, fetch: Awaitable[None]) -> None:
+        """Backs off if the leader sends damaged records or a damaged snapshot, which leaves this log unchanged."""
+        try:
+            await fetch
+        except NewerRecordError:
+            raise
+        except UnreadableRecordError as error:
+            if self._damage_warnings.due(leader_id, self._replica.clock.monotonic()):
+                log.error(
+                    "broker %d sent damaged metadata, retrying: %s. If this persists, restart it", leader_id, error
+                )
+            await self._back_off(_DAMAGE_RETRY_SECONDS)
 
     async def _tolerate_full_disk(self, work: Awaitable[None]) -> None:
         """Runs `work`, and backs off if the disk is full.

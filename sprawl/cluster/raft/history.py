@@ -63,6 +63,10 @@ class MetadataHistory:
     def end_offset(self) -> int:
         return self._uncommitted[-1].batch.last_offset + 1 if self._uncommitted else self.image.offset + 1
 
+    @property
+    def uncommitted(self) -> list[MetadataBatch]:
+        return [entry.batch for entry in self._uncommitted]
+
     def take(self, batch: MetadataBatch, image: MetadataImage | None = None) -> None:
         """Appends a batch. It stays uncommitted until `commit` passes it."""
         assert batch.base_offset >= self.end_offset, f"offset {batch.base_offset} is behind {self.end_offset}"

@@ -15,6 +15,7 @@ from typing import Final
 from crc32c import crc32c
 
 from sprawl.base.runtime import FileSystem, Runtime
+from sprawl.base.runtime.checksums import read_if_readable
 from sprawl.cluster.raft.quorum import MetadataQuorum
 
 log = logging.getLogger("sprawl.raft.last_contact")
@@ -45,8 +46,7 @@ async def persist_last_contact(quorum: MetadataQuorum, runtime: Runtime, directo
 
 def last_contact_ms(files: FileSystem, directory: str) -> int:
     """Returns the stored time, or 0 if there is none. Raises `OSError`."""
-    path = f"{directory}/{_FILE}"
-    lines = files.read_bytes(path).splitlines(keepends=True) if files.exists(path) else []
+    lines = read_if_readable(files, f"{directory}/{_FILE}").splitlines(keepends=True)
     return next((int(line[:_DIGITS]) for line in reversed(lines) if line == _checksummed_line(line[:_DIGITS])), 0)
 
 

@@ -5,23 +5,38 @@ independent of the quorum's roles and decisions.
 
 It keeps two snapshots, and the log from the older one onward, so that the state can be rebuilt if the newer one is
 unreadable. A snapshot is valid only with its footer, and the log is trimmed only after the file is durable.
+
+A running broker has all metadata in memory, so it replaces a damaged snapshot or log without help from other brokers.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+import posixpath
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.topics import Durability, TopicConfig
+from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import Buffer, File, FileSystem, Runtime
+from sprawl.base.runtime.checksums import read_if_readable
+from sprawl.base.runtime.interface import is_damage
 from sprawl.cluster.metadata.delta import DeltaError
 from sprawl.cluster.metadata.image import MetadataImage
-from sprawl.cluster.metadata.records import MetadataBatch, NewerRecordError, UnreadableRecordError, read_batches
+from sprawl.cluster.metadata.records import (
+    MetadataBatch,
+    NewerRecordError,
+    UnreadableRecordError,
+    control_batch,
+    data_batch,
+    read_batches,
+)
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
 from sprawl.cluster.metadata.voters import Voters
+from sprawl.storage.cleanup.scrubber import verify_suspects
 from sprawl.storage.log.log import Log, LogCallbacks
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import crc32c, headers
@@ -76,6 +91,7 @@ class MetadataLog:
         runtime: Runtime,
         cluster_id: str,
         quarantine: Callable[[Log], Awaitable[Log]] | None = None,
+        repairs: FileRepairs | None = None,
     ) -> None:
         """Wraps the partition's log.
 
@@ -90,6 +106,11 @@ class MetadataLog:
         self._bytes_appended = 0
         self._quarantine = quarantine
         self._acknowledged = AcknowledgedOffset(runtime.files, f"{directory}/{_ACKNOWLEDGED_FILE}")
+        self._repairs = repairs or FileRepairs()
+        self._snapshot_lock = asyncio.Lock()
+        """Held while a snapshot is being written or installed."""
+        self.needs_snapshot = False
+        """True from the loss of a snapshot until the next one is stored."""
 
     @property
     def start_offset(self) -> int:
@@ -111,13 +132,20 @@ class MetadataLog:
 
     @property
     def failure(self) -> str | None:
-        """Returns the reason why the log cannot be trusted, or None if it is intact."""
-        return self._replica.failed or self._replica.damaged
+        """The reason for a failed write or fsync, after which the broker must stop."""
+        if self._replica.config.durability is Durability.STORE:  # a restart restores the log from the object store
+            return self._replica.failed or self._replica.damaged
+        return self._replica.failed
+
+    @property
+    def damage(self) -> str | None:
+        """A description of corrupt or missing records. The log rejects appends until `rebuild` has replaced it."""
+        return self._replica.damaged
 
     @property
     def writable(self) -> bool:
         """False from the first append that finds the disk full until there is space again."""
-        return self.failure is None and not self._replica.full
+        return self.failure is None and self.damage is None and not self._replica.full
 
     @property
     def last_epoch(self) -> int:
@@ -129,7 +157,7 @@ class MetadataLog:
         """Returns the largest epoch not above `epoch`, and its end offset. See `RaftLog.end_of_epoch`."""
         entries = self._replica.epochs.entries
         if not entries or epoch < entries[0][0]:
-            if self.start_offset == 0:
+            if self.start_offset == 0 and (not entries or entries[0][1] == 0):
                 return epoch, 0
             base = self._base_snapshot
             is_in_base = base is not None and base.end_offset == self.start_offset and epoch >= base.epoch
@@ -182,6 +210,57 @@ class MetadataLog:
         """Returns the batches from `offset` onward that cannot be rolled back. Raises `ApiError`."""
         return list((await self._replica.reader.read(offset, max_bytes, self._replica.written_offset)).buffers)
 
+    # Repairing
+
+    async def check_files(self) -> None:
+        """Sets `damage` or `needs_snapshot` if another program has deleted files. Raises `OSError`."""
+        if not all(self._runtime.files.exists(segment.file.path) for segment in self._replica.segments):
+            await self._replica.damage.check_files()
+        if self.start_offset > 0 and self.latest_snapshot() is None and not (self.damage or self.needs_snapshot):
+            self.needs_snapshot = True
+            self._report_repair("the snapshots are missing; writing a new one")
+        if not self._runtime.files.exists(self._acknowledged.path):
+            self._acknowledged.reopen()
+
+    async def verify_tail(self) -> None:
+        """Reads the segments that the next start must replay, and sets `damage` if it finds any. Raises `OSError`."""
+        snapshot = self.latest_snapshot()
+        start = 0 if snapshot is None else snapshot.end_offset
+        needed = [segment.base_offset for segment in self._replica.segments if segment.next_offset > start]
+        await verify_suspects(self._replica, needed)
+
+    async def rebuild(self, committed: Snapshot, uncommitted: Sequence[MetadataBatch]) -> None:
+        """Replaces a damaged log with the same metadata from memory. Raises `OSError`, `ApiError`."""
+        damage = self.damage
+        await self.check_files()  # restores a deleted directory
+
+        now_ms = self._runtime.clock.wall_ms()
+        data = await self._runtime.in_thread(lambda: write_snapshot(committed, now_ms))
+        await self._replace_with(data, MetadataSnapshotId(committed.image.offset + 1, committed.image.epoch))
+        for batch in uncommitted:
+            position = batch.base_offset, batch.epoch, batch.timestamp_ms
+            self.append_replicated(
+                control_batch(batch.controls, *position) if batch.controls else data_batch(batch.records, *position)
+            )
+        await self.make_durable()
+        self._report_repair(f"rebuilt from memory: {damage}")
+
+    def record_repair(self, reason: str) -> None:
+        self._repairs.record(posixpath.basename(self._directory), reason)
+
+    def _report_repair(self, reason: str) -> None:
+        log.warning("%s: %s", self._directory, reason)
+        self.record_repair(reason)
+
+    def _discard_snapshot(self, snapshot: MetadataSnapshotId, error: Exception) -> None:
+        """Renames a damaged snapshot, unless it is gone by now. Raises `OSError`."""
+        path = self._path(snapshot)
+        if self._runtime.files.exists(path):
+            log.error("metadata snapshot %s: damaged and renamed; a new one will replace it: %s", path, error)
+            self._runtime.files.rename(path, path + _DAMAGED_SUFFIX)
+            self.needs_snapshot = True
+            self.record_repair(f"replacing the damaged snapshot {snapshot.file_name}: {error}")
+
     # Reading at start
 
     async def quarantine(self) -> None:
@@ -190,10 +269,24 @@ class MetadataLog:
         self._acknowledged.close()
         self._replica = await self._quarantine(self._replica)
 
+    async def reset_if_covered(self) -> None:
+        """Replaces a damaged log with its snapshot, if that has all acknowledged records. Raises `OSError`, `ApiError`.
+
+        Call it only if the host has not rebooted, because the acknowledged offset may otherwise be too low.
+        """
+        if (damage := self.damage) is None:
+            return
+        snapshot = self._newest_snapshot(0)
+        if snapshot is not None and (end := snapshot.image.offset + 1) == self._acknowledged.last():
+            await self._replica.truncation.reset_to(end)
+            self._report_repair(f"{damage}; the log now starts at its snapshot at offset {end}")
+
     async def load(self) -> LoadedMetadata:
         """Validates the log, and reads the latest snapshot and the batches after it. Raises `MetadataLogError`."""
-        if self.failure is not None:
-            raise DamagedMetadataError(f"the metadata log in {self._directory} is damaged: {self.failure}")
+        if reason := self.failure or self.damage:
+            raise DamagedMetadataError(
+                f"the metadata log in {self._directory} is damaged: {reason}. Restore the directory from a copy"
+            )
 
         acknowledged = self._acknowledged.last()
         if self.end_offset < acknowledged:
@@ -266,25 +359,28 @@ class MetadataLog:
             except NewerRecordError as error:
                 raise MetadataLogError(f"the metadata snapshot {path} cannot be used: {error}") from error
             except (UnreadableRecordError, OSError) as error:
-                log.error("metadata snapshot %s: damaged and renamed; using an older one: %s", path, error)
-                self._runtime.files.rename(path, path + _DAMAGED_SUFFIX)
+                self._discard_snapshot(snapshot, error)
                 unreadable = f"{path}: {error}"
 
         if unreadable and log_start > 0:
-            raise DamagedMetadataError(f"no metadata snapshot can be read; the oldest is {unreadable}")
+            raise DamagedMetadataError(
+                f"no metadata snapshot can be read; the oldest is {unreadable}. Restore the directory from a copy"
+            )
         return None
 
     def _snapshots(self) -> list[MetadataSnapshotId]:
-        if not self._runtime.files.exists(self._directory):
-            return []
-        snapshot_ids = (MetadataSnapshotId.of_file(name) for name in self._runtime.files.list(self._directory))
-        return sorted(stored_id for stored_id in snapshot_ids if stored_id is not None)
+        return snapshots_in(self._runtime.files, self._directory)
 
     async def write_snapshot(self, snapshot: Snapshot) -> int:
         """Stores a snapshot, deletes older snapshots and obsolete segments, and returns the snapshot's size.
 
         After `OSError` or `ApiError`, the log keeps all segments.
         """
+        async with self._snapshot_lock:
+            is_outdated = snapshot.image.offset + 1 < self.start_offset
+            return 0 if is_outdated else await self._write_snapshot(snapshot)
+
+    async def _write_snapshot(self, snapshot: Snapshot) -> int:
         image = snapshot.image
         snapshot_id = MetadataSnapshotId(image.offset + 1, image.epoch)
         now_ms = self._runtime.clock.wall_ms()
@@ -299,12 +395,13 @@ class MetadataLog:
         # Committed records may be on other disks only. A log that ends before its snapshot has lost segments.
         await self._replica.make_stable()
         size = await self._runtime.in_disk_thread(write)
+        self.needs_snapshot = False
         self._replica.roll()
         # The checkpoint records that a segment follows the snapshot.
         await self._replica.checkpoints.sync_and_store()
 
         *dropped, older, _ = [None, None, *self._snapshots()]
-        if older is not None:
+        if older is not None and older.end_offset >= self.start_offset:
             self._replica.start.advance(older.end_offset)
             self._base_snapshot = older
             await self._replica.start.until_stored()
@@ -315,31 +412,50 @@ class MetadataLog:
         return size
 
     def latest_snapshot(self) -> MetadataSnapshotId | None:
-        return next(reversed(self._snapshots()), None)
+        """Returns the newest snapshot, unless there is a gap between it and the log."""
+        return max(
+            (snapshot for snapshot in self._snapshots() if snapshot.end_offset >= self.start_offset), default=None
+        )
 
-    def snapshot_bytes(self, snapshot: MetadataSnapshotId) -> bytes:
-        """Returns a snapshot's bytes. Raises `OSError` if it does not exist."""
-        return self._runtime.files.read_bytes(self._path(snapshot))
+    async def snapshot_bytes(self, snapshot: MetadataSnapshotId, *, verify: bool) -> bytes:
+        """Returns a snapshot's bytes, or discards it if it is damaged. Raises `OSError`, `UnreadableRecordError`."""
+
+        def read() -> bytes:
+            data = self._runtime.files.read_bytes(self._path(snapshot))
+            if verify:
+                read_snapshot(data, snapshot, self._cluster_id)
+            return data
+
+        try:
+            return await self._runtime.in_disk_thread(read)
+        except (OSError, UnreadableRecordError) as error:
+            if isinstance(error, UnreadableRecordError) or is_damage(error):
+                self._discard_snapshot(snapshot, error)
+            raise
 
     async def install(self, data: bytes, snapshot_id: MetadataSnapshotId) -> Snapshot:
         """Replaces this log with the leader's snapshot. After a crash, startup finds either the old or the new state.
 
         Raises `UnreadableRecordError`, `OSError`, `ApiError`.
         """
-        snapshot = read_snapshot(data, snapshot_id, self._cluster_id)
-        files = self._runtime.files
-
-        await self._runtime.in_disk_thread(lambda: files.write_atomic(self._install_marker, b""))
-        await self._runtime.in_disk_thread(lambda: files.write_atomic(self._path(snapshot_id), data))
-        self._acknowledged.lower(snapshot_id.end_offset)
-        await self._replica.truncation.reset_to(snapshot_id.end_offset)
-        files.remove(self._install_marker)
-
-        for stored_id in self._snapshots():
-            if stored_id != snapshot_id:
-                files.remove(self._path(stored_id))
-        self._base_snapshot = snapshot_id
+        snapshot = await self._runtime.in_thread(lambda: read_snapshot(data, snapshot_id, self._cluster_id))
+        await self._replace_with(data, snapshot_id)
         return snapshot
+
+    async def _replace_with(self, data: bytes, snapshot_id: MetadataSnapshotId) -> None:
+        files = self._runtime.files
+        async with self._snapshot_lock:
+            await self._runtime.in_disk_thread(lambda: files.write_atomic(self._install_marker, b""))
+            await self._runtime.in_disk_thread(lambda: files.write_atomic(self._path(snapshot_id), data))
+            self._acknowledged.lower(snapshot_id.end_offset)
+            await self._replica.truncation.reset_to(snapshot_id.end_offset)
+            files.remove(self._install_marker)
+
+            for stored_id in self._snapshots():
+                if stored_id != snapshot_id:
+                    files.remove(self._path(stored_id))
+            self._base_snapshot = snapshot_id
+            self.needs_snapshot = False
 
     @property
     def _install_marker(self) -> str:
@@ -348,6 +464,12 @@ class MetadataLog:
 
     def _path(self, snapshot: MetadataSnapshotId) -> str:
         return f"{self._directory}/{snapshot.file_name}"
+
+
+def snapshots_in(files: FileSystem, directory: str) -> list[MetadataSnapshotId]:
+    """Returns the stored snapshots, oldest first. Raises `OSError`."""
+    names = files.list(directory) if files.exists(directory) else []
+    return sorted(snapshot for name in names if (snapshot := MetadataSnapshotId.of_file(name)) is not None)
 
 
 class AcknowledgedOffset:
@@ -368,9 +490,9 @@ class AcknowledgedOffset:
 
     def last(self) -> int:
         """Returns the offset that a previous process stored, or 0. Raises `OSError`."""
-        if not self._files.exists(self.path):
-            return 0
-        lines = self._files.read_bytes(self.path).splitlines(keepends=True)
+        lines = read_if_readable(self._files, self.path).splitlines(keepends=True)
+        if self._files.exists(self.path) and not lines:
+            self._files.remove(self.path)  # or it would stay unreadable
         return next((int(line[:20]) for line in reversed(lines) if line == _checksummed_line(line[:20])), 0)
 
     def store(self, offset: int) -> None:
@@ -395,8 +517,13 @@ class AcknowledgedOffset:
         if offset < self._stored_offset:
             self.store(offset)
 
+    def reopen(self) -> None:
+        """Stores the offset again, because the file may have been deleted."""
+        offset = self._stored_offset
+        self.close()
+        self.store(offset)
+
     def close(self) -> None:
-        """Closes the file, because the broker is releasing its directory."""
         if self._file is not None:
             self._file.close()
         self._file = None

@@ -22,6 +22,7 @@ from typing import Any, Final
 
 from sprawl.base.config.identity import Identity
 from sprawl.base.runtime import Clock, SmallState
+from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.cluster.metadata.addresses import AddressBook
@@ -43,6 +44,7 @@ from sprawl_protocol.identifiers import uuid_of
 
 log = logging.getLogger("sprawl.quorum.quorum")
 Subscriber = Callable[[MetadataImage, MetadataImage], None]
+_FILE_CHECK_SECONDS: Final = 10.0
 STALL_SECONDS: Final = 10
 """The commit delay from which a controller counts as stalled.
 
@@ -98,7 +100,8 @@ class MetadataQuorum:
         peers = dependencies.peers
         addresses = dependencies.addresses
         my_address = dependencies.my_address
-        self.service = QuorumService(self._replica, addresses, my_address)
+        self._file_check_due = asyncio.Event()
+        self.service = QuorumService(self._replica, addresses, my_address, self._file_check_due.set)
         self._follower = Follower(
             self._replica, peers, addresses, self.other_nodes, self._snapshot_installed, self._on_high_watermark
         )
@@ -244,6 +247,7 @@ class MetadataQuorum:
         self._log.follow(self._log_advanced, self._log_rejected)
         self._replica.start(state, RaftTimeouts(), dependencies.rng.random)
         self._spawn(self._follow(), "follow the metadata quorum")
+        self._spawn(self._watch_files(), "check the metadata files")
         if self._replica.leading:
             await self._proposals.all_committed()
 
@@ -271,8 +275,39 @@ class MetadataQuorum:
 
         await self._snapshots.until_idle()
         if self._failure is not None and not self._failure.done():
-            await self._snapshots.write_at_stop()
+            await self._prepare_next_start()
             self._failure.cancel()
+
+    async def _prepare_next_start(self) -> None:
+        """Writes a snapshot if one is due, and repairs the log while the metadata is still in memory."""
+        if not self._replica.started:
+            return
+        try:
+            await self._log.check_files()
+            await self._snapshots.write_at_stop()
+            await self._log.verify_tail()
+            if self._log.damage is not None:
+                self._replica.decide(lambda raft, now: raft.resign("its metadata log is damaged", now))
+                await self._replica.rebuild_log()
+        except (ApiError, OSError) as error:
+            log.error("broker %d cannot check or repair its metadata log before it stops: %s", self.node_id, error)
+
+    async def _watch_files(self) -> None:
+        """Replaces lost snapshots, and resigns if the log is damaged, so that the follower's task rebuilds it."""
+        while True:
+            await wait_for_event(self._file_check_due, _FILE_CHECK_SECONDS)
+            self._file_check_due.clear()
+            await self._replica.log_ready.wait()
+            try:
+                await self._log.check_files()
+            except OSError as error:
+                log.warning("broker %d cannot check the files of its metadata log, retrying: %s", self.node_id, error)
+
+            if self._log.damage is not None:
+                self._resign_after(ApiError(ErrorCode.KAFKA_STORAGE_ERROR, self._log.damage))
+                self._follower.leader_changed()
+            elif self._log.needs_snapshot:
+                self._snapshots.write_if_due()
 
     async def _hand_over(self) -> None:
         pending = self._proposals.all_committed()
@@ -492,6 +527,8 @@ class MetadataQuorum:
         self._publish(before, after)
 
     def _check_failure(self) -> bool:
+        if self._log.damage is not None:
+            self._file_check_due.set()
         reason = self._log.failure
         if reason is not None:
             self._fail(f"the metadata log has failed: {reason}")

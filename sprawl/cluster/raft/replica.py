@@ -1,7 +1,7 @@
 """This broker's metadata replica, which connects the Raft state machine to its log.
 
 `decide` passes one event to the state machine and executes its effects in order, so that a vote is on disk before any
-other broker hears of it. This module never waits; `MetadataQuorum` starts all asynchronous work, such as requests to
+other broker hears of it. `MetadataQuorum` starts all asynchronous work, such as requests to
 other voters. While the log is being truncated or replaced by a snapshot, `log_ready` is clear, and no timer runs that
 could make this replica the leader.
 """
@@ -124,6 +124,28 @@ class QuorumReplica:
             raft.state = replace(raft.state, others_vote=others_vote)
             self._persist(raft.state)
 
+    async def rebuild_log(self) -> None:
+        """Rewrites a damaged log from memory. Decisions must be suspended. Raises `OSError`, `ApiError`.
+
+        A crash meanwhile would lose the uncommitted batches, which a leader may rely on, so the log counts as lost.
+        """
+        if self.log.failure is not None or not self.raft.high_watermark:
+            raise DamagedMetadataError(f"the metadata log is damaged: {self.log.damage}. Restart the broker")
+
+        await self.log.make_durable()
+        history = self.history
+        guards_tail = bool(history.uncommitted) and self.raft.state.others_vote and not self.raft.state.log_lost
+        if guards_tail:
+            await self._store_log_lost(True)
+        await self.log.rebuild(Snapshot(history.image, history.committed_voters.to_record()), history.uncommitted)
+        if guards_tail:
+            await self._store_log_lost(False)
+
+    async def _store_log_lost(self, log_lost: bool) -> None:
+        self.raft.state = replace(self.raft.state, log_lost=log_lost)
+        self._persist(self.raft.state)
+        await self.until_stored()
+
     def _run_effects(self) -> None:
         while effects := self.raft.take_effects():
             for effect in effects:
@@ -220,6 +242,7 @@ async def _load(metadata_log: MetadataLog, state_store: SmallState) -> tuple[Loa
         await state_store.until_stored()  # before the damaged log is discarded
 
         await metadata_log.quarantine()
+        metadata_log.record_repair("the metadata log was damaged or incomplete; fetched it from the other voters")
         loaded = await metadata_log.load()
     return loaded, state
 
@@ -281,6 +304,7 @@ class Snapshotter:
         policy = self._policy
         age_ms = self._clock.wall_ms() - self._last_snapshot_ms
         due = self._bytes_since_snapshot >= policy.max_bytes or 0 < policy.max_age_ms <= age_ms
+        due |= self._log.needs_snapshot and self._history.image.offset >= 0
         if due and (self._task is None or self._task.done()):
             self._task = asyncio.create_task(self._write(), name="metadata snapshot")
 
@@ -290,7 +314,8 @@ class Snapshotter:
             await asyncio.gather(self._task, return_exceptions=True)
 
     async def write_at_stop(self) -> None:
-        if self._history.image.offset >= 0 and self._bytes_since_snapshot >= self._policy.bytes_at_stop:
+        due = self._log.needs_snapshot or self._bytes_since_snapshot >= self._policy.bytes_at_stop
+        if due and self._history.image.offset >= 0:
             await self._write()
 
     async def _write(self) -> None:

@@ -16,6 +16,7 @@ from uuid import UUID
 from sprawl.base.runtime import Clock
 from sprawl.base.wire.dispatch import Later
 from sprawl.cluster.metadata.addresses import AddressBook
+from sprawl.cluster.metadata.records import UnreadableRecordError
 from sprawl.cluster.metadata.snapshots import MetadataSnapshotId
 from sprawl.cluster.metadata.voters import NOBODY, Address, ReplicaKey, Voters
 from sprawl.cluster.raft import requests
@@ -53,8 +54,14 @@ _OBSERVER_EXPIRY_SECONDS: Final = 300.0
 
 class QuorumService:
     def __init__(
-        self, replica: QuorumReplica, addresses: AddressBook, my_address: Callable[[], Address | None]
+        self,
+        replica: QuorumReplica,
+        addresses: AddressBook,
+        my_address: Callable[[], Address | None],
+        check_files: Callable[[], None],
     ) -> None:
+        """`check_files` is called when the log or a snapshot cannot be read."""
+        self._check_files = check_files
         self._replica = replica
         self._addresses = addresses
         self._my_address = my_address
@@ -191,10 +198,17 @@ class QuorumService:
                 data.diverging_epoch = EpochEndOffset(epoch=decision.diverging_epoch, end_offset=decision.diverging_end)
             case FetchOutcome.SNAPSHOT:
                 newest = replica.log.latest_snapshot()
-                assert newest is not None, "a log that does not begin at 0 stands behind a snapshot"
-                data.snapshot_id = WireSnapshotId(end_offset=newest.end_offset, epoch=newest.epoch)
+                if newest is None:
+                    self._check_files()
+                    data.error_code = int(ErrorCode.SNAPSHOT_NOT_FOUND)
+                else:
+                    data.snapshot_id = WireSnapshotId(end_offset=newest.end_offset, epoch=newest.epoch)
             case FetchOutcome.READ if offset < replica.log.written_offset:
-                data.records = b"".join(await replica.log.read(offset, max_bytes))
+                try:
+                    data.records = b"".join(await replica.log.read(offset, max_bytes))
+                except ApiError:
+                    self._check_files()
+                    raise
         return data
 
     async def _wait_for_change(self, seconds: float) -> bool:
@@ -225,8 +239,9 @@ class QuorumService:
 
         if not part.error_code:
             try:
-                data = replica.log.snapshot_bytes(snapshot)
-            except OSError:
+                data = await replica.log.snapshot_bytes(snapshot, verify=partition.position == 0)
+            except (OSError, UnreadableRecordError):
+                self._check_files()
                 part.error_code = int(ErrorCode.SNAPSHOT_NOT_FOUND)
             else:
                 if not 0 <= partition.position < len(data):
