@@ -2,7 +2,8 @@
 
 Every intact batch keeps its offsets. An empty batch replaces the lost ones, as after compaction, so that consumers skip
 past them, and new markers end the transactions that may have ended there (`lost_markers.py`). If the oldest segments
-are lost entirely, the log starts after them. Offsets that are known to have been used are never reused.
+are lost entirely, the log starts after them, unless the cloud tier may have their records. Offsets that are known to
+have been used are never reused.
 
 The first pass reads the whole log and plans the changes. The second rewrites the affected segments, oldest first. The
 damage markers are removed last, so that an interrupted run can be repeated.
@@ -26,7 +27,7 @@ from sprawl.storage.files.damage_markers import forget_damage, lost_records, sol
 from sprawl.storage.files.directories import PartitionDirectory, partition_directories
 from sprawl.storage.files.index import Checkpoint, IndexStore, LogIndex, log_id
 from sprawl.storage.files.log_bounds import BoundsFile
-from sprawl.storage.files.log_start_file import record_start, saved_start, saved_tier_start
+from sprawl.storage.files.log_start_file import rewrite_start, saved_start, saved_tier_start
 from sprawl.storage.files.producers import ProducerStates
 from sprawl.storage.files.segment import base_offsets_in, file_name, size_at
 from sprawl.storage.files.segments import MAX_OFFSET_DELTA
@@ -225,6 +226,7 @@ class _LogSalvage:
             local_start = self._recorded.local_start
             self._min_end = max(indexed.stable_end, local_start, self._recorded.end)
         self._has_tiered_part = self._start < local_start
+        self._is_tiered = self._recorded is not None and self._recorded.is_tiered
         self._bases = bases if bases and bases[0] <= local_start else [local_start, *bases]
 
     async def plan(self) -> LogLoss:
@@ -252,7 +254,7 @@ class _LogSalvage:
             lost=self._lost_offsets(),
             end_offset=end,
             may_lack_end=may_lack_end,
-            new_start=first_kept if first_kept > max(self._start, self._bases[0]) else None,
+            new_start=first_kept if first_kept > max(self._start, self._bases[0]) and not self._is_tiered else None,
             in_doubt=self._plan.in_doubt,
         )
 
@@ -292,7 +294,7 @@ class _LogSalvage:
 
     def _first_kept(self) -> int:
         """Returns the base offset of the salvaged log's first segment."""
-        if self._has_tiered_part:
+        if self._has_tiered_part and not self._is_tiered:
             return self._bases[0]  # a later log start would delete the records in the cloud tier
         with_batches = (segment.offsets.start for segment in self._segments if segment.max_timestamp is not None)
         return next(with_batches, self._segments[-1].offsets.stop)
@@ -303,12 +305,12 @@ class _LogSalvage:
         if not files.exists(self._path(first_kept)):
             files.write_atomic(self._path(first_kept), b"")
 
-        start = max(self._start, first_kept)
+        start = self._start if self._is_tiered else max(self._start, first_kept)  # the tier reports any gap
         if self._recorded is not None:
-            end = max(self._recorded.end, start)
+            end = max(self._recorded.end, start, first_kept)
             self._bounds_file.put(replace(self._recorded, start=start, first_segment=first_kept, end=end))
             await self._bounds_file.store()
-        record_start(files, self._log.path, start)
+        rewrite_start(files, self._log.path, start, first_kept)
 
         for base in base_offsets_in(files, self._log.path):
             if base < first_kept:

@@ -271,6 +271,23 @@ def test_damage_of_an_only_replica_comes_with_the_way_out() -> None:
     assert finding.command == "sprawl accept-loss --data-dir /data", "without --yes, it only shows the loss"
 
 
+def test_damaged_follower_is_reported_until_it_is_repaired():
+    place = Placed("t", UUID(int=1), 0, 1, 1, (1, 2, 3), (1, 2), unusable=(3,))
+    (finding,) = (finding for finding in found(replace(WELL, placed=(place,))) if finding.check == "damage")
+    assert (finding.level, finding.subject) == (Level.WARNING, "t-0")
+
+
+@pytest.mark.parametrize(
+    ("unusable", "command"),
+    [((1,), "sprawl-admin partition elect t 0 --unclean"), ((1, 2, 3), "sprawl accept-loss --data-dir /data")],
+)
+def test_partition_without_a_complete_replica_gets_the_command_that_accepts_the_loss(unusable, command):
+    held = {1: (Disk("/data", 100 * GIB, 50 * GIB, False, (Held("t", 0, 1, 0),)),)}
+    place = Placed("t", UUID(int=1), 0, -1, 1, (1, 2, 3), (), unusable=unusable, last_known_elr=(1,))
+    (finding, *_) = found(replace(WELL, placed=(place,), disks=held))
+    assert (finding.check, finding.command) == ("offline", command)
+
+
 def test_the_worst_comes_first_and_long_lists_are_cut() -> None:
     many = tuple(Placed("t", UUID(int=1), number, -1, 1, (1, 2, 3), ()) for number in range(8))
     (first, *_) = found(replace(WELL, placed=many, lags={"billing": 1000}))

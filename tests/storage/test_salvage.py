@@ -289,3 +289,16 @@ async def test_random_damage_exposes_no_aborted_record_and_reports_each_hidden_c
     in_doubt = {offset for span in spans for offset in span.offsets if steps[offset] == str(span.producer_id)}
     assert (set(visible), running) == (committed - lost - in_doubt, set())
     assert also_lost != "nothing" or not in_doubt
+
+
+async def test_lost_segments_of_a_tiered_topic_do_not_advance_the_log_start(disk):
+    await write(disk)
+    disk.segments[0].unlink()
+    async with disk.log(remote_storage_enable="true") as log:
+        log.damage.update_markers(sole_replica_epoch=3)
+
+    (loss,) = await salvage(disk)
+
+    assert loss.new_start is None
+    async with disk.log(remote_storage_enable="true") as log:
+        assert (log.damaged, log.log_start_offset, log.local_start_offset) == (None, 0, 8)

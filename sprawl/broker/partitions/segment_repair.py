@@ -9,6 +9,7 @@ from typing import Final
 
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica_reader import ReplicaReader
+from sprawl.storage.cleanup.scrubber import verify_segment
 from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.log.log import Log
 from sprawl.storage.log.reading import ReadInvalidatedError
@@ -49,11 +50,11 @@ class SegmentRepair:
         try:
             for base in sorted(log.damaged_segments):
                 segment = log.segments[log.segments.index_for_offset(base)]
-                if (
-                    segment.base_offset != base
-                    or segment is log.segments.active
-                    or not await self._patch(partition, segment)
-                ):
+                if segment.base_offset != base:
+                    return False
+                if segment is log.segments.active:
+                    await _verify_again(log, segment)
+                elif not await self._patch(partition, segment):
                     return False
         except (ApiError, ProtocolError, DamagedError, OSError, ValueError, ReadInvalidatedError) as problem:
             log_.warning("%s: cannot repair segments from other replicas: %s", partition, str(problem) or repr(problem))
@@ -115,6 +116,13 @@ class SegmentRepair:
 
         log_.debug("%s: offsets %d to %d repaired from another replica", partition, due, batches[-1][1].last_offset)
         return data, batches
+
+
+async def _verify_again(log: Log, segment: Segment) -> None:
+    """Clears the damage of a segment that cannot be replaced, if its read errors have ended. Raises `ApiError`."""
+    await verify_segment(log, segment)
+    if not log.damage.lacks_files:
+        await log.damage.mark_repaired(segment.base_offset)
 
 
 def _check_markers(log: Log, segment: Segment, markers: Collection[int]) -> None:

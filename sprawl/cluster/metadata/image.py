@@ -113,7 +113,8 @@ class PartitionImage:
 
     def awaits(self, broker_id: int) -> bool:
         """Returns True if the partition is offline, because its last complete replica is damaged on this broker."""
-        return broker_id in self.last_known_elr and not self.isr and not self.eligible_leader_replicas
+        has_candidates = self.isr or self.eligible_leader_replicas
+        return not has_candidates and broker_id in self.last_known_elr and broker_id in self.lost
 
     def _replicas_in(self, directory: UUID) -> tuple[int, ...]:
         if directory not in self.directories:

@@ -19,6 +19,7 @@ from typing import Final
 from sprawl.base.runtime import Clock
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.storage.cleanup.walking import IoThrottler, batches
+from sprawl.storage.files.segment import Segment
 from sprawl.storage.log.log import Log
 from sprawl.storage.log.reading import ReadInvalidatedError
 from sprawl_protocol.errors import ApiError
@@ -80,8 +81,7 @@ class Scrubber:
 
         try:
             for segment in list(log.segments):
-                async for _ in batches(log, segment, self._throttler):
-                    pass
+                await verify_segment(log, segment, self._throttler)
                 self.bytes_read += segment.size
             log.index.mark_scrubbed(self._clock.wall_ms())
         except ApiError as damage:
@@ -93,10 +93,15 @@ class Scrubber:
             return  # compacted, truncated or deleted meanwhile, so the next poll retries
 
 
+async def verify_segment(log: Log, segment: Segment, throttler: IoThrottler | None = None) -> None:
+    """Reads all batches of a segment. Raises like `batches`."""
+    async for _ in batches(log, segment, throttler or IoThrottler(lambda: inf)):
+        pass
+
+
 async def verify_suspects(log: Log, base_offsets: Collection[int]) -> None:
     """Reads the segments that were damaged before a restart, which recovery may have skipped. Raises `OSError`."""
     for segment in list(log.segments):
         if segment.base_offset in base_offsets and segment.base_offset not in log.damaged_segments:
             with suppress(ApiError):  # the log has recorded the damage
-                async for _ in batches(log, segment, IoThrottler(lambda: inf)):
-                    pass
+                await verify_segment(log, segment)

@@ -48,6 +48,8 @@ class LogBounds(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """True if compaction has ever been enabled, so that the batches may differ from those of other replicas."""
     is_resetting: bool = False
     """True while the segments are being replaced by an empty one at `first_segment`."""
+    is_tiered: bool = False
+    """True if the cloud tier may have copies of the local segments."""
 
     @property
     def local_start(self) -> int:

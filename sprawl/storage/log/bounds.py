@@ -24,13 +24,15 @@ class RecordedBounds:
         self._put(bounds)
 
     def observe(self) -> None:
-        """Updates what may be stored later: the end of the synced records, and whether compaction is enabled."""
+        """Updates what may be stored later: the end of the synced records, and the topic's settings."""
         log = self._log
         end = log.flusher.synced_offset
         if end > self.current.end and log.is_steady():
             self._put(replace(self.current, end=end))
         if not self.current.was_compacted and log.config.compacts:
             self._put(replace(self.current, was_compacted=True))
+        if self.current.is_tiered != log.config.remote_storage_enable:
+            self._put(replace(self.current, is_tiered=log.config.remote_storage_enable))
 
     async def record_start(self, start: int, first_segment: int) -> None:
         await self._store(replace(self.current, start=start, first_segment=first_segment))

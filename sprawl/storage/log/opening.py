@@ -109,9 +109,10 @@ class LogOpening:
             if self.clean_end == recorded.local_start == recorded.end:
                 recovered.damaged = None  # the log was empty
                 self.index.forget()
-            else:  # it gets an empty segment, which the next start must not accept
+            else:
                 lost = f"all segment files are missing, with the records from offset {recorded.local_start} onward"
-                await self.disk.run(mark_lost_records, self.files, path, lost)
+                if recorded.end <= recorded.local_start:  # the next start would accept its new, empty segment
+                    await self.disk.run(mark_lost_records, self.files, path, lost)
 
         recovered.damaged = lost or recovered.damaged
         if recovered.damaged:

@@ -34,7 +34,7 @@ _MIN_READ_BYTES: Final = 16 * 1024
 _MIN_REGION_BYTES: Final = 64 * 1024
 """Size from which sending a file region is faster than sending its bytes from memory."""
 SCAN_CHUNK: Final = 256 * 1024
-_READ_RETRY_SECONDS: Final = (0.01, 0.1)
+_READ_RETRY_SECONDS: Final = (0.01, 0.02, 0.1)
 """Delays before a failed read is repeated. An error that outlasts them is damage."""
 _SEARCH_BYTES: Final = 2 * 1024 * 1024
 """Bytes that a read skips before it lets other tasks run. Only a segment without index entries needs more."""

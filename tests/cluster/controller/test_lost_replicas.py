@@ -8,11 +8,15 @@ from uuid import UUID
 import pytest
 
 from sprawl.cluster.controller import isr_changes
+from sprawl.cluster.controller.brokers import fence
+from sprawl.cluster.controller.elections import Election, ElectionType, elect
 from sprawl.cluster.controller.isr_changes import IsrChange, alter_partition
 from sprawl.cluster.controller.leadership import LeadershipRules, changed, disk_lost
 from sprawl.cluster.metadata.image import LOST, OFFLINE, MetadataImage, PartitionImage
-from sprawl.cluster.metadata.records import PartitionRecord, TopicRecord
+from sprawl.cluster.metadata.records import PartitionRecord, TopicRecord, decode, encode
+from sprawl.cluster.metadata.snapshots import partition_record
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.api_errors import raises_code
 from tests.cluster.controller.test_decisions import FIRST, IMAGE, alive, then
 
 TOPIC = UUID(int=7)
@@ -120,8 +124,57 @@ def test_the_last_in_sync_replica_leads_again_once_it_opens() -> None:
 
 def test_a_replica_that_opens_again_and_is_damaged_does_not_lead() -> None:
     image = lose(assign(cluster((1,)), 1, OFFLINE), 1)
-    after = partition(assign(image, 1, HOMES[1]))
+    after = partition(image)
     assert (after.leader, after.eligible_leader_replicas, after.lost) == (-1, (), (1,))
+
+
+def all_damaged() -> MetadataImage:
+    return lose(lose(lose(cluster(), 1), 3), 2)
+
+
+def elect_unclean(image):
+    return then(image, elect(image, Election("orders", 0, ElectionType.UNCLEAN), rules))
+
+
+def test_only_the_last_complete_replica_leads_again_after_its_repair():
+    image = all_damaged()
+    assert (partition(image).leader, partition(image).last_known_elr) == (-1, (2,))
+    assert partition(assign(image, 1, HOMES[1])) == partition(image)
+
+    after = partition(assign(image, 2, HOMES[2]))
+    assert (after.leader, after.isr, after.lost, after.last_known_elr) == (2, (2,), (1, 3), ())
+    assert after.unclean_epoch == after.leader_epoch
+
+
+def test_repaired_replica_on_a_fenced_broker_becomes_eligible():
+    image = all_damaged()
+    after = partition(assign(then(image, fence(image, 2, rules)), 2, HOMES[2]))
+    assert (after.leader, after.eligible_leader_replicas, after.last_known_elr) == (-1, (2,), ())
+    assert after.unclean_epoch == after.leader_epoch + 1
+
+
+def test_new_disk_does_not_count_as_a_repair():
+    image = all_damaged()
+    image = then(image, disk_lost(image, 2, rules))
+    assert partition(assign(image, 2, HOMES[2])).leader == -1
+    assert partition(elect_unclean(image)).leader == 1
+
+
+def test_unclean_election_among_damaged_replicas_refers_to_accept_loss():
+    with raises_code(ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE, "broker 2", "accept-loss"):
+        elect_unclean(all_damaged())
+
+
+def test_only_an_unclean_election_permits_the_loss_of_committed_records():
+    assert partition(lose(lose(cluster(), 1), 2)).unclean_epoch == partition(cluster()).unclean_epoch
+
+    image = elect_unclean(lose(cluster((1,)), 1))
+    assert (partition(image).unclean_epoch, partition(image).last_known_elr) == (6, ())
+
+    later = lose(asked(image, (2, 3)), 2)
+    snapshot = [TopicRecord(name="orders", topic_id=TOPIC), partition_record(later.topics["orders"], partition(later))]
+    loaded = partition(then(IMAGE, [decode(encode(record)) for record in snapshot]))
+    assert (loaded.leader_epoch, loaded.unclean_epoch) == (7, 6)
 
 
 def test_a_replica_that_was_offline_is_at_home_once_the_leader_finds_it_in_sync() -> None:

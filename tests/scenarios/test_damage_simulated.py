@@ -1,0 +1,254 @@
+"""Damage that needs an operator, and losses that the settings permit. The story `damage` covers automatic repairs."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from sprawl.base.reporting.metrics import Registry
+from sprawl.base.runtime.cooperative import finish_cooperatively
+from sprawl.base.runtime.tasks import cancel_all
+from sprawl.node.alerts.partitions import records_missing
+from sprawl.node.collectors.partitions import PartitionMetrics
+from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
+from sprawl.storage.manager import INDEX_DIRECTORY
+from sprawl.storage.salvage import salvage_logs
+from sprawl_protocol.messages import ElectLeadersRequest, ElectLeadersResponse
+from tests.scenarios.test_healing_simulated import events
+from tests.scenarios.test_reassignment_simulated import Operator
+from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
+from tools.simulate.cluster import DIRECTORY, SimulatedCluster
+from tools.simulate.invariants import Invariants
+from tools.simulated_runtime import Simulation
+
+pytestmark = pytest.mark.long
+
+FOLDER = f"{DIRECTORY}/{TOPIC}-0"
+
+
+class DamageScene:
+    """Three brokers and one partition with several segments, whose preferred leader is broker 1."""
+
+    def __init__(self, world):
+        self.world = world
+        self.cluster = SimulatedCluster(world, 3, {"sprawl.scrub.interval.ms": "2000"})
+        self.members = self.cluster.members
+        self.operator = Operator(world, self.cluster)
+        self.invariants = Invariants(self.cluster)
+
+    async def begin(self, replicas, settings):
+        self.cluster.start()
+        await self.until_healthy()
+        await self.operator.make_topic(*replicas)
+        for name, value in {"internal.segment.bytes": "1024", "min.insync.replicas": "1", **settings}.items():
+            await self.set(name, value)
+        self.seen = await self.produce(60)
+        await self.until_healthy()
+
+    async def set(self, name, value):
+        await self.operator.set(2, TOPIC, name, value)
+
+    async def produce(self, count):
+        seen = Seen()
+        producer = SimulatedProducer(self.world.driver.runtime, self.operator.names, 0, seen, pause=0.01, keys=1000)
+        producing = asyncio.create_task(producer.run())
+        await until(lambda: len(seen.acknowledged) >= count)
+        await cancel_all([producing])
+        await asyncio.sleep(1)
+        return seen
+
+    async def until_healthy(self):
+        await until(lambda: not self.invariants.ailing())
+
+    async def check_complete(self):
+        await self.until_healthy()
+        check(0, self.seen, await read_whole(self.operator.links, 0, max(self.seen.acknowledged.values()) + 1))
+        assert await self.invariants.compare(lambda _: False)
+
+    async def stop_in_turn(self):
+        """Leaves broker 1 as the only in-sync replica."""
+        for node in (3, 2, 1):
+            await self.members[node].stop()
+
+    async def start(self, *nodes):
+        for node in nodes:
+            self.members[node].restart()
+        await until(lambda: all(self.members[node].ready for node in nodes))
+        self.operator = Operator(self.world, self.cluster)  # without the connections to former processes
+
+    async def accept_loss(self, node):
+        await self.members[node].stop()
+        machine = self.members[node].machine
+        losses = await machine.run(salvage_logs(machine.boot(), DIRECTORY, dry_run=False))
+        await self.start(node)
+        return losses
+
+    def disk(self, node):
+        return self.members[node].machine.disk
+
+    def segments(self, node):
+        return [f"{FOLDER}/{name}" for name in self.disk(node).names.entries(FOLDER) if name.endswith(".log")]
+
+    def partition(self, node):
+        return self.members[node].node.services.records.partitions.find(TOPIC, 0)
+
+    async def alert(self, node):
+        services = self.members[node].node.services
+        metrics = PartitionMetrics(Registry(), lambda: services.records.partitions, tuple, services.image)
+        while True:
+            ailments = await finish_cooperatively(metrics.counting_ailments())
+            for condition in records_missing.new_condition()(SimpleNamespace(ailments=ailments)):
+                return condition
+            await asyncio.sleep(1)
+
+
+async def until(condition):
+    while not condition():
+        await asyncio.sleep(0.05)
+
+
+def play(steps, replicas=(1, 2, 3), **settings):
+    async def run(scene):
+        await scene.begin(replicas, {name.replace("_", "."): value for name, value in settings.items()})
+        await steps(scene)
+        scene.cluster.stop()
+
+    with Simulation(1, strict=False) as world:
+        world.run(run(DamageScene(world)), limit=200)
+
+
+def test_last_in_sync_replica_repairs_itself_from_the_others():
+    async def steps(scene):
+        await scene.stop_in_turn()
+        scene.disk(1).delete(scene.segments(1)[0])
+        await scene.start(1, 2, 3)
+        await scene.check_complete()
+
+    play(steps)
+
+
+def test_unclean_election_replaces_a_last_in_sync_replica_without_files():
+    async def steps(scene):
+        await scene.stop_in_turn()
+        scene.disk(1).delete(FOLDER)
+        await scene.start(1, 2, 3)
+        await scene.operator.until(lambda now: now.last_known_elr == [1])
+        assert "offsets 0 to" in (await scene.alert(1)).cause
+
+        await scene.operator.ask(ElectLeadersRequest(election_type=1, topic_partitions=None), ElectLeadersResponse)
+        await scene.check_complete()
+
+    play(steps)
+
+
+@pytest.mark.parametrize("replicas", [(1,), (1, 2, 3)])
+def test_segments_deleted_on_all_replicas_need_one_accepted_loss(replicas):
+    async def steps(scene):
+        start = scene.partition(1).log.segments[2].base_offset
+        end = scene.partition(1).log.log_end_offset
+        await scene.stop_in_turn()
+        for node in replicas:
+            for path in scene.segments(node)[:2]:
+                scene.disk(node).delete(path)
+        await scene.start(1, 2, 3)
+        assert f"offsets 0 to {start - 1} " in (await scene.alert(1)).cause
+
+        (loss,) = await scene.accept_loss(1)
+        await scene.until_healthy()
+
+        assert loss.lost == [range(start)]
+        logs = [scene.partition(node).log for node in replicas]
+        assert {(log.log_start_offset, log.log_end_offset) for log in logs} == {(start, end)}
+        await scene.produce(1)
+
+    play(steps, replicas)
+
+
+def test_segments_deleted_on_one_full_disk_cause_no_outage():
+    async def steps(scene):
+        disk = scene.disk(1)
+        disk.capacity = disk.used
+        await scene.members[1].stop()
+        for path in scene.segments(1)[:-1]:
+            disk.delete(path)
+        scene.members[1].restart()
+        await asyncio.sleep(10)
+        await scene.produce(10)
+
+        disk.capacity = 1 << 40
+        await scene.until_healthy()
+        assert [scene.partition(node).log.log_start_offset for node in (1, 2, 3)] == [0, 0, 0]
+        assert await scene.invariants.compare(lambda _: False)
+
+    play(steps, min_insync_replicas="2")
+
+
+def test_single_replica_restores_a_segment_that_is_deleted_while_it_is_open():
+    async def steps(scene):
+        path = scene.segments(1)[0]
+        scene.disk(1).delete(path)
+        await until(lambda: path in scene.segments(1))
+        await scene.start(1)
+        await scene.check_complete()
+
+    play(steps, (1,))
+
+
+@pytest.mark.parametrize("durability", ["disk", "memory"])
+def test_power_failure_with_a_weaker_durability_is_not_damage(durability):
+    async def steps(scene):
+        committed = scene.partition(1).high_watermark
+        for node in (3, 2):
+            await scene.members[node].stop()
+        scene.members[1].crash()
+        await scene.start(1, 2, 3)
+        await scene.until_healthy()
+
+        assert scene.partition(2).log.log_end_offset < committed, "the followers have truncated committed records"
+        assert not await events(scene.operator, "damaged")
+
+    play(steps, sprawl_durability=durability, internal_segment_bytes="1000000")
+
+
+def test_follower_keeps_its_records_until_an_operator_chooses_the_leaders_history():
+    async def steps(scene):
+        committed = scene.partition(2).high_watermark
+        await scene.members[2].stop()
+        await scene.members[1].stop()
+        for path in (*scene.segments(1)[1:], f"{DIRECTORY}/{BOUNDS_DIRECTORY}", f"{DIRECTORY}/{INDEX_DIRECTORY}"):
+            scene.disk(1).delete(path)
+        await scene.start(1)
+        await scene.produce(3)
+        await scene.start(2)
+
+        alert = await scene.alert(2)
+        assert scene.partition(2).log.log_end_offset == committed
+        assert (await scene.operator.partition()).isr_nodes == [1]
+
+        await scene.set(*alert.command.split()[-1].split("="))
+        await scene.until_healthy()
+        assert any(name.startswith("cut.") for name in scene.disk(2).names.entries(DIRECTORY))
+
+    play(steps, (1, 2))
+
+
+def test_log_that_was_compacted_keeps_its_old_segments_until_it_is_fetched_again():
+    async def steps(scene):
+        await scene.set("cleanup.policy", "delete")
+        await scene.members[1].stop()
+        segments = scene.segments(1)
+        scene.disk(1).corrupt(segments[1], 100)
+        await scene.start(1)
+
+        names = scene.disk(1).names
+        while not names.exists(f"{FOLDER}/damaged-copy") or scene.partition(1).log.damaged:
+            await asyncio.sleep(0.001)
+        while not scene.partition(1).replica.in_isr:
+            assert len(names.entries(f"{FOLDER}/damaged-copy")) == len(segments)
+            await asyncio.sleep(0.001)
+
+        await until(lambda: not names.exists(f"{FOLDER}/damaged-copy"))
+        await scene.check_complete()
+        assert await events(scene.operator, "repaired")
+
+    play(steps, cleanup_policy="compact")
