@@ -198,6 +198,8 @@ def test_mutant_that_fails_by_a_missing_name_is_stale_and_not_caught(words):
         "any-bucket-id-passes",
         "reset-keeps-the-former-catalog",
         "upload-leaves-a-gap",
+        "missing-oldest-segments-count-as-deleted",
+        "follower-truncates-committed-records",
     ],
 )
 def test_a_planted_bug_is_caught(name):

@@ -317,6 +317,15 @@ class Invariants:
         if partition.high_watermark <= end:  # a follower's disk may yet take back what is not durable
             self._watermarks[partition] = partition.high_watermark
 
+    def check_undamaged(self, member: SimulatedMember, *, allows_disputes: bool = False) -> None:
+        """Raises `InvariantError` if a broker with intact files reports damage, or a leader that lacks records."""
+        services = member.node.services if member.up and member.node is not None else None
+        for partition in () if services is None else services.records.partitions:
+            if partition.log.damaged is not None:
+                raise InvariantError(f"{partition} on node {member.node_id} is intact, but {partition.log.damaged}")
+            if partition.replica.disputed is not None and not allows_disputes:
+                raise InvariantError(f"the leader of {partition} lacks offsets {partition.replica.disputed}")
+
     def check_acknowledged(self, topic: str, index: int, offset: int) -> None:
         """Raises `InvariantError` if the newest leader has written this record itself, and has not committed it."""
         for member in self._cluster.up:
@@ -435,7 +444,7 @@ class Invariants:
                 here = self.partitions((topic.id, each.index))
                 maximum = max((partition.high_watermark for partition in here.values()), default=0)
                 for node in (each.leader,) if topic_settings(image, topic.name).is_diskless else each.replicas:
-                    if node not in here or here[node].log.durable_offset < maximum:
+                    if node not in here or here[node].log.damaged or here[node].log.durable_offset < maximum:
                         return f"{name} lacks data on node {node}"
                 if not here[each.leader].leading:
                     return f"{name} is not led yet by node {each.leader}"

@@ -21,6 +21,7 @@ from tools.simulate.operators.maintenance import MaintenanceStory
 from tools.simulate.operators.mistakes import MistakeStory
 from tools.simulate.operators.pauses import PauseStory
 from tools.simulate.operators.repairs import RepairStory
+from tools.simulate.stories.damage import DamageStory
 from tools.simulate.stories.faults import DisklessStory, FaultsStory, FirewallsStory, LimpingStory, MachinesStory
 from tools.simulate.stories.flow import FlowStory
 from tools.simulate.stories.handovers import HandoverStory
@@ -76,6 +77,7 @@ STORIES: Final[dict[str, type[Story]]] = {
         ScalingStory,
         FlowStory,
         HandoverStory,
+        DamageStory,
     )
 }
 WORKLOADS: Final[dict[str, type[Workload]]] = {

@@ -7,6 +7,7 @@ from typing import Final
 
 from tools.simulate.mutants import (
     bucket,
+    damage,
     delays,
     diskless,
     erasure,
@@ -30,6 +31,7 @@ from tools.simulate.mutants import (
 
 MUTANTS: Final = (
     *bucket.MUTANTS,
+    *damage.MUTANTS,
     *delays.MUTANTS,
     *diskless.MUTANTS,
     *erasure.MUTANTS,

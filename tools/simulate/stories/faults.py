@@ -332,8 +332,11 @@ class FaultsStory(Story):
         self.done["step aside"] += self._limping.steps_aside
 
     async def _watch(self) -> None:
+        may_damage = any(fault.kind is FaultKind.CORRUPTION for fault in self.faults)
         while True:
             self._invariants.poll()
+            for member in () if may_damage else self._cluster.up:
+                self._invariants.check_undamaged(member)
             self._limping.poll()
             await asyncio.sleep(self.plan.tempo.looks if self._nemesis.lately() else _REST)
 
