@@ -19,6 +19,7 @@ from typing import Final, Protocol
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Clock, Runtime
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION
+from sprawl.base.runtime.interface import is_damage
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.watchers import FetchWait
@@ -147,7 +148,7 @@ class DelayCopier:
         if self._plan is not None:
             self._plan.waiting.forget()
 
-    async def run(self, name: str) -> None:
+    async def run(self, name: str, on_store_damage: Callable[[str], None]) -> None:
         """Runs until it is cancelled. `name` identifies the partition in log messages."""
         failures = 0
         while True:
@@ -163,7 +164,11 @@ class DelayCopier:
                 failures += 1
                 is_news = str(problem) != self.problem
                 self.problem = str(problem)
-                if not isinstance(problem, ApiError | ClientError):
+                if is_damage(problem):
+                    log.error("%s: the index of its delayed records is damaged, rebuilding it: %s", name, problem)
+                    self._plan = None
+                    on_store_damage(str(problem))
+                elif not isinstance(problem, ApiError | ClientError):
                     log.exception("%s: failed, reading its delayed records again", name)
                     self._plan = None  # the store may lack records
                 elif is_news or failures == len(_PAUSES):

@@ -88,5 +88,7 @@ class DelaysFeature(OptionalFeature):
             self._coordinators[CoordinatorKind.TRANSACTION],
             self._coordinators[CoordinatorKind.GROUP],
             node.settings.log_config,
+            self._changed,
+            node.logs.repairs,
         )
-        await self.service.run(self._changed)
+        await self.service.run()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import posixpath
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterator
 from heapq import nsmallest
 from typing import Final, NamedTuple
@@ -13,6 +14,7 @@ from uuid import UUID
 from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.config.topics import TopicConfig
 from sprawl.base.contract.deliveries import DuePartition
+from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import KeyValueStore, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.durations import duration_text
@@ -28,6 +30,8 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger("sprawl.delays.service")
 
+_REBUILD_DELAY_SECONDS: Final = 1.0
+"""Limits the rate of rebuilds on a disk that keeps failing."""
 _LATE_SECONDS: Final = 10.0
 _ORDER_SECONDS: Final = 4.0
 """Timeout for committing a request for immediate delivery. The calling broker waits slightly longer."""
@@ -51,6 +55,8 @@ class DelayService:
         transactions: CoordinatorLocator,
         groups: CoordinatorLocator,
         topic_config: Callable[[MetadataImage, str], TopicConfig],
+        changed: asyncio.Event,
+        repairs: FileRepairs,
     ) -> None:
         """Creates the service. `path` is the location of its key-value store, which `remove_store` deletes."""
         self._runtime = runtime
@@ -61,21 +67,27 @@ class DelayService:
         self._transactions = transactions
         self._groups = groups
         self._topic_config = topic_config
+        self._changed = changed
+        """Set after each metadata change, and when the store is damaged."""
+        self._repairs = repairs
+        self._store_damage = ""
         self._store: KeyValueStore | None = None
         self._opening: asyncio.Task[None] | None = None
         self._tasks: dict[LedDelayPartition, asyncio.Task[None]] = {}
         self.copiers: dict[LedDelayPartition, DelayCopier] = {}
 
-    async def run(self, changed: asyncio.Event) -> None:
-        """Starts and stops copiers as topics and leaders change. Each metadata change sets `changed`."""
+    async def run(self) -> None:
+        """Starts and stops copiers as topics and leaders change."""
         try:
             while True:
-                changed.clear()
+                self._changed.clear()
+                if self._store_damage:
+                    await self._discard_store()
                 await self._follow(frozenset(self._led(self._image)))
                 if not self.copiers and self._store is not None:
                     await self._close_store()
                     await self._remove_store()
-                await changed.wait()
+                await self._changed.wait()
         finally:
             await self._follow(frozenset())
             await self._close_store()
@@ -148,7 +160,7 @@ class DelayService:
         for led in sorted(wanted - self._tasks.keys()):
             copier, name = self._copier(led), f"{led.topic}-{led.partition}"
             self.copiers[led] = copier
-            self._tasks[led] = asyncio.create_task(copier.run(name), name=f"delays of {name}")
+            self._tasks[led] = asyncio.create_task(copier.run(name, self._on_store_damage), name=f"delays of {name}")
 
     def _copier(self, led: LedDelayPartition) -> DelayCopier:
         def find() -> Partition:
@@ -197,12 +209,29 @@ class DelayService:
             await asyncio.shield(self._opening)
         return self._store
 
+    def _on_store_damage(self, reason: str) -> None:
+        if self._store is not None:
+            self._store_damage = reason
+            self._changed.set()
+
+    async def _discard_store(self) -> None:
+        """Stops all copiers. As after a leader change, the next ones continue from the committed progress."""
+        await sleep(_REBUILD_DELAY_SECONDS)
+        await self._follow(frozenset())
+        await self._close_store()
+        await self._remove_store()
+        self._repairs.record(posixpath.basename(self._path), f"rebuilding it from the logs: {self._store_damage}")
+        self._store_damage = ""
+
     async def _close_store(self) -> None:
         if self._opening is not None:
             await asyncio.gather(self._opening, return_exceptions=True)  # a store that failed needs no closing
         store, self._store = self._store, None
         if store is not None:
-            await self._runtime.in_disk_thread(store.close)
+            try:
+                await self._runtime.in_disk_thread(store.close)
+            except OSError as problem:
+                log.warning("%s: discarding it after a failed close: %s", self._path, problem)
 
     def _open(self) -> None:
         if self._runtime.files.exists(self._path):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -323,3 +324,29 @@ def test_a_partition_that_is_not_counted_is_named() -> None:
         "not counted: still being read",
         "not counted: its leader does not respond",
     ]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_damaged_store_is_rebuilt_and_delivers_each_record_once(tmp_path: Path, is_deleted: bool) -> None:
+    async with delaying(tmp_path) as api, asyncio.timeout(15):
+        await send(api, (b"a", b"a", api.world.runtime.clock.wall_ms()))
+        await delivered(api, 1)
+        await send(api, (b"b", b"b", FAR))
+        await waiting(api, 1)
+        service = api.world.built[0].feature(DelaysFeature).service
+        assert service is not None and service._store is not None
+        if is_deleted:
+            shutil.rmtree(service._path)
+            with pytest.raises(OSError):
+                service._store.flush()
+        else:
+            service._store.flush()
+            (table,) = await asyncio.to_thread(lambda: list(Path(service._path).glob("*.sst")))
+            table.write_bytes(bytes(table.stat().st_size))
+
+        await send(api, (b"c", b"c", FAR + 1))
+        await until(api, "/v1/events", lambda events: "delays.rocksdb" in str(events))
+        await waiting(api, 2)
+        await api.ask("POST", DUE)
+        assert await delivered(api, 3) == ["a", "b", "c"]
