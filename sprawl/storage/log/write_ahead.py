@@ -24,6 +24,7 @@ from math import inf
 from typing import Final
 
 from sprawl.base.config.topics import Durability
+from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import File, Runtime
 from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.base.runtime.interface import is_full
@@ -142,7 +143,13 @@ class _FrameEntry:
 
 class WriteAheadLog:
     def __init__(
-        self, runtime: Runtime, directory: str, wal_segment_bytes: int, budget: MemoryBudget, volume: Volume
+        self,
+        runtime: Runtime,
+        directory: str,
+        wal_segment_bytes: int,
+        budget: MemoryBudget,
+        volume: Volume,
+        repairs: FileRepairs | None = None,
     ) -> None:
         """Creates the WAL without opening its files.
 
@@ -156,6 +163,7 @@ class WriteAheadLog:
         self._receipts_directory = f"{directory}/{RECEIPTS_DIRECTORY}"
         self._wal_segment_bytes = wal_segment_bytes
         self._budget = budget
+        self._repairs = repairs or FileRepairs()
         self.volume = volume
         self.round = Round()
 
@@ -369,6 +377,8 @@ class WriteAheadLog:
             try:
                 if self._wal_segment is None:
                     await self._create_files()
+                elif (missing := self._missing_file()) is not None:
+                    await self._replace_files(missing)
                 else:
                     await _write_segments(self._wal_segment)
                     if (
@@ -398,6 +408,40 @@ class WriteAheadLog:
             self._rotation_completed.clear()
             self._rotation_requested.set()
             await self._rotation_completed.wait()
+
+    def _missing_file(self) -> str | None:
+        """Returns a file that another program has deleted, relative to the data directory."""
+        assert self._wal_segment is not None and self._standby is not None, "the files are made"
+        names = [
+            f"{WAL_DIRECTORY}/{self._wal_segment.name}",
+            f"{WAL_DIRECTORY}/{self._standby.name}",
+            f"{RECEIPTS_DIRECTORY}/{self._wal_segment.name}",
+            GUARD_FILE,
+        ]
+        return next((name for name in names if not self._files.exists(f"{self._directory}/{name}")), None)
+
+    async def _replace_files(self, missing: str) -> None:
+        """Fsyncs all entries in their segments, and continues with new files. Raises `ApiError`, `OSError`."""
+        assert self._wal_segment is not None and self._standby is not None, "the files are made"
+        wal_segments = [self._wal_segment, self._standby]
+        self._wal_segment.has_ended = True
+        self._resume_frames()
+        if self._syncing is not None:
+            await asyncio.wait({self._syncing})
+        for wal_segment in wal_segments:
+            await for_each_concurrently(list(wal_segment.logs), _sync_logged, SYNCS_AT_STOP)
+
+        self._wal_segment = None
+        self._standby = None
+        self._rotation.begin(0)
+        for wal_segment in wal_segments:
+            wal_segment.file.close()
+            wal_segment.close_receipts()
+
+        reason = "deleted while in use; synced all records in their segments, and started a new write-ahead log"
+        log_.warning("%s/%s: %s", self._directory, missing, reason)
+        self._repairs.record(missing, reason)
+        await self._create_files()
 
     async def _create_files(self) -> None:
         """Replaces the previous process's files, once all their entries are replayed. Raises `OSError`."""

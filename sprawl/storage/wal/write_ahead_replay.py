@@ -18,6 +18,7 @@ from typing import Final
 from crc32c import crc32c
 
 from sprawl.base.runtime import Buffer, File, Runtime
+from sprawl.base.runtime.interface import is_damage
 from sprawl.base.runtime.tasks import for_each_concurrently
 from sprawl.storage.files.damage_markers import mark_lost_records
 from sprawl.storage.files.directories import DELETED, PartitionDirectory, partition_directories
@@ -36,6 +37,7 @@ RECEIPTS_DIRECTORY: Final = "write-ahead-receipts.do-not" + DELETED
 Its suffix makes release 0.2.0 remove it, which is necessary because that release replaces the WAL segments without
 writing receipts.
 """
+_PAGE_BYTES: Final = 4096
 _MAX_CONCURRENCY: Final = 8
 """Logs to replay concurrently, because a disk fsyncs several files as fast as one."""
 
@@ -61,7 +63,7 @@ class Replay:
 
     async def run(self) -> None:
         """Replays all writable logs; `finish` retries the others. Raises `OSError`."""
-        contents = await self._runtime.in_disk_thread(self._read)
+        contents = await self._read()
         self._contents = contents
         for problem in contents.incomplete:
             log_.warning("write-ahead log: %s; looking for its records in the segments", problem)
@@ -79,16 +81,30 @@ class Replay:
         log_.info("replaying the write-ahead log into %d partitions", len(self._pending))
         await for_each_concurrently(list(self._pending), self._try_to_finish, _MAX_CONCURRENCY)
 
-    def _read(self) -> WalSegmentContents:
-        return read_wal_segments(
-            self._read_files(WAL_DIRECTORY), boot_of(self._runtime), self._read_files(RECEIPTS_DIRECTORY)
+    async def _read(self) -> WalSegmentContents:
+        wal_segments = await self._read_files(WAL_DIRECTORY)
+        receipts = await self._read_files(RECEIPTS_DIRECTORY)
+        return await self._runtime.in_disk_thread(
+            partial(read_wal_segments, wal_segments, boot_of(self._runtime), receipts)
         )
 
-    def _read_files(self, directory: str) -> list[tuple[WalSegmentName, bytes]]:
+    async def _read_files(self, directory: str) -> list[tuple[WalSegmentName, bytes]]:
         path = f"{self._directory}/{directory}"
         names = self._files.list(path) if self._files.exists(path) else []
         wal_segments = [wal_segment for name in names if (wal_segment := WalSegmentName.parse(name)) is not None]
-        return [(wal_segment, self._files.read_bytes(f"{path}/{wal_segment}")) for wal_segment in wal_segments]
+        return [(wal_segment, await self._read_file(f"{path}/{wal_segment}")) for wal_segment in wal_segments]
+
+    async def _read_file(self, path: str) -> bytes:
+        """Returns zeros for unreadable pages, so that they affect only the logs with entries there."""
+        try:
+            return await self._runtime.in_disk_thread(partial(self._files.read_bytes, path))
+        except OSError as error:
+            if not is_damage(error):
+                raise
+            log_.error("cannot read all of %s; looking for its records in the segments: %s", path, error)
+
+        with closing(self._files.open(path)) as file:
+            return b"".join([await _read_or_zeros(file, at, _PAGE_BYTES) for at in range(0, file.size, _PAGE_BYTES)])
 
     async def _try_to_finish(self, path: str) -> None:
         try:
@@ -176,5 +192,15 @@ async def _intact_data(file: File, entry: StoredEntry) -> Buffer | None:
     """Returns an entry's bytes, from the segment if the entry is corrupt, or None if both copies are."""
     if not entry.damaged:
         return entry.data
-    data = await file.read(entry.position, entry.size)
+    data = await _read_or_zeros(file, entry.position, entry.size)
     return data if len(data) == entry.size and crc32c(data) == entry.checksum else None
+
+
+async def _read_or_zeros(file: File, position: int, size: int) -> bytes | bytearray:
+    """Returns zeros for an unreadable range, which then fails its checksum. Raises `OSError`."""
+    try:
+        return await file.read(position, size)
+    except OSError as error:
+        if not is_damage(error):
+            raise
+        return bytes(size)

@@ -416,3 +416,38 @@ def test_lighter_load_leaves_no_record_of_a_busy_lap_and_the_files_keep_their_si
         assert machine.node.disk.names.entries(LAPS) == names, "laps end with the last record"
 
     machine.run(story())
+
+
+@pytest.mark.parametrize(("folder", "is_in_segment"), [(LAPS, True), (LAPS, False), (RECEIPTS, False)])
+def test_unreadable_sector_damages_a_log_only_if_its_records_exist_nowhere_else(machine, folder, is_in_segment):
+    async def write():
+        (log,) = await machine.start_warm()
+        await machine.append_one_by_one(log, 3)
+        await asyncio.sleep(2 if is_in_segment else 0)
+
+    machine.run(write())
+    machine.restart(power_failed=False)
+    machine.node.disk.make_unreadable(f"{folder}/{machine.node.disk.names.entries(folder)[0]}", 0)
+    (log,) = machine.run(machine.start())
+    if folder == LAPS and not is_in_segment:
+        assert log.damaged
+    else:
+        assert (log.damaged, log.log_end_offset) == (None, 4)
+
+
+@pytest.mark.parametrize("path", [LAPS, RECEIPTS, f"/data/{GUARD_FILE}"])
+def test_files_deleted_while_running_are_created_again(machine, path):
+    async def write():
+        (log,) = await machine.start_warm()
+        await machine.append_one_by_one(log, 3)
+        machine.node.disk.delete(path)
+        deadline = machine.node.runtime.clock.monotonic() + 1.5
+        while machine.node.runtime.clock.monotonic() < deadline:
+            await machine.append_one_by_one(log, 1)
+        assert machine.node.disk.names.exists(path)
+        return log.log_end_offset
+
+    acknowledged = machine.run(write())
+    machine.restart(power_failed=True)
+    (log,) = machine.run(machine.start(power_failed=True))
+    assert (log.damaged, log.log_end_offset) == (None, acknowledged)
