@@ -16,6 +16,7 @@ from typing import Final
 
 from sprawl.base.client.topic_client import EARLIEST
 from sprawl.base.runtime import Runtime, Worker
+from sprawl.base.runtime.checksums import checksummed, read_if_readable, verified
 from sprawl.base.runtime.pauses import Backoff
 from sprawl.base.wire.client import ClientError
 from sprawl.broker.internal_topics.common_topic import CommonTopic
@@ -156,7 +157,7 @@ class Forecasting:
             lesson = messages.lesson(await self._ask(worker, Learn()))
             self._log_problem(lesson)
             if lesson.trees:
-                text = lesson.trees.encode()
+                text = checksummed(b"\n" + lesson.trees.encode())  # earlier releases skip the first line
                 await self._runtime.in_thread(lambda: self._runtime.files.write_atomic(self._trees_file, text))
                 self._predict_at = now
             if not lesson.more:
@@ -167,11 +168,17 @@ class Forecasting:
             return await worker.ask(messages.pack(question))
 
     async def _trees(self) -> str:
-        """Returns the stored trees; empty if there are none."""
+        """Returns the stored trees; empty if there are none, or if they are damaged."""
         files = self._runtime.files
         if not files.exists(self._trees_file):
             return ""
-        return (await self._runtime.in_thread(lambda: files.read_bytes(self._trees_file))).decode(errors="replace")
+
+        data = await self._runtime.in_thread(lambda: read_if_readable(files, self._trees_file))
+        trees = data if data.startswith(b"=== ") else verified(data)  # releases up to 0.8.0 wrote no checksum
+        if trees is None:
+            log.warning("%s is damaged, so the forecast model is trained again", self._trees_file)
+            return ""
+        return trees.lstrip().decode(errors="replace")
 
     def _log_problem(self, lesson: messages.Lesson) -> None:
         if lesson.problem and lesson.problem != self._problem:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 import msgspec
+from crc32c import crc32c
 
 from sprawl.base.config.topics import TRAFFIC_DROP_LEVEL
 from sprawl.base.contract.calls import NoQuery
@@ -36,6 +37,8 @@ _STORE_MINUTES: Final = 60
 _MAX_TOPICS: Final = 2000
 """Each takes 8 KB."""
 _TOPICS_PER_ITERATION: Final = 50
+_CHECKSUM_ID: Final = UUID(int=0)
+"""The stored entry whose `slot` is the CRC-32C of the others. Releases up to 0.8.0 take it for a deleted topic."""
 
 
 class TrafficDropWatch:
@@ -110,7 +113,7 @@ class TrafficDropWatch:
         try:
             if files.exists(self._path):
                 data = await self._runtime.in_thread(partial(files.read_bytes, self._path))
-                stored = msgspec.msgpack.decode(data, type=dict[UUID, TrafficPast])
+                stored = _decode(data)
                 self._topics = {topic_id: UsualTraffic(past) async for topic_id, past in cooperatively(stored.items())}
         except (OSError, ValueError, msgspec.DecodeError) as problem:
             log.warning(
@@ -119,11 +122,27 @@ class TrafficDropWatch:
 
     async def _store(self) -> None:
         pasts = {topic_id: traffic.past() async for topic_id, traffic in cooperatively(self._topics.items())}
-        data = msgspec.msgpack.encode(pasts)
+        data = _encode(pasts)
         try:
             await self._runtime.in_thread(partial(self._runtime.files.write_atomic, self._path, data))
         except OSError as problem:
             log.warning("%s: write failed, retrying in an hour: %s", self._path, problem)
+
+
+def _encode(pasts: dict[UUID, TrafficPast]) -> bytes:
+    checksum = crc32c(msgspec.msgpack.encode(pasts))
+    return msgspec.msgpack.encode({**pasts, _CHECKSUM_ID: TrafficPast(slot=checksum)})
+
+
+def _decode(data: bytes) -> dict[UUID, TrafficPast]:
+    """Verifies and decodes the stored traffic. Raises `ValueError`, `msgspec.DecodeError`."""
+    encoded = msgspec.msgpack.decode(data, type=dict[UUID, msgspec.Raw])
+    pasts = {topic_id: msgspec.msgpack.decode(past, type=TrafficPast) for topic_id, past in encoded.items()}
+    if _CHECKSUM_ID in encoded:
+        del encoded[_CHECKSUM_ID]
+        if pasts.pop(_CHECKSUM_ID).slot != crc32c(msgspec.msgpack.encode(encoded)):
+            raise ValueError("its checksum does not match")
+    return pasts
 
 
 def _drop(topic: str, level: Level, shortfall: TrafficShortfall) -> TrafficDrop:

@@ -295,6 +295,8 @@ class BrokerNode:
             runtime,
             config.data_dir,
             identity.directory_id,
+            state,
+            repairs,
             lambda evidence: self._stop_for_good(state, me, stale_directory(evidence)),
         )
         self._undo.push_async_callback(stamps.close)

@@ -98,12 +98,30 @@ def test_forecaster_process_is_fed_queried_and_restarted(
 
     with Simulation(3, strict=False) as world:
         world.run(story(), limit=3000)
-        assert world.driver.runtime.files.read_bytes(f"/data/{TREES_FILE}") == b"learnt"
+        assert world.driver.runtime.files.read_bytes(f"/data/{TREES_FILE}").endswith(b"\nlearnt")
     begins = [each for each in asked if isinstance(each, Begin)]
     assert [each.trees for each in begins] == ["", "learnt"]
     assert begins[0].maximum == 2591
     told = [record.getMessage() for record in caplog.records if "no library" in record.getMessage()]
     assert len(told) == 1, "said once"
+
+
+@pytest.mark.parametrize(
+    ("stored", "expected"),
+    [(b"=== horizon 0", "=== horizon 0"), (b"12345678\n=== horizon 0", ""), (None, "")],
+    ids=["earlier release", "wrong checksum", "unreadable"],
+)
+def test_damaged_trees_are_not_loaded(stored: bytes | None, expected: str) -> None:
+    async def story() -> str:
+        runtime = world.driver.runtime
+        runtime.files.make_dirs("/data")
+        runtime.files.write_atomic(f"/data/{TREES_FILE}", stored or b"trees")
+        if stored is None:
+            world.driver.disk.make_unreadable(f"/data/{TREES_FILE}", 0)
+        return await Forecasting(runtime, cast(CommonTopic, Topic(runtime)), "/data", MEMORY)._trees()
+
+    with Simulation(3, strict=False) as world:
+        assert world.run(story()) == expected
 
 
 class Noting(RealRuntime):

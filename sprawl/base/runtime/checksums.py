@@ -12,6 +12,7 @@ from sprawl.base.runtime.interface import FileSystem, is_damage
 log = logging.getLogger("sprawl.runtime.checksums")
 
 _DIGITS: Final = 8
+_JSON_FIELD: Final = b',"crc32c":'
 
 
 def read_if_readable(files: FileSystem, path: str) -> bytes:
@@ -35,3 +36,16 @@ def verified(data: bytes) -> bytes | None:
     """Returns the body of `checksummed` data, or None if it is damaged."""
     body = data[_DIGITS:]
     return body if data == checksummed(body) else None
+
+
+def checksummed_json(json_object: bytes) -> bytes:
+    """Adds a checksum to a nonempty JSON object, as a last field that earlier releases ignore."""
+    return b"%b%b%d}" % (json_object[:-1], _JSON_FIELD, crc32c(json_object))
+
+
+def verified_json(data: bytes) -> bytes:
+    """Returns the JSON object, which has no checksum if an earlier release wrote it. Raises `ValueError`."""
+    fields, checksum_field, _ = data.rpartition(_JSON_FIELD)
+    if checksum_field and data != checksummed_json(fields + b"}"):
+        raise ValueError("its checksum does not match")
+    return data

@@ -18,6 +18,7 @@ from uuid import UUID
 from sprawl.base.config.tables import TABLES_FILE
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import Runtime
+from sprawl.base.runtime.checksums import checksummed_json, verified_json
 from sprawl.base.runtime.tasks import cancel_all, restarting
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.recoveries import last_recovery_id
@@ -54,7 +55,7 @@ class TableDeletions:
         files = self._runtime.files
         try:
             if files.exists(self._path):
-                found = json.loads(await self._runtime.in_thread(lambda: files.read_bytes(self._path)))
+                found = json.loads(verified_json(await self._runtime.in_thread(lambda: files.read_bytes(self._path))))
                 self._known = {UUID(number): topic for number, topic in found["topics"].items()}
                 self._cluster, self._offset = found["cluster"], found["offset"]
         except (OSError, ValueError, LookupError, TypeError, AttributeError) as problem:
@@ -106,7 +107,9 @@ class TableDeletions:
             topics = {str(number): topic for number, topic in self._known.items()}
             content = json.dumps({"cluster": self._cluster, "offset": self._offset, "topics": topics}).encode()
             try:
-                await self._runtime.in_thread(lambda: self._runtime.files.write_atomic(self._path, content))
+                await self._runtime.in_thread(
+                    lambda: self._runtime.files.write_atomic(self._path, checksummed_json(content))
+                )
             except OSError as problem:
                 log.warning(
                     "%s: %s; if all brokers stop now, the table of a deleted topic may be left behind",

@@ -12,10 +12,11 @@ from functools import partial
 from typing import Final
 
 import msgspec
-from crc32c import crc32c
 
 from sprawl.base.contract.stamps import DirectoryPast, DirectoryStamp, ShownPast
-from sprawl.base.runtime import Runtime
+from sprawl.base.reporting.repairs import FileRepairs
+from sprawl.base.runtime import Runtime, SmallState
+from sprawl.base.runtime.checksums import checksummed, read_if_readable, verified
 from sprawl.base.runtime.durations import timestamp_text
 
 log = logging.getLogger("sprawl.storage.directory_stamps")
@@ -24,7 +25,8 @@ STAMPS_FILE: Final = "stamps"
 _MAX_RUNS: Final = 32
 _MAX_DIRECTORIES: Final = 256
 _RUNS_SKIPPED: Final = 1_000_000
-_CHECKSUM_DIGITS: Final = 8
+_HAS_STAMPS: Final = "has_stamps"
+"""State key that distinguishes a deleted file from a copy of the directory that predates its first stamp."""
 
 
 class _StampsFile(msgspec.Struct, frozen=True):
@@ -33,22 +35,13 @@ class _StampsFile(msgspec.Struct, frozen=True):
     running_at: tuple[str, int] | None = None
 
     def pack(self) -> bytes:
-        body = msgspec.json.encode(self)
-        return b"%08x" % crc32c(body) + body
+        return checksummed(msgspec.json.encode(self))
 
 
-def _read(runtime: Runtime, path: str) -> _StampsFile:
-    """Reads the stamps file. A missing or corrupt file yields an empty history. Raises `OSError`."""
-    if not runtime.files.exists(path):
-        return _StampsFile()
-
-    raw = runtime.files.read_bytes(path)
-    body = raw[_CHECKSUM_DIGITS:]
-    if body and raw[:_CHECKSUM_DIGITS] == b"%08x" % crc32c(body):
-        return msgspec.json.decode(body, type=_StampsFile)
-
-    log.error("%s is damaged, so this start cannot detect whether the directory is an old copy. Check the disk", path)
-    return _without_history(runtime, DirectoryPast())
+def _read(runtime: Runtime, path: str) -> _StampsFile | None:
+    """Returns None if the file is missing or damaged. Raises `OSError`."""
+    body = verified(read_if_readable(runtime.files, path))
+    return msgspec.json.decode(body, type=_StampsFile) if body else None
 
 
 def _without_history(runtime: Runtime, past: DirectoryPast) -> _StampsFile:
@@ -58,11 +51,20 @@ def _without_history(runtime: Runtime, past: DirectoryPast) -> _StampsFile:
 def forget_stamps(runtime: Runtime, directory: str) -> None:
     """Resets a stopped broker's stamps, so that other brokers accept its directory as current. Raises `OSError`."""
     path = f"{directory}/{STAMPS_FILE}"
-    runtime.files.write_atomic(path, _without_history(runtime, _read(runtime, path).past).pack())
+    stored = _read(runtime, path) or _StampsFile()
+    runtime.files.write_atomic(path, _without_history(runtime, stored.past).pack())
 
 
 class DirectoryStamps:
-    def __init__(self, runtime: Runtime, directory: str, directory_id: str, on_stale: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        runtime: Runtime,
+        directory: str,
+        directory_id: str,
+        state: SmallState,
+        repairs: FileRepairs,
+        on_stale: Callable[[str], None],
+    ) -> None:
         """Loads the stored stamps.
 
         `on_stale` receives the evidence that the directory is a stale copy. Raises `OSError`.
@@ -71,7 +73,8 @@ class DirectoryStamps:
         self._path = f"{directory}/{STAMPS_FILE}"
         self.directory_id = directory_id
         self.on_stale = on_stale
-        self._stored = _read(runtime, self._path)
+        self._state = state
+        self._stored = _read(runtime, self._path) or self._start_history(repairs)
         self.witnessed = dict(self._stored.witnessed)
         """The newest stamps of other nodes, by directory id."""
         self.running_at = self._stored.running_at
@@ -83,6 +86,18 @@ class DirectoryStamps:
         self._stamped_progress: object = None
         self._store_task: asyncio.Task[None] | None = None
         self._is_failing = False
+
+    def _start_history(self, repairs: FileRepairs) -> _StampsFile:
+        if _HAS_STAMPS not in self._state and not self._runtime.files.exists(self._path):
+            return _StampsFile()
+
+        log.error(
+            "%s is damaged or missing, so this start cannot detect whether the directory is an old copy. Check the "
+            "disk",
+            self._path,
+        )
+        repairs.record(STAMPS_FILE, "damaged or missing; started a new history")
+        return _without_history(self._runtime, DirectoryPast())
 
     @property
     def past(self) -> DirectoryPast:
@@ -114,8 +129,6 @@ class DirectoryStamps:
         """Stores other brokers' stamps, and a new local one if the directory has changed.
 
         On a full disk, the old ones stay.
-
-        A full disk keeps the last one.
         """
         await self._until_idle()
         progress = self.progress()
@@ -158,6 +171,7 @@ class DirectoryStamps:
             return
 
         self._is_failing = False
+        self._state.setdefault(_HAS_STAMPS, True)
         self._stored = contents
         self._stamped_progress = progress
         self.newest = contents.past.stamps[-1]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 from uuid import UUID
 
 import pytest
@@ -54,3 +55,19 @@ async def test_a_restarted_node_deletes_tables_of_deleted_topics(tmp_path: Path,
     await after.stop()
     assert deleted.empty()
     runtime.close()
+
+
+async def test_flipped_topic_id_deletes_no_table(tmp_path: Path) -> None:
+    runtime = RealRuntime()
+    delete = AsyncMock()
+    await TableDeletions(str(tmp_path), runtime, delete).follow(image(9, ORDERS), {ORDERS: "orders"}, [])
+    file = tmp_path / "tables.json"
+    file.write_bytes(file.read_bytes().replace(b"0007", b"0006"))
+
+    restarted = TableDeletions(str(tmp_path), runtime, delete)
+    await restarted.open()
+    await restarted.follow(image(10, ORDERS), {ORDERS: "orders"}, [UUID(int=6)])
+    await restarted.stop()
+    runtime.close()
+    delete.assert_not_called()
+    assert b"0006" not in file.read_bytes()

@@ -43,7 +43,7 @@ async def test_a_known_pause_survives_a_restart_unless_the_file_is_damaged(tmp_p
         await play(api, api.world.built[0].feature(IntelligenceFeature).traffic_drops, 53, "xxxx...x")
         file = Path(api.world.built[0].config.data_dir) / "usual-traffic.v1"
         if is_damaged:
-            file.write_bytes(file.read_bytes()[:-3])
+            file.write_bytes(file.read_bytes().replace(b"slot", b"slnt", 1))
         restarted = TrafficDropWatch(api.world.built[0])
         await restarted.load()
         await play(api, restarted, 70, "xxxx...")

@@ -134,6 +134,7 @@ class ChunkCache:
 
         def write() -> None:
             self._remove(gone)
+            self._files.make_dirs(self._directory)  # an operator may have deleted it to free space
             with contextlib.closing(self._files.open(self._path(name), create=True)) as file:
                 file.truncate(0)
                 file.append([data])

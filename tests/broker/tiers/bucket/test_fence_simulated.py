@@ -113,13 +113,15 @@ def test_new_cluster_leaves_the_records_of_another_alone(same_id):
     tell(3, story, settings=SOON)
 
 
-def test_damaged_stamps_do_not_stop_the_node():
+@pytest.mark.parametrize(("harm", "arguments"), [("corrupt", [30]), ("make_unreadable", [0]), ("delete", [])])
+def test_damaged_stamps_do_not_stop_the_node(harm, arguments):
     async def story(world):
         await world.start()
         await write(world, 0, 40)
         member = world.cluster.members[1]
+        await asyncio.sleep(30)  # until the bucket has a stamp
         await member.stop()
-        member.machine.disk.corrupt(f"{DIRECTORY}/{STAMPS_FILE}", 30)
+        getattr(member.machine.disk, harm)(f"{DIRECTORY}/{STAMPS_FILE}", *arguments)
         for _ in range(2):
             member.restart()
             await world.until(lambda: member.ready and world.tiering(1).usable)

@@ -103,3 +103,10 @@ async def test_the_bytes_on_the_disk_are_known_by_topic(tmp_path: Path) -> None:
     for number, topic in enumerate((1, 2, 2, 3)):
         await held.put(("id", number), bytes(1500), UUID(int=topic))
     assert dict(held.bytes_by_topic) == {UUID(int=2): 3000, UUID(int=3): 1500}
+
+
+async def test_deleted_directory_is_created_again(tmp_path: Path) -> None:
+    chunks = await cache(tmp_path / "cache", in_memory=0)
+    (tmp_path / "cache").rmdir()
+    await chunks.put(("id", 1), chunk(1))
+    assert await chunks.get(("id", 1)) == chunk(1)
