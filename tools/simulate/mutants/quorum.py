@@ -96,6 +96,20 @@ MUTANTS: Final = (
         world={**_QUORUM, "rhythm": (4, 1)},
     ),
     Mutant(
+        "snapshot-sent-unverified",
+        "sprawl.cluster.raft.serving:QuorumService.fetch_snapshot",
+        "verify=partition.position == 0",
+        "verify=False",
+        beside=Mutant(  # every snapshot is damaged, unless it replaces a damaged one
+            "",
+            "sprawl.cluster.raft.metadata_log:MetadataLog._write_snapshot",
+            "files.write_atomic(path, data)",
+            "files.write_atomic(path, data if self.needs_snapshot else data[:-1])",
+        ),
+        kinds=(FaultKind.WIPE,),
+        world={**_QUORUM, "rhythm": (8, 2)},
+    ),
+    Mutant(
         "a-single-voter-will-do",
         "sprawl.cluster.controller.voter_changes:next_voters",
         "size = max(here, min(_FEWEST, wanted_size(len(registered), limit)))",
