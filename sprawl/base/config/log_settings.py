@@ -32,7 +32,7 @@ class CleanerConfig:
     sprawl_scrub_interval_ms: int = setting(
         LONG,
         604_800_000,
-        "Period, in ms, over which the broker verifies all closed segments on its disk, to detect corruption while "
+        "Period, in ms, over which the broker verifies all segments on its disk, to detect corruption while "
         "another replica still has the records. -1 disables scrubbing.",
         at_least(-1),
     )
