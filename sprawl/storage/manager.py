@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import json
 import logging
 import posixpath
 import shlex
@@ -29,13 +28,14 @@ from msgspec.structs import replace
 from sprawl.base.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.base.contract.deleted_topics import KeptLog
 from sprawl.base.reporting.repairs import FileRepairs
-from sprawl.base.runtime import FileSystem, KeyValueStore, Runtime
+from sprawl.base.runtime import KeyValueStore, Runtime
 from sprawl.base.runtime.cooperative import ITEMS_PER_ITERATION, cooperatively
-from sprawl.base.runtime.interface import is_damage, is_full, is_out_of_files
+from sprawl.base.runtime.interface import is_full, is_out_of_files
 from sprawl.base.runtime.pauses import wait_for_event
 from sprawl.base.runtime.tasks import cancel_all, for_each_concurrently, restarting
 from sprawl.storage.cleanup.log_retention import LogRetention, RetentionLimits
 from sprawl.storage.cleanup.scrubber import verify_suspects
+from sprawl.storage.files.clean_shutdown import consume_clean_shutdown, write_clean_shutdown
 from sprawl.storage.files.damage_markers import suspect_segments, was_damage_found
 from sprawl.storage.files.directories import (
     DELETED,
@@ -69,12 +69,6 @@ from sprawl_protocol.framing import ReusedMemory
 log_ = logging.getLogger("sprawl.storage.manager")
 
 INDEX_DIRECTORY: Final = "index.rocksdb"
-_CLEAN_SHUTDOWN: Final = "clean-shutdown"
-"""File with the end offsets of cleanly closed logs, by directory name.
-
-It is written once everything is on stable storage, and durably removed before any log is opened. Recovery neither reads
-nor fsyncs these logs.
-"""
 _NOT_DELETED: Final = (GUARD_FILE, RECEIPTS_DIRECTORY, BOUNDS_DIRECTORY)
 """Names that only earlier releases must take for deleted partitions."""
 _TICK_SECONDS: Final = 1.0
@@ -207,7 +201,7 @@ class LogManager:
                 self._files.remove_tree(f"{self.directory}/{name}")
 
         self._find_kept()
-        self._clean_ends = _consume_clean_shutdown(self._files, self.directory)
+        self._clean_ends = consume_clean_shutdown(self._files, self.directory)
         self._files.sync_dir(self.directory)  # earlier releases claimed a directory before it was durable
 
         await self._load_bounds()
@@ -815,13 +809,7 @@ class LogManager:
         self._store = None
         if is_clean:
             clean_ends = {name: end for name, end in ends.items() if end is not None}
-            await self._disk.run(self._write_clean_shutdown, clean_ends)
-
-    def _write_clean_shutdown(self, ends: dict[str, int]) -> None:
-        try:
-            self._files.write_atomic(f"{self.directory}/{_CLEAN_SHUTDOWN}", json.dumps(ends).encode())
-        except OSError as error:
-            log_.warning("cannot record the clean shutdown, so the next start takes longer: %s", error)
+            await self._disk.run(write_clean_shutdown, self._files, self.directory, clean_ends)
 
 
 @asynccontextmanager
@@ -836,28 +824,3 @@ async def logs_to_restore(
         await logs.checkpoint()
     finally:
         await logs.close()
-
-
-def _consume_clean_shutdown(files: FileSystem, root: str) -> dict[str, int]:
-    """Returns and removes the log ends that the last shutdown stored, because they are valid only once.
-
-    Raises `OSError`.
-    """
-    path = f"{root}/{_CLEAN_SHUTDOWN}"
-    if not files.exists(path):
-        return {}
-
-    try:
-        recorded = files.read_bytes(path)
-    except OSError as error:
-        if not is_damage(error):
-            raise
-        recorded = b""
-    files.remove(path)
-    files.sync_dir(root)
-
-    try:
-        found = json.loads(recorded)
-    except ValueError:
-        return {}
-    return {name: end for name, end in found.items() if type(end) is int} if isinstance(found, dict) else {}

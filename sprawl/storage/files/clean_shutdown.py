@@ -1,0 +1,50 @@
+"""Stores the end offsets of cleanly closed logs, by directory name.
+
+The file is written once everything is on stable storage, and durably removed before any log is opened. Recovery neither
+reads nor fsyncs a log whose checkpoint confirms its entry. Both functions block on the disk.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from typing import Final
+
+from sprawl.base.runtime import FileSystem
+from sprawl.base.runtime.interface import is_damage
+
+log = logging.getLogger("sprawl.storage.manager")
+
+_FILE: Final = "clean-shutdown"
+
+
+def write_clean_shutdown(files: FileSystem, root: str, ends: dict[str, int]) -> None:
+    try:
+        files.write_atomic(f"{root}/{_FILE}", json.dumps(ends).encode())
+    except OSError as error:
+        log.warning("cannot record the clean shutdown, so the next start takes longer: %s", error)
+
+
+def consume_clean_shutdown(files: FileSystem, root: str) -> dict[str, int]:
+    """Returns and removes the log ends that the last shutdown stored, because they are valid only once.
+
+    Raises `OSError`.
+    """
+    path = f"{root}/{_FILE}"
+    if not files.exists(path):
+        return {}
+
+    try:
+        recorded = files.read_bytes(path)
+    except OSError as error:
+        if not is_damage(error):
+            raise
+        recorded = b""
+    files.remove(path)
+    files.sync_dir(root)
+
+    try:
+        found = json.loads(recorded)
+    except ValueError:
+        return {}
+    return {name: end for name, end in found.items() if type(end) is int} if isinstance(found, dict) else {}
