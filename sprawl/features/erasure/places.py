@@ -23,6 +23,7 @@ from sprawl.broker.tiers.bucket.trash import trashed_names
 from sprawl.broker.tiers.catalog.segments import LOG, partition_prefix
 from sprawl.cluster.metadata.image import TopicIdPartition, TopicImage
 from sprawl.features.erasure.findings import KeyFindings, SearchedFile
+from sprawl.storage.files.directories import DAMAGED_COPY
 from sprawl_protocol.identifiers import text_of
 
 _PIECE_BYTES: Final = 1024 * 1024
@@ -62,7 +63,8 @@ def _segment_files(files: FileSystem, root: str, topic: TopicImage, partitions: 
         match = pattern.fullmatch(name)
         if match is not None and (partition := int(match[1] or match[2] or match[3])) in partitions:
             with suppress(FileNotFoundError):  # the next listing has its new name
-                for directory in [f"{name}/{inner}" for inner in files.list(f"{root}/{name}")] if match[3] else [name]:
+                nested = (inner for inner in files.list(f"{root}/{name}") if match[3] or inner == DAMAGED_COPY)
+                for directory in [name, *(f"{name}/{inner}" for inner in nested)]:
                     names = filter(_SEGMENT.search, files.list(f"{root}/{directory}"))
                     segments.update((f"{directory}/{segment}", partition) for segment in names)
     return segments

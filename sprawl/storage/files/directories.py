@@ -25,6 +25,8 @@ log = logging.getLogger("sprawl.storage.directories")
 METADATA_FILE: Final = "partition.metadata"
 DELETED: Final = "-delete"
 STRAY: Final = "-stray"
+DAMAGED_COPY: Final = "damaged-copy"
+"""Subdirectory with a log's former segments, while a repair fetches the whole log again."""
 _MAX_PREFIX_LENGTH: Final = 200
 """Characters of the topic name in a renamed directory. File systems allow 255 bytes, and a topic may have 249."""
 
