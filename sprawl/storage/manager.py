@@ -290,15 +290,10 @@ class LogManager:
         if partition in self._kept.get(topic_id, ()):
             await self._restore_kept(topic_id, partition, path)
         await self._replay(path)
-        is_new = not self._files.exists(path)  # urgent, because leader changes wait until the partitions are open
-        recorded = self._bounds.get(topic_id, partition)
         is_recorded = has_recorded_bounds(topic, config)
-        if recorded is not None and (not is_recorded or (is_new and recorded.topic != topic)):
-            await self._forget_bounds(topic_id, partition)  # an undelete does not rely on a missing retained log
-        async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=True) if is_new else nullcontext():
-            await self._disk.run(lambda: claim(self._files, path, topic_id))
-
         directory = PartitionDirectory(topic_id, topic, partition, path)
+        await self._claim(directory, is_recorded=is_recorded)
+
         index = LogIndex(self._store, log_id(topic_id, partition))
         page_cache_id = f"{self._boot_id} {self._files.identity(f'{path}/{METADATA_FILE}')}" if self._boot_id else None
         high_watermark = index.high_watermark()  # first, because recovery may drop the log's index
@@ -357,6 +352,22 @@ class LogManager:
         if self._keep_in_store is not None and config.durability is Durability.STORE and not config.diskless_enable:
             self._keep_in_store(log)
         return log
+
+    async def _claim(self, directory: PartitionDirectory, *, is_recorded: bool) -> None:
+        """Creates a log's directory if necessary, and drops bounds that do not apply to it. Raises `OSError`."""
+        is_new = not self._files.exists(directory.path)
+        recorded = self._bounds.get(directory.topic_id, directory.partition)
+        if recorded is not None:
+            is_undeleted_without_files = is_new and recorded.topic != directory.topic  # it is not in the ISR then
+            if is_undeleted_without_files or not is_recorded:
+                await self._forget_bounds(directory.topic_id, directory.partition)
+            elif read_metadata(self._files, directory.path) == directory.topic_id:  # cached by `_load_bounds`
+                await sleep(0)
+                return
+
+        # Urgent, because leader changes wait until the partitions are open.
+        async with self.volume.background(requests=_DIRECTORY_REQUESTS, is_urgent=True) if is_new else nullcontext():
+            await self._disk.run(claim, self._files, directory.path, directory.topic_id)
 
     async def _replay(self, path: str) -> None:
         """Replays a log that was not writable at startup, using the reserve if necessary. Raises `OSError`."""

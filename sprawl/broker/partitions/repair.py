@@ -120,8 +120,8 @@ class Repair:
 
         if partition not in self._attempts:
             log_.error(
-                "%s: %s are damaged or missing, and no other replica is known to be complete. Run `sprawl-admin "
-                "cluster doctor` for the options. To accept the loss, stop the broker and run: %s",
+                "%s: %s are damaged or missing, and no other replica is known to be complete; retrying. If "
+                "`sprawl-admin cluster doctor` shows no other way, stop the broker and accept the loss: %s",
                 partition,
                 log.damage.describe_offsets(),
                 self._logs.accept_loss_command,

@@ -122,7 +122,7 @@ def replicas_offline(watch: WatchedNode) -> Conditions:
         yield ActiveCondition(THIS_NODE, count, cause, "find the reason in the broker's log")
 
 
-@AlertKind("SprawlRecordsMissing", Level.CRITICAL, headline="Records of {name}-{part} are missing")
+@AlertKind("SprawlRecordsMissing", Level.CRITICAL, headline="Records of {name}-{part} are missing", after=10)
 def records_missing(watch: WatchedNode) -> Conditions:
     """The cluster cannot restore committed records by itself, and discards nothing until you decide. The alert lists
     their offsets.

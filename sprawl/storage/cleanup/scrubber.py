@@ -61,11 +61,11 @@ class Scrubber:
     async def _check_files(self, poll_seconds: float) -> None:
         while True:
             await sleep(poll_seconds)
-            for log in self._logs():
+            async for log in cooperatively(self._logs(), _LOGS_PER_ITERATION):
                 try:
                     await log.damage.check_files()
                 except OSError as error:
-                    log_.error("segment check: cannot list the files of %s: %s", log, error)
+                    log_.error("segment check: cannot restore the directory of %s: %s", log, error)
 
     async def _scrub_due_logs(self, poll_seconds: float) -> None:
         while True:
@@ -75,12 +75,12 @@ class Scrubber:
                     await self.scrub(log)
 
     async def scrub(self, log: Log) -> None:
-        """Checks all segments of a log."""
+        """Checks a log's segments. The first check skips the active one, which was just written or recovered."""
         if log.closed or log.failed is not None or log.damaged is not None:
             return
 
         try:
-            for segment in list(log.segments):
+            for segment in log.segments.all[: None if log.index.scrubbed_ms() else -1]:
                 await verify_segment(log, segment, self._throttler)
                 self.bytes_read += segment.size
             log.index.mark_scrubbed(self._clock.wall_ms())

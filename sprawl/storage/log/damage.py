@@ -12,8 +12,8 @@ from sprawl.storage.files.damage_markers import (
     mark_lost_records,
     mark_no_other_replica,
 )
-from sprawl.storage.files.directories import claim
-from sprawl.storage.files.segment import DamagedError, Segment, base_offsets_in
+from sprawl.storage.files.directories import DAMAGED_COPY, claim
+from sprawl.storage.files.segment import DamagedError, Segment
 from sprawl.storage.log.log_state import LogState
 from sprawl.storage.log.syncing import LogSync
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 
 log_ = logging.getLogger("sprawl.storage.damage")
 
-_COPY_DIRECTORY: Final = "damaged-copy"
 _MAX_LISTED_RANGES: Final = 5
 
 
@@ -41,7 +40,7 @@ class LogDamage:
 
     @property
     def copy_path(self) -> str:
-        return f"{self._state.directory}/{_COPY_DIRECTORY}"
+        return f"{self._state.directory}/{DAMAGED_COPY}"
 
     async def remove_copy(self) -> None:
         """Removes the segments that were kept during a refetch. Raises `OSError`."""
@@ -76,23 +75,20 @@ class LogDamage:
         """Marks the segments that another program has deleted, although they are still open. Raises `OSError`."""
         log = self._log
         state = self._state
-        async with state.lock:
-            if log.closed:
-                return
-            segments = list(log.segments)
-            present = await state.disk.run(self._list_segments)
+        if not self._without_files():
+            return
 
-        for segment in segments:
-            is_needed = segment.next_offset > log.log_start_offset or segment is log.segments.active
-            if segment.base_offset not in present and is_needed and not log.closed:
-                self._observe_missing(segment, 0, "is missing")
+        async with state.lock:  # a truncation may be removing them
+            if not log.closed and not state.files.exists(state.directory):
+                await state.disk.run(claim, state.files, state.directory, log.topic_id)
+            for segment in self._without_files():
+                if segment.next_offset > log.log_start_offset or segment is log.segments.active:
+                    self._observe_missing(segment, 0, "is missing")
 
-    def _list_segments(self) -> set[int]:
-        """Returns the base offsets of the segment files. It restores a deleted directory, which a repair needs."""
-        state = self._state
-        if not state.files.exists(state.directory):
-            claim(state.files, state.directory, self._log.topic_id)
-        return set(base_offsets_in(state.files, state.directory))
+    def _without_files(self) -> list[Segment]:
+        """Returns the segments whose files are deleted. It does not block, because open files' names are cached."""
+        segments = () if self._log.closed else self._log.segments
+        return [segment for segment in segments if not self._state.files.exists(segment.file.path)]
 
     def _observe_missing(self, segment: Segment, position: int, problem: str) -> None:
         offsets = f"offsets {segment.base_offset} to {segment.next_offset - 1}" if segment.size else "no records"
@@ -101,8 +97,7 @@ class LogDamage:
     @property
     def lacks_files(self) -> bool:
         """True if a damaged segment has no file, so that truncating it would not repair the log."""
-        damaged = (segment for segment in self._log.segments if segment.base_offset in self._log.damaged_segments)
-        return not all(self._state.files.exists(segment.file.path) for segment in damaged)
+        return any(segment.base_offset in self._log.damaged_segments for segment in self._without_files())
 
     def observe(self, error: DamagedError) -> ApiError:
         """Marks the log as damaged, which stops appends. Returns the error for the reader that found the damage."""
