@@ -174,11 +174,21 @@ def check_startable(config: BrokerConfig) -> None:
     if config.seeds and _identity_at(config, runtime) is None:
         raise _not_in_cluster(config)
     if runtime.files.exists(config.secret_file):
-        secrets_in(_read(runtime, config.secret_file), config.secret_file)
+        _check_secret(config)
         return
     with locked(config, runtime):
         if missing := _missing_secret(config, runtime, None):
             runtime.files.write_atomic(config.secret_file, missing)
+
+
+def _check_secret(config: BrokerConfig) -> None:
+    try:
+        read_secret(config.secret_file)
+    except ConfigError as error:
+        advice = "If it is damaged, replace it with a copy from another broker."
+        if not config.seeds and not config.sprawl_cluster_secret_file:
+            advice += " If this is the only broker, delete it, and set the passwords of any links again."
+        raise ConfigError(error.key, error.value, f"{error.problem} {advice}") from None
 
 
 def accept_losses(config: BrokerConfig, *, dry_run: bool) -> list[LogLoss]:

@@ -10,7 +10,7 @@ import pytest
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.identity import STATE_FILE
-from sprawl.server.data_directory import directories_of_machine
+from sprawl.server.data_directory import check_startable, directories_of_machine
 
 
 @pytest.mark.needs("root")
@@ -22,3 +22,12 @@ def test_the_owner_of_the_files_counts_not_that_of_the_volume(tmp_path: Path, mo
         directories_of_machine(config)
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     assert directories_of_machine(config) == [str(tmp_path)]
+
+
+def test_advice_for_a_damaged_secret_lets_a_single_broker_start(tmp_path: Path) -> None:
+    config = BrokerConfig.of({"log.dirs": str(tmp_path)})
+    Path(config.secret_file).write_bytes(bytes(45))
+    with pytest.raises(ConfigError, match="delete"):
+        check_startable(config)
+    Path(config.secret_file).unlink()
+    check_startable(config)
