@@ -23,7 +23,7 @@ from typing import Any, Final
 from sprawl.base.config.identity import Identity
 from sprawl.base.runtime import Clock, SmallState
 from sprawl.base.runtime.pauses import wait_for_event
-from sprawl.base.runtime.tasks import cancel_all
+from sprawl.base.runtime.tasks import cancel_all, restarting
 from sprawl.base.wire.peers import PeerConnections
 from sprawl.cluster.metadata.addresses import AddressBook
 from sprawl.cluster.metadata.features import INITIAL, INITIAL_KEY
@@ -247,7 +247,7 @@ class MetadataQuorum:
         self._log.follow(self._log_advanced, self._log_rejected)
         self._replica.start(state, RaftTimeouts(), dependencies.rng.random)
         self._spawn(self._follow(), "follow the metadata quorum")
-        self._spawn(self._watch_files(), "check the metadata files")
+        self._tasks.add(restarting(self._watch_files, "check the metadata files"))
         if self._replica.leading:
             await self._proposals.all_committed()
 
