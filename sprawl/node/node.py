@@ -286,7 +286,8 @@ class BrokerNode:
         config, runtime = self._config, self._runtime
         self._lock_directory()
         stored = await self._restored() if config.sprawl_diskless_node else None
-        identity, state, repairs = self._open_state()
+        repairs = FileRepairs()
+        identity, state = self._open_state(repairs)
         if stored is not None:
             self._run(self._until_taken_over(stored, state), "successor monitor")
         me = PeerIdentity(identity.node_id, identity.directory_id, identity.cluster_id)
@@ -568,15 +569,16 @@ class BrokerNode:
             self.successor = str(reason)
             return self.successor
 
-    def _open_state(self) -> tuple[Identity, DeferredState, FileRepairs]:
+    def _open_state(self, repairs: FileRepairs) -> tuple[Identity, DeferredState]:
         state = open_kept_twice(self._runtime, self._config.data_dir)
         self._undo.callback(state.close)
+        state.report_repairs_to(repairs.record)
         node_id = self._config.id if self._config.id_given else None
         identity = establish(state, self._runtime, node_id=node_id)
         deferred = DeferredState(state, self._runtime)
         self._undo.push_async_callback(deferred.until_idle)
         self._run(_completed(deferred.failed), "broker state monitor")
-        return identity, deferred, state.repairs
+        return identity, deferred
 
     def _stop_for_good(self, state: SmallState, peer: PeerIdentity, reason: str) -> None:
         """Keeps this node from forming a second cluster with other lost nodes, now and after any later start."""

@@ -18,7 +18,6 @@ from crc32c import crc32c
 
 from sprawl.base.config.definitions import ConfigError
 from sprawl.base.config.text_files import decode_text
-from sprawl.base.reporting.repairs import FileRepairs
 from sprawl.base.runtime import SmallState
 from sprawl.base.runtime.interface import is_damage
 from sprawl_protocol.identifiers import new_uuid, text_of
@@ -182,7 +181,7 @@ class KeptTwice(SmallState):
     because a voter that has forgotten its vote must not vote again.
     """
 
-    __slots__ = ("_copies", "_recreate", "_rows", "repairs")
+    __slots__ = ("_copies", "_record_repair", "_recreate", "_rows", "_unpublished")
 
     def __init__(
         self, first: SmallState, second: SmallState, recreate: Callable[[str], SmallState] | None = None
@@ -195,16 +194,22 @@ class KeptTwice(SmallState):
         """The two copies in the order of writing."""
         self._recreate = recreate
         self._rows: dict[str, dict[str, Any]] = {}
-        self.repairs = FileRepairs()
+        self._unpublished: dict[str, str] = {}
+        self._record_repair: Callable[[str, str], None] = self._unpublished.__setitem__
         self._choose_rows(first, second)
 
         for file, copy in self._copies.items():
             if self._rows and (not copy or any(_read(name, copy) is None for name in self._rows if name in copy)):
-                self.repairs.record(file, "damaged or missing; restored from the other copy")
+                self._record_repair(file, "damaged or missing; restored from the other copy")
         for name, row in self._rows.items():
             self._put(name, row)
-        for file, reason in self.pop(_UNPUBLISHED, {}).items():
-            self.repairs.record(file, reason)
+        self._unpublished.update(self.pop(_UNPUBLISHED, {}))
+
+    def report_repairs_to(self, record: Callable[[str, str], None]) -> None:
+        """Passes the file name and reason of each earlier and later repair to `record`, in the writer's thread."""
+        self._record_repair = record
+        while self._unpublished:
+            record(*self._unpublished.popitem())
 
     def _choose_rows(self, first: SmallState, second: SmallState) -> None:
         used = [copy for copy in (first, second) if len(copy)]
@@ -257,9 +262,9 @@ class KeptTwice(SmallState):
 
     def close(self) -> None:
         try:
-            if self.repairs.pending:
-                self[_UNPUBLISHED] = {repair.path: repair.reason for repair in self.repairs.pending}
-                self.repairs.pending.clear()
+            if self._unpublished:
+                self[_UNPUBLISHED] = dict(self._unpublished)
+                self._unpublished.clear()
         except OSError as error:
             log.warning("%s: a repair will be missing from the event log: %s", STATE_FILE, error)
         for copy in self._copies.values():
@@ -277,7 +282,7 @@ class KeptTwice(SmallState):
                 copy.close()
                 self._copies[file] = self._recreate(file)
                 self._copies[file].update({**self._rows, name: row})
-                self.repairs.record(file, f"rewritten from memory: {error}")
+                self._record_repair(file, f"rewritten from memory: {error}")
         self._rows[name] = row
 
 

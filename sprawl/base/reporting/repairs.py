@@ -9,7 +9,6 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
 from typing import Final
 
 _MAX_PENDING: Final = 1000
@@ -34,6 +33,7 @@ class FileRepairs:
 
     def publish_to(self, publish: Callable[[FileRepair], None]) -> None:
         """Passes the pending repairs and all later ones to `publish`, on the event loop."""
-        self._deliver = partial(asyncio.get_running_loop().call_soon_threadsafe, publish)
+        loop = asyncio.get_running_loop()
+        self._deliver = lambda repair: loop.call_soon_threadsafe(publish, repair)
         while self.pending:
             publish(self.pending.popleft())

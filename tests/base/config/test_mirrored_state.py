@@ -83,7 +83,9 @@ def test_damaged_state_file_is_restored_from_its_copy(tmp_path: Path, name: str,
     assert has_state(RealRuntime(), str(tmp_path))
     keep(tmp_path)
     with closing(RealRuntime()) as runtime, closing(open_kept_twice(runtime, str(tmp_path))) as state:
-        assert [repair.path for repair in state.repairs.pending] == [name]
+        repaired: list[str] = []
+        state.report_repairs_to(lambda file, _: repaired.append(file))
+        assert repaired == [name]
     assert kept(tmp_path) == {"identity": "me", "quorum": VOTE}
     (tmp_path / ({STATE_FILE, COPY_FILE} - {name}).pop()).unlink()
     assert kept(tmp_path) == {"identity": "me", "quorum": VOTE}, "it was made whole"
