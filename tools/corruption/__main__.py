@@ -1,67 +1,87 @@
-"""The corruption matrix: `python -m tools.corruption`, and `--json` for machines. Exit code 1 if wrong bytes came."""
+"""The corruption matrix: `python -m tools.corruption`. Exits with code 1 if a case loses data or does not heal."""
 
 from __future__ import annotations
 
 import json
-import logging
-from functools import partial
+from contextlib import closing
+from pathlib import Path
 from typing import Annotated
 
 import typer
-from rich.console import Console
-from rich.progress import track
-from rich.table import Table
 
-from tools.corruption.cells import BEYOND_REPAIR, FileKind, StrikeOutcome, strike
-from tools.corruption.damage import FileDamage
+from tools.corruption.bucket import LONE_SEGMENT
+from tools.corruption.cases import DamageCase, DamageMoment, DamageRound
+from tools.corruption.matrix import BrokerKind, MatrixJob, RealMatrix, plan, real_only_cases, reduced, simulated_cases
+from tools.corruption.trial import RoundResult
 from tools.simulate.workers import results
 
 
 def main(
-    seed: Annotated[int, typer.Option(help="Seed of the first cell; each world follows from it.")] = 1,
-    only: Annotated[str, typer.Option(help="Kinds of files that begin so.")] = "",
-    jobs: Annotated[int, typer.Option(help="Processes at once.")] = 1,
-    as_json: Annotated[bool, typer.Option("--json", help="One object for each cell.")] = False,
+    seed: Annotated[int, typer.Option(help="Determines the simulated cluster, the rounds and the damaged bytes.")] = 1,
+    only: Annotated[str, typer.Option(help="Run only the cases whose name has this prefix.")] = "",
+    case: Annotated[
+        list[str] | None, typer.Option(help="Run only this case, as a failure prints it. Repeatable.")
+    ] = None,
+    brokers: Annotated[BrokerKind | None, typer.Option(help="Run only the cases on this kind of brokers.")] = None,
+    moment: Annotated[DamageMoment | None, typer.Option(help="Run only the cases of this moment.")] = None,
+    exhaustive: Annotated[bool, typer.Option("--exhaustive", help="Damage every file at every moment.")] = False,
+    sample: Annotated[int | None, typer.Option(help="Run only this number of rounds, and the controls.")] = None,
+    jobs: Annotated[int, typer.Option(help="Number of parallel processes.")] = 1,
+    logs: Annotated[Path | None, typer.Option(help="Keep the brokers' logs in this directory.")] = None,
+    as_json: Annotated[bool, typer.Option("--json", help="Print one object for each case.")] = False,
 ) -> None:
-    """Damage each kind of file in each way, in a simulated cluster of three nodes each."""
-    logging.disable(logging.CRITICAL)
-    cells = [(kind, damage) for kind in FileKind if kind.value.startswith(only) for damage in FileDamage]
-    console, outcomes = Console(stderr=True), []
-    work = [partial(strike, *cell, seed) for cell in cells]
-    for each in track(results(work, jobs), "cells", len(cells), console=console):
-        outcomes.append(each)
-        if each.applies:
-            outcome = each.wrong or each.message or "repaired"
-            console.print(f"{each.kind.value}, {each.damage.value}: {outcome}", soft_wrap=True)
-    outcomes.sort(key=lambda each: cells.index((each.kind, each.damage)))
-    struck = [each for each in outcomes if each.applies]
-    if as_json:
-        print(json.dumps([_told(each) for each in struck], indent=1))
+    """Damage each kind of file on one of three brokers, in each way and at each moment."""
+    if case:
+        cases = tuple(map(DamageCase.parse, case))
+        rounds_by_kind = {brokers or BrokerKind.SIMULATED: [DamageRound(cases[0].moment, cases)]}
     else:
-        _show(struck)
-    raise typer.Exit(int(any(each.wrong for each in struck)))
+        moments = [moment] if moment else list(DamageMoment)
+        rounds_by_kind = {}
+        for kind, all_cases in _discover(seed, brokers).items():
+            cases = all_cases if exhaustive else reduced(all_cases, kind, seed)
+            selected = [case for case in cases if str(case).startswith(only) and case.moment in moments]
+            if rounds := plan(selected, seed):
+                controls = [] if only else list(map(DamageRound, moments))
+                rounds_by_kind[kind] = controls + rounds[:sample]
+    if not rounds_by_kind:
+        raise typer.BadParameter(f"no case begins with {only!r}", param_hint="--only")
+
+    work = [
+        MatrixJob(kind, rounds[job::jobs], seed, logs).run
+        for kind, rounds in rounds_by_kind.items()
+        for job in range(min(jobs, len(rounds)))
+    ]
+    outcomes = [result for job_results in results(work, jobs) for result in job_results]
+
+    rows = [_row(case, result) for result in outcomes for case in result.applied]
+    failures = sum(bool(result.failure) for result in outcomes)
+    if as_json:
+        print(json.dumps(rows, indent=1))
+    else:
+        print(f"{len(rows)} cases of {len({row['kind'] for row in rows})} kinds of files, {failures} failures")
+    raise typer.Exit(int(failures > 0))
 
 
-def _told(each: StrikeOutcome) -> dict[str, object]:
+def _discover(seed: int, brokers: BrokerKind | None) -> dict[BrokerKind, list[DamageCase]]:
+    simulated = simulated_cases(seed)
+    cases = {} if brokers is BrokerKind.REAL else {BrokerKind.SIMULATED: simulated}
+    if brokers is not BrokerKind.SIMULATED:
+        with closing(RealMatrix(seed)) as matrix:
+            cases[BrokerKind.REAL] = real_only_cases(matrix.cases(), {case.kind for case in simulated})
+    return cases
+
+
+def _row(case: DamageCase, result: RoundResult) -> dict[str, object]:
     return {
-        "kind": each.kind.value,
-        "damage": each.damage.value,
-        "wrong": each.wrong,
-        "repaired": each.repaired,
-        "message": each.message,
+        "kind": case.kind,
+        "age": case.age,
+        "damage": case.damage.value,
+        "moment": case.moment,
+        "wrong": result.wrong,
+        "repaired": not result.failure and case.kind != LONE_SEGMENT,
+        "message": result.unhealed,
+        "actions": result.actions,
     }
-
-
-def _show(outcomes: list[StrikeOutcome]) -> None:
-    table = Table("file", "damage", "served wrong", "repaired", "refused with")
-    for each in outcomes:
-        yes = "yes" if each.repaired else "no"
-        table.add_row(each.kind.value, each.damage.value, each.wrong or "no", yes, each.message)
-    Console().print(table)
-    wrong = sum(bool(each.wrong) for each in outcomes)
-    print(f"{len(outcomes)} cells, wrong bytes in {wrong}")
-    mendable = [each.repaired for each in outcomes if each.kind not in BEYOND_REPAIR]
-    print(f"{len(mendable)} with another copy somewhere, repaired without an operator {sum(mendable)}")
 
 
 if __name__ == "__main__":

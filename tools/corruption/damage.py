@@ -1,7 +1,4 @@
-"""Kinds of damage, as changes of bytes.
-
-In: what a file holds, what it held earlier, randomness. Out: what it holds after the damage; None: it is gone.
-"""
+"""The kinds of damage, and their effect on the bytes of a file."""
 
 from __future__ import annotations
 
@@ -18,14 +15,20 @@ class FileDamage(Enum):
     ZEROED_PAGE = "zeroed page"
     DUPLICATED_PAGE = "duplicated page"
     STALE = "stale version"
+    EMPTY = "empty"
     MISSING = "missing"
+    UNREADABLE = "unreadable sector"
 
 
 def damaged(kind: FileDamage, data: bytes, earlier: bytes | None, rng: random.Random) -> bytes | None:
-    """`earlier`: what the file held some time ago; None if it was not there. May return `data` itself: no damage."""
+    """Returns the damaged contents, which may equal `data`, or None for a deletion. `earlier` is the stale version."""
     match kind:
         case FileDamage.MISSING:
             return None
+        case FileDamage.EMPTY:
+            return b""
+        case FileDamage.UNREADABLE:
+            raise ValueError("an unreadable sector is a state of the disk, not a change of bytes")
         case FileDamage.STALE:
             return earlier
         case FileDamage.TRUNCATION:
