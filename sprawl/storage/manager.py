@@ -137,9 +137,11 @@ class LogManager:
         self.budget = MemoryBudget(settings.memory_bytes, frames)
         self._reserve = DiskReserve(runtime.files, directory)
         self.volume = Volume(runtime.clock.monotonic)
-        self._write_ahead = WriteAheadLog(runtime, directory, settings.wal_segment_bytes, self.budget, self.volume)
-        self._keep_in_store = keep_in_store
         self.repairs = FileRepairs()
+        self._write_ahead = WriteAheadLog(
+            runtime, directory, settings.wal_segment_bytes, self.budget, self.volume, self.repairs
+        )
+        self._keep_in_store = keep_in_store
         self._bounds = BoundsFile(runtime, directory, self._release_reserve)
         self._unindexed: asyncio.Queue[Log] = asyncio.Queue()
         """Open logs whose index entries were lost."""
@@ -229,7 +231,7 @@ class LogManager:
 
     def _find_kept(self) -> None:
         """Keeps each partition's newest retained log. An older one is left from a failed removal. Raises `OSError`."""
-        logs = find_kept_logs(self._files, self.directory)
+        logs = find_kept_logs(self._files, self.directory, self.repairs)
         for path, kept in sorted(logs.items(), key=lambda item: item[1].end, reverse=True):
             if kept.partition in self.kept(kept.topic_id):
                 remove_kept(self._files, path)

@@ -1,6 +1,6 @@
 """One broker's files are damaged again and again, also during power failures. No record may be lost.
 
-The option `rounds` lists pairs of an `Outage` and a `FileLoss`, by their values.
+The option `rounds` lists pairs of a `DamageOutage` and a `FileLoss`, by their values.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _RECORDING_SECONDS: Final = 7.0
 _SCRUB_SECONDS: Final = 7.0
 
 
-class Outage(Enum):
+class DamageOutage(Enum):
     NONE = "running"
     KILL = "kill"
     POWER_LOSS = "power loss"
@@ -64,8 +64,11 @@ class DamageStory(Story):
         choices = self.choices
         rng = self._rng = choices.rng("damage")
         losses = rng.sample(list(FileLoss), 2)
-        drawn = [(Outage.FULL_STOP if loss is FileLoss.ROLLBACK else rng.choice(list(Outage)), loss) for loss in losses]
-        self._rounds = [(Outage(outage), FileLoss(loss)) for outage, loss in choices.option("rounds", drawn)]
+        drawn = [
+            (DamageOutage.FULL_STOP if loss is FileLoss.ROLLBACK else rng.choice(list(DamageOutage)), loss)
+            for loss in losses
+        ]
+        self._rounds = [(DamageOutage(outage), FileLoss(loss)) for outage, loss in choices.option("rounds", drawn)]
         self._loses_index = choices.chance("loses_index", 0.3)
         self._victim: SimulatedMember | None = None
         self._expects_disputes = False
@@ -103,7 +106,7 @@ class DamageStory(Story):
     async def finish(self) -> None:
         self.done["compared batch"] += await self.stage.invariants.compare(lambda _: False)
 
-    async def _play_round(self, outage: Outage, loss: FileLoss) -> None:
+    async def _play_round(self, outage: DamageOutage, loss: FileLoss) -> None:
         members = self.stage.cluster.members
         preferred_leader = self.stage.invariants.newest_image().topics[RECORDS].partitions[0].replicas[0]
         victim = self._victim = members[preferred_leader]
@@ -116,7 +119,7 @@ class DamageStory(Story):
         log.info("damage: %s, %s on %s", outage.value, loss.value, victim.name)
         await _begin_outage(outage, victim, others)
         for folder, current in _segment_sizes(victim).items():
-            limits = recorded_sizes.get(folder, {}) if outage is Outage.BLACKOUT else current
+            limits = recorded_sizes.get(folder, {}) if outage is DamageOutage.BLACKOUT else current
             sizes = {path: min(size, limits[path]) for path, size in current.items() if path in limits}
             is_drawn = loss is not FileLoss.ROLLBACK and self._rng.random() < 0.5
             if sizes and (is_drawn or folder.endswith(f"/{RECORDS}-0")):
@@ -182,14 +185,14 @@ class DamageStory(Story):
             await asyncio.sleep(0.25)
 
 
-async def _begin_outage(outage: Outage, victim: SimulatedMember, others: list[SimulatedMember]) -> None:
-    if outage is Outage.KILL:
+async def _begin_outage(outage: DamageOutage, victim: SimulatedMember, others: list[SimulatedMember]) -> None:
+    if outage is DamageOutage.KILL:
         victim.kill()
-    elif outage is Outage.POWER_LOSS:
+    elif outage is DamageOutage.POWER_LOSS:
         victim.crash()
-    elif outage is not Outage.NONE:
+    elif outage is not DamageOutage.NONE:
         for member in (*others, victim):
-            if outage is Outage.FULL_STOP:
+            if outage is DamageOutage.FULL_STOP:
                 await member.stop()
             member.crash()
 

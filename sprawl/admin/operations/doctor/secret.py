@@ -53,6 +53,7 @@ def _next_step(nodes: Sequence[NodeSecrets], silent: Sequence[int]) -> Finding:
         step = f"add the same secret to {_files(lacking)}, as a last line `next: SECRET`"
         if len(foremost.in_file) == 1:
             step += f". Do not restart broker {foremost.node} until then, because its file lacks the old secret"
+            step += ". If you did not change that file, it is damaged: copy it from another broker instead"
         return SECRET_TO_ADD.about(_subjects(lacking), cause, step)
     is_in_use = all({node.signing, *node.sealing_links} == {new} for node in nodes)
     with_old = [node for node in nodes if len(node.in_file) > 1]
