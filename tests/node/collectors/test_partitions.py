@@ -17,7 +17,8 @@ from sprawl.node.collectors.partitions import PartitionMetrics
 from sprawl.node.collectors.tiers import TierMetrics
 
 TOPIC = UUID(int=7)
-SOUND, FOLLOWING = SimpleNamespace(damaged=None), SimpleNamespace(insync=None)
+SOUND = SimpleNamespace(damaged=None)
+FOLLOWING = SimpleNamespace(insync=None, disputed=None, is_sole_replica=False, is_awaited=False)
 
 
 @pytest.mark.parametrize(("isr", "adding", "expected"), [((1, 2), (3,), False), ((1,), (3,), True), ((1, 2), (), True)])
@@ -27,7 +28,7 @@ def test_a_replica_that_is_copied_for_a_move_is_not_missing(
     kept = PartitionImage(0, 1, 0, 0, (1, 2, 3), isr, adding_replicas=adding)
     topic = TopicImage("orders", TOPIC, (kept,), False)
     image = MetadataImage("cluster", topics={"orders": topic}, topics_by_id={TOPIC: topic})
-    replica = SimpleNamespace(insync=SimpleNamespace(isr=isr, is_complete=False), min_isr=2)
+    replica = SimpleNamespace(insync=SimpleNamespace(isr=isr, is_complete=False), min_isr=2, disputed=None)
     config = SimpleNamespace(diskless_enable=False)
     led: Any = SimpleNamespace(topic_id=TOPIC, index=0, replica=replica, config=config, log=SOUND)
     found = finish(PartitionMetrics(Registry(), lambda: [led], list, lambda: image).counting_ailments())

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
+from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
+from sprawl.storage.manager import INDEX_DIRECTORY
+from sprawl.storage.salvage import salvage_logs
 from tests.broker.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
@@ -32,12 +35,39 @@ def test_a_leader_that_lost_its_log_does_not_empty_the_tier() -> None:
     tell(13, story)
 
 
+def test_tier_stays_readable_after_the_loss_of_the_only_replica_is_accepted():
+    async def story(world):
+        await world.start()
+        world.produce()
+        await world.acknowledged(300)
+        await world.stop_producing()
+        await world.settled()
+        end = world.tier_end()
+        member = world.cluster.members[1]
+        await member.stop()
+        member.machine.disk.delete(f"{DIRECTORY}/{TOPIC}-0")
+        member.start()
+        await asyncio.sleep(10)
+        await member.stop()
+
+        assert await member.machine.run(salvage_logs(member.machine.boot(), DIRECTORY, dry_run=False))
+        member.restart()
+        await asyncio.sleep(20)
+
+        records, _ = await world.read_from(0, end)
+        assert [offset for offset, _ in records] == list(range(end))
+        assert end > 0 and world.leader.log.damaged is None
+
+    tell(13, story)
+
+
 def lose_log(world: TieredWorld) -> None:
-    """Removes the partition's directory, as an operator's mistake would."""
+    """Removes the partition's directory and all evidence of it, so that the broker detects no damage."""
     member = world.cluster.members[1]
     member.kill()
     member.machine.boot()
     files = member.machine.runtime.files
-    files.remove_tree(f"{DIRECTORY}/{TOPIC}-0")
+    for name in (f"{TOPIC}-0", BOUNDS_DIRECTORY, INDEX_DIRECTORY):
+        files.remove_tree(f"{DIRECTORY}/{name}")
     files.sync_dir(DIRECTORY)
     member.start()
