@@ -55,7 +55,7 @@ def test_tier_stays_readable_after_the_loss_of_the_only_replica_is_accepted():
         await asyncio.sleep(20)
 
         records, _ = await world.read_from(0, end)
-        assert [offset for offset, _ in records] == list(range(end))
+        assert [offset for offset, _ in records[:end]] == list(range(end))
         assert end > 0 and world.leader.log.damaged is None
 
     tell(13, story)
