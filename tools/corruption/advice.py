@@ -31,7 +31,9 @@ class OperatorAction(StrEnum):
 _ADVICE: Final = {
     OperatorAction.REPLACE_DIRECTORY: re.compile("move the directory away, and join with an empty one"),
     OperatorAction.FORMAT: re.compile("sprawl format"),
-    OperatorAction.COPY_SECRET: re.compile(f"[Cc]opy {SECRET_FILE} from|the {SECRET_FILE} of another broker"),
+    OperatorAction.COPY_SECRET: re.compile(
+        f"[Cc]opy {SECRET_FILE} from|the {SECRET_FILE} of another broker|{SECRET_FILE}.* a copy from another broker"
+    ),
 }
 _ELECTION_COMMAND: Final = re.compile(r"sprawl-admin partition elect (\S+) ([0-9]+) --unclean")
 _UNCLEAN: Final = 1

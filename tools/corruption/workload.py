@@ -235,7 +235,7 @@ class MatrixWorkload:
         end = await self._client.end_offset(EXPIRING)
         for _ in range(8):
             await self._write(self._idempotent, [EXPIRING], _LARGE_VALUE)
-        for _ in range(2):
+        for _ in range(3):  # more than a segment, so that all earlier records are uploaded or compacted
             await self._write(self._idempotent, (TIERED, COMPACTED), _LARGE_VALUE)
 
         async def check_expired() -> None:
