@@ -78,7 +78,7 @@ def test_each_file_of_a_real_broker_is_covered_and_documented() -> None:
         simulated_kinds = {case.kind for moment in moments for case in simulation.cases(moment)}
     with closing(RealMatrix(1)) as matrix:
         real = matrix.cases()
-        round_ = round_of("index.rocksdb/*.sst:newest:zeroed page:killed", "node.sqlite:newest:missing:killed")
+        round_ = round_of("index.rocksdb/*.sst:newest:zeroed page:killed", "delays.rocksdb/CURRENT:newest:empty:killed")
         assert matrix.run(round_) == RoundResult(round_.cases)
         real_kinds = {case.kind for case in real} | set(map(kind_of, matrix.listing()))  # the victim has stopped
 
