@@ -30,6 +30,7 @@ from sprawl.base.config.pitfalls import pitfalls
 from sprawl.base.objects.urls import typed_url
 from sprawl.base.runtime.build import IS_COMPILED
 from sprawl.cluster.metadata.features import initial_levels
+from sprawl.cluster.metadata.image import INTERNAL_TOPICS
 from sprawl.server import health_check
 from sprawl.server.data_directory import (
     accept_losses,
@@ -334,13 +335,15 @@ def accept_loss(
                 f"records from offset {loss.end_offset} onward may be lost, and new records will reuse their offsets"
             )
         click.echo(f"{loss.directory.topic}-{loss.directory.partition}: {'; '.join(parts) or 'no record is lost'}")
+        if loss.directory.topic in INTERNAL_TOPICS:
+            click.echo("  this internal topic has state such as committed offsets: prefer to restore its files")
         for span in loss.in_doubt:
             click.echo(
                 f"  the records of producer {span.producer_id} at offsets {span.offsets[0]} to {span.offsets[-1]} are "
                 "aborted, because the outcome of their transaction is unknown"
             )
     if not losses:
-        click.echo("The broker has reported no damaged partition without a complete replica: no loss to accept.")
+        click.echo("The broker has reported no damaged partition without an intact replica: no loss to accept.")
     else:
         click.echo(
             "The loss was accepted. You can now start the broker."

@@ -13,7 +13,15 @@ from sprawl.node.collectors.partitions import PartitionMetrics
 from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
 from sprawl.storage.manager import INDEX_DIRECTORY
 from sprawl.storage.salvage import salvage_logs
-from sprawl_protocol.messages import ElectLeadersRequest, ElectLeadersResponse
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import (
+    ElectLeadersRequest,
+    ElectLeadersResponse,
+    FindCoordinatorRequest,
+    FindCoordinatorResponse,
+    OffsetFetchRequest,
+    OffsetFetchResponse,
+)
 from tests.scenarios.test_healing_simulated import events
 from tests.scenarios.test_reassignment_simulated import Operator
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
@@ -134,6 +142,7 @@ def test_unclean_election_replaces_a_last_in_sync_replica_without_files():
         await scene.start(1, 2, 3)
         await scene.operator.until(lambda now: now.last_known_elr == [1])
         assert "offsets 0 to" in (await scene.alert(1)).cause
+        assert not await scene.accept_loss(1), "the other replicas would delete their records"
 
         await scene.operator.ask(ElectLeadersRequest(election_type=1, topic_partitions=None), ElectLeadersResponse)
         await scene.check_complete()
@@ -252,3 +261,29 @@ def test_log_that_was_compacted_keeps_its_old_segments_until_it_is_fetched_again
         assert await events(scene.operator, "repaired")
 
     play(steps, cleanup_policy="compact")
+
+
+def test_coordinator_does_not_serve_the_remains_of_a_damaged_partition():
+    async def run(world):
+        cluster = SimulatedCluster(world, 1, {"offsets.topic.num.partitions": "1"})
+        cluster.start()
+        member = cluster.members[1]
+        operator = Operator(world, cluster)
+
+        async def fetch_offsets():
+            await operator.ask(FindCoordinatorRequest(key="billing"), FindCoordinatorResponse, 2)
+            await asyncio.sleep(5)
+            return await operator.ask(OffsetFetchRequest(group_id="billing", topics=None), OffsetFetchResponse, 7)
+
+        await until(lambda: member.ready)
+        assert (await fetch_offsets()).error_code == ErrorCode.NONE
+        member.kill()
+        member.machine.disk.delete(f"{DIRECTORY}/__consumer_offsets-0")
+        member.start()
+        await until(lambda: member.ready)
+
+        assert (await fetch_offsets()).error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+        cluster.stop()
+
+    with Simulation(1, strict=False) as world:
+        world.run(run(world), limit=100)

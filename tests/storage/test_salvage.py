@@ -295,7 +295,7 @@ async def test_lost_segments_of_a_tiered_topic_do_not_advance_the_log_start(disk
     await write(disk)
     disk.segments[0].unlink()
     async with disk.log(remote_storage_enable="true") as log:
-        log.damage.update_markers(sole_replica_epoch=3)
+        log.damage.permit_salvage(3)
 
     (loss,) = await salvage(disk)
 

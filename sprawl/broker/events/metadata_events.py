@@ -153,13 +153,13 @@ def _of_partition(step: Step, before: PartitionImage, after: PartitionImage) -> 
     for replica in sorted(set(before.lost) - set(after.lost)):
         if replica in after.replicas:
             source = "caught up with the leader" if before.isr else "repaired, or an operator accepted its loss"
-            yield "repaired", source, replica, NO_LEADER
+            yield "repaired", f"replica on broker {replica}: {source}", replica, NO_LEADER
 
 
 def _why_elected(step: Step, before: PartitionImage, after: PartitionImage) -> str:
     old, new = before.leader, after.leader
     if after.recovering and not before.recovering:
-        return "unclean election, allowed by the topic: no in-sync replica is online, so records may be lost"
+        return "unclean election: no in-sync replica is online, so records may be lost"
     if new in before.lost and old == NO_LEADER:
         return f"the replica on broker {new} was repaired, or an operator accepted its loss"
     if old == NO_LEADER:

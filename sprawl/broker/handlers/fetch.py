@@ -208,6 +208,7 @@ class ConsumerFetch(PendingFetch):
                 self.session.due[entry] = False
             return self.read(entry, partition, until)
 
+        replica.reject_if_end_is_lost()
         knows_end = self.session.id != NO_SESSION and entry.sent_high_watermark == replica.high_watermark == offset
         if replica.insync is None or replica.established or (knows_end and not replica.in_doubt):
             self.put_changed_offsets(entry, partition)
@@ -403,6 +404,7 @@ def _diverged(fetch: PendingFetch, entry: SessionPartition, partition: Partition
     if epoch == position.last_fetched_epoch and end_offset >= position.fetch_offset:
         return False
 
+    partition.replica.reject_if_end_is_lost()
     fetch.put_status_row(entry).diverging_epoch = EpochEndOffset(epoch=epoch, end_offset=end_offset)
     fetch.is_urgent = True
     return True

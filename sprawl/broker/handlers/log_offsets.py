@@ -18,6 +18,7 @@ from sprawl.broker.handlers.served_by import PartitionLeaders, idempotent
 from sprawl.broker.partitions.leader_proof import LeaderProof, prove_all
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.routing.router import Router
+from sprawl.cluster.metadata.image import TIER_TOPIC
 from sprawl.cluster.metadata.latest_limits import LatestLimits
 from sprawl.cluster.metadata.settings import check_client_may_write
 from sprawl_protocol.api import ApiKey
@@ -181,6 +182,7 @@ class LogOffsetHandlers(ApiHandlers):
             partition = self._router.find(name, NO_ID, wanted.partition)
             partition.check_epoch(wanted.current_leader_epoch)
             partition.replica.reject_unless_leading()
+            partition.replica.reject_if_end_is_lost()
             result.leader_epoch, result.end_offset = partition.unified_log.epoch_end(wanted.leader_epoch)
         except ApiError as error:
             result.error_code = int(error.code)
@@ -212,6 +214,8 @@ async def _find_offset(
         case -1:  # latest
             if lagging:
                 raise _not_available(partition)
+            if partition.topic == TIER_TOPIC:  # a partial catalog would make uploaded segments look orphaned
+                partition.replica.reject_if_end_is_lost()
             answer.offset = readable
             answer.leader_epoch = partition.epoch_at(readable)
         case -2:  # earliest

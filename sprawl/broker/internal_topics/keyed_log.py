@@ -145,9 +145,10 @@ class KeyedLog:
         )
 
     async def established(self, partition: int) -> int:
-        """Waits until all committed records can be read here. Returns the offset of the first one."""
+        """Waits until all committed records can be read here. Returns the first offset. Raises `ApiError`."""
         source = self._partition(partition)
         await source.until_established()
+        source.replica.reject_if_end_is_lost()
         return source.log.log_start_offset
 
     async def until_committed(self, partition: int) -> None:

@@ -12,7 +12,8 @@ its own log is intact, the repair takes the first step that works:
 Each replica compacts its log independently, so a log that was ever compacted skips steps 2 and 3, which mix replicas.
 
 If no other replica is known to be complete, only the first two steps are tried, because they discard no records.
-Otherwise the log rejects writes until an operator accepts the loss (`storage/salvage.py`).
+Otherwise the log rejects writes until an operator accepts the loss: with an unclean election if an intact replica
+exists, and with `storage/salvage.py` if not.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from sprawl.broker.partitions.leader_checks import LeaderChecks
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica import NO_LEADER
 from sprawl.broker.partitions.segment_repair import SegmentRepair
+from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ApiError
 
@@ -47,6 +49,7 @@ class Repair:
         self,
         partitions: Callable[[], Iterable[Partition]],
         logs: LogManager,
+        image: Callable[[], MetadataImage],
         report: Callable[[], Awaitable[bool]],
         patching: SegmentRepair,
         leaders: LeaderChecks,
@@ -57,6 +60,7 @@ class Repair:
         """
         self._partitions = partitions
         self._logs = logs
+        self._image = image
         self._report = report
         self._patching = patching
         self._leaders = leaders
@@ -108,11 +112,16 @@ class Repair:
         loop = asyncio.get_running_loop()
         began = loop.time()
         first, due = self._attempts.get(partition, (began, began))
+        log = partition.log
+        if self._has_intact_replica(partition):
+            log.damage.forbid_salvage()  # it would make that replica delete the lost records too
+            command = f"sprawl-admin partition elect {partition.topic} {partition.index} --unclean"
+        else:
+            log.damage.permit_salvage(partition.leader_epoch)
+            command = f"{self._logs.accept_loss_command}, while the broker is stopped"
         if began < due:
             return
 
-        log = partition.log
-        log.damage.update_markers(sole_replica_epoch=partition.leader_epoch)
         if await self._restore(partition):
             self._attempts.pop(partition, None)
             self._report_due.set()
@@ -120,15 +129,23 @@ class Repair:
 
         if partition not in self._attempts:
             log_.error(
-                "%s: %s are damaged or missing, and no other replica is known to be complete; retrying. If "
-                "`sprawl-admin cluster doctor` shows no other way, stop the broker and accept the loss: %s",
+                "%s: %s are damaged or missing, and no other replica is known to be complete; retrying. If this "
+                "persists, check `sprawl-admin cluster doctor`, and accept the loss with: %s",
                 partition,
                 log.damage.describe_offsets(),
-                self._logs.accept_loss_command,
+                command,
             )
         now = loop.time()
         backoff = max(min((now - first) / 4, _MAX_BACKOFF_SECONDS), _BACKOFF_PER_SECOND_OF_WORK * (now - began))
         self._attempts[partition] = first, now + backoff
+
+    def _has_intact_replica(self, partition: Partition) -> bool:
+        """Returns True if another registered broker has a replica without known damage, although it may be lagging."""
+        image = self._image()
+        state = image.partition(partition.topic_id, partition.index)
+        if state is None or partition.replica.is_sole_replica:
+            return False
+        return any(broker in image.brokers and broker not in (*state.lost, *state.offline) for broker in state.replicas)
 
     async def _restore(self, partition: Partition) -> bool:
         """Tries the repairs that discard no records. Returns True if the log is now intact."""

@@ -287,6 +287,11 @@ class Replica(LogOwner):
         if self.log.damaged is not None:
             raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self} is damaged on this broker, and cannot be replicated")
 
+    def reject_if_end_is_lost(self) -> None:
+        """Raises `ApiError` if damage hides the log's real end, so that a reader would take a part for the whole."""
+        if self.log.was_opened_damaged:
+            raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{self} is damaged: {self.log.damaged}")
+
     # -- as leader ------------------------------------------------------------------------------------------
 
     @property

@@ -75,8 +75,8 @@ def elect(image: MetadataImage, request: Election, rules_of: RulesOf) -> list[Me
     if last_known := list(filter(active, partition.last_known_elr)):
         raise ApiError(
             ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
-            f"All replicas of {name} are damaged or offline. To accept the loss, stop broker {last_known[0]}, and run "
-            "`sprawl accept-loss` on its data directory.",
+            f"All replicas of {name} are damaged or offline. Start the offline brokers, or unregister them. To accept "
+            f"the loss, then stop broker {last_known[0]}, and run `sprawl accept-loss` on its data directory.",
         )
     if incomplete := list(filter(active, partition.lost)):
         record = readmit(image, topic, partition, incomplete[0], rules_of)

@@ -138,8 +138,9 @@ def records_missing(watch: WatchedNode) -> Conditions:
         subject = Subject.partition(partition.topic, partition.index)
         replica = partition.replica
         if partition.log.damaged is not None:
-            cause = f"{partition.log.damage.describe_offsets()} of {partition} are damaged or missing"
-            step = "restore the files from a backup, or accept the loss as the doctor describes"
+            offsets = partition.log.damage.describe_offsets()
+            cause = f"{offsets} of {partition} are damaged or missing in its last in-sync replica"
+            step = "follow the doctor's advice for this partition, which considers the other replicas"
             yield ActiveCondition(subject, 1, cause, step, "sprawl-admin cluster doctor")
         elif replica.disputed is not None:
             start, end = replica.disputed

@@ -182,6 +182,7 @@ class RecordsFeature(NodeFeature):
         self._repair = Repair(
             lambda: partitions,
             logs,
+            node.image,
             reports.send,
             SegmentRepair(ReplicaReader(node.identity.node_id, node.peers, node.image)),
             LeaderChecks(node.identity.node_id, self._metadata.calls, partitions),

@@ -11,6 +11,7 @@ from sprawl.storage.files.damage_markers import (
     mark_damage_found,
     mark_lost_records,
     mark_no_other_replica,
+    sole_replica_epoch,
 )
 from sprawl.storage.files.directories import DAMAGED_COPY, claim
 from sprawl.storage.files.segment import DamagedError, Segment
@@ -69,7 +70,8 @@ class LogDamage:
         """Marks the segments whose files were shorter than indexed when the log was opened."""
         for segment in self._log.segments:
             if segment.file.size < segment.size:
-                self._observe_missing(segment, segment.file.size, f"has {segment.file.size} of {segment.size} bytes")
+                size = segment.file.size
+                self._observe_missing(segment, size, f"has {size} of {segment.size} bytes" if size else "is lost")
 
     async def check_files(self) -> None:
         """Marks the segments that another program has deleted, although they are still open. Raises `OSError`."""
@@ -194,15 +196,18 @@ class LogDamage:
         self.update_markers()
         log.owner.log_changed()
 
+    def permit_salvage(self, leader_epoch: int) -> None:
+        """Lets `sprawl accept-loss` discard the damaged records, because no replica is intact. Raises `OSError`."""
+        if sole_replica_epoch(self._state.files, self._state.directory) != leader_epoch:
+            mark_no_other_replica(self._state.files, self._state.directory, leader_epoch)
+            self._sync.directory_changed()
+
     def forbid_salvage(self) -> None:
-        """Withdraws the `sole_replica_epoch`, because another replica can repair the log. Raises `OSError`."""
+        """Reverts `permit_salvage`. Raises `OSError`."""
         forget_no_other_replica(self._state.files, self._state.directory)
 
-    def update_markers(self, *, sole_replica_epoch: int | None = None) -> None:
-        """Persists whether the log is damaged, for the next startup.
-
-        `sole_replica_epoch` is the partition's leader epoch, if no other replica is known to be complete.
-        """
+    def update_markers(self) -> None:
+        """Persists whether the log is damaged, for the next startup."""
         log = self._log
         if log.closed:
             return
@@ -213,8 +218,6 @@ class LogDamage:
                 forget_damage(files, log.directory)
             else:
                 mark_damage_found(files, log.directory, log.damaged_segments)
-                if sole_replica_epoch is not None:
-                    mark_no_other_replica(files, log.directory, sole_replica_epoch)
         except OSError as error:
             log_.error("%s: cannot record the damage state of the log for the next start: %s", log, error)
         self._sync.directory_changed()

@@ -117,7 +117,7 @@ class LogOpening:
         recovered.damaged = lost or recovered.damaged
         if recovered.damaged:
             log.error(
-                "%s: %s; serving the earlier records, and rejecting new ones until it is repaired",
+                "%s: %s; serving any earlier records, and rejecting new ones until it is repaired",
                 path,
                 recovered.damaged,
             )

@@ -289,7 +289,7 @@ def test_entries_of_a_lost_segment_can_be_kept(machine, is_deleted):
         files.remove(path) if is_deleted else files.write_atomic(path, b"")
         (log,) = await machine.start()
         assert log.damaged is not None
-        log.damage.update_markers(sole_replica_epoch=0)
+        log.damage.permit_salvage(0)
         await machine.manager.close()
         (loss,) = await salvage_logs(machine.node.runtime, "/data", dry_run=False)
         (log,) = await machine.start()

@@ -87,7 +87,9 @@ def _without_complete_replica(facts: Facts, place: Placed) -> Finding:
     last = place.last_known_elr[0]
     cause = f"the last in-sync replica, on broker {last}, is damaged"
     away = facts.away.intersection(place.replicas)
-    step = f"start {brokers_named(away)}, which may have the records. Otherwise, " if away else ""
+    step = ""
+    if away:
+        step = f"start {brokers_named(away)}, which may have the records, or unregister a lost broker. Otherwise, "
 
     if intact := [broker for broker in place.replicas if broker not in place.unusable]:
         step += (
@@ -145,7 +147,7 @@ def check_damage(facts: Facts) -> Iterator[Finding]:
     if repairing := [place for place in facts.placed if _unusable_on_active(facts, place)]:
         named = brokers_named({broker for place in repairing for broker in _unusable_on_active(facts, place)})
         cause = f"replicas of {partitions_counted(repairing)} on {named} are damaged or cannot be opened"
-        step = f"wait until they are repaired from their leaders, and find the cause in the log of {named}"
+        step = f"find the cause in the log of {named}; the replicas are repaired once their partitions have leaders"
         yield REPAIRING.about(partitions_of(repairing), cause, step)
 
 
