@@ -108,6 +108,7 @@ def test_restarted_leader_without_enough_replicas_serves_committed_records_and_c
             await operator.until(lambda now: now.leader_id == 1)
             records = await read_whole(operator.links, 0, committed)
             assert [offset for offset, _ in records] == list(range(committed))
+            assert (await fetch_at(operator, 10**6)).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
             at_end = await fetch_at(operator, committed)
             assert (at_end.error_code, at_end.high_watermark) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)
         assert high_watermark(leader) == committed

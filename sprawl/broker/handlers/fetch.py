@@ -268,9 +268,10 @@ class ConsumerFetch(PendingFetch):
         partition = entry.partition
         offset = entry.position.fetch_offset
         if error is ErrorCode.OFFSET_OUT_OF_RANGE and partition is not None:
-            if offset < partition.log.log_start_offset or partition.replica.has_leader_lease:
+            is_unconfirmed = partition.leading and not partition.replica.established
+            if offset < partition.log.log_start_offset or (partition.replica.has_leader_lease and not is_unconfirmed):
                 partition.readers.record_out_of_range(self.context.client_id, self.context.client_host, offset)
-            else:  # a former leader may lack the newest offsets, and the consumer would reset its position
+            else:  # a former or damaged leader may lack the newest offsets, and the consumer would reset its position
                 error = ErrorCode.NOT_LEADER_OR_FOLLOWER
         super().reject(entry, error)
 
