@@ -72,6 +72,7 @@ async def test_files_that_are_lost_or_dropped_are_not_there(tmp_path: Path) -> N
 async def test_a_disk_that_takes_nothing_costs_only_the_cache(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     held = await cache(tmp_path / "cache")
     (tmp_path / "cache").rmdir()
+    (tmp_path / "cache").touch()  # a missing folder would be created again
     await held.put(("id", 1), chunk(1))
     assert held.get_now(("id", 1)) == chunk(1)
     assert held.disk_bytes == 0
