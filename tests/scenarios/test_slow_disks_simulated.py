@@ -73,6 +73,11 @@ class BusyCluster:
     def is_whole(self) -> bool:
         return all(len(part.isr) == len(part.replicas) and part.leader == part.replicas[0] for part in self.partitions)
 
+    async def elect_preferred_leaders(self) -> None:
+        await eventually(lambda: all(len(part.isr) == len(part.replicas) for part in self.partitions), 20)
+        elections = [Election(TOPIC, index, ElectionType.PREFERRED) for index in range(len(self.partitions))]
+        await self.controller.machine.run(services_of(self.controller).metadata.controller.elect_leaders(elections))
+
     async def latency(self, seconds: float = 5.0) -> float:
         """Returns the median latency of the slowest partition, for the records of the next seconds."""
         starts = [len(seen.journal) for seen in self.seen]
@@ -111,6 +116,8 @@ def play(
         producers = [PatientProducer(busy.runtime, names, index, busy.seen[index], pause=0.2) for index in range(3)]
         running = [asyncio.create_task(producer.run()) for producer in producers if producing]
         await asyncio.sleep(5)
+        if settings.get("auto.leader.rebalance.enable") == "false":
+            await busy.elect_preferred_leaders()  # some brokers may have been fenced when the topic was created
         await eventually(busy.is_whole, 20)
         await trouble(busy)
         for task in running:
