@@ -250,9 +250,9 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         results: dict[UUID, ApiError | None] = {}
         async with self._lock(group_id):
             gone = await self._submit(group_id, lambda draft: draft.deleting(topic_ids, self._image()))
-            for (topic_id, _), refusal in (await self._states.delete(group_id, gone)).items():
-                results[topic_id] = results.get(topic_id) or refusal
-            deleted = frozenset(topic_id for topic_id, refusal in results.items() if refusal is None)
+            for (topic_id, _), error in (await self._states.delete(group_id, gone)).items():
+                results[topic_id] = results.get(topic_id) or error
+            deleted = frozenset(topic_id for topic_id, error in results.items() if error is None)
             await self._submit(group_id, lambda draft: draft.deleted(deleted, self._image()))
         return results
 
