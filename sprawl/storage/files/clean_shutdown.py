@@ -11,7 +11,7 @@ import logging
 from typing import Final
 
 from sprawl.base.runtime import FileSystem
-from sprawl.base.runtime.interface import is_damage
+from sprawl.base.runtime.checksums import read_if_readable
 
 log = logging.getLogger("sprawl.storage.manager")
 
@@ -34,12 +34,7 @@ def consume_clean_shutdown(files: FileSystem, root: str) -> dict[str, int]:
     if not files.exists(path):
         return {}
 
-    try:
-        recorded = files.read_bytes(path)
-    except OSError as error:
-        if not is_damage(error):
-            raise
-        recorded = b""
+    recorded = read_if_readable(files, path)
     files.remove(path)
     files.sync_dir(root)
 

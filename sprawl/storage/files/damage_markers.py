@@ -15,7 +15,7 @@ from contextlib import closing
 from typing import Final
 
 from sprawl.base.runtime import FileSystem
-from sprawl.base.runtime.interface import is_damage
+from sprawl.base.runtime.checksums import read_if_readable
 
 RECORDS_LOST: Final = "records-lost"
 _DAMAGE_FOUND: Final = "damage-found"
@@ -74,9 +74,4 @@ def forget_damage(files: FileSystem, directory: str) -> None:
 
 def _read_text(files: FileSystem, path: str) -> str:
     """Returns an empty string for a missing or unreadable marker."""
-    try:
-        return files.read_bytes(path).decode(errors="replace").strip()
-    except OSError as error:
-        if not is_damage(error):
-            raise
-        return ""
+    return read_if_readable(files, path).decode(errors="replace").strip()

@@ -71,6 +71,8 @@ class BoundsFile:
         self._bounds: dict[tuple[UUID, int], LogBounds] = {}
         self._version = 0
         self._stored_version = 0
+        self._last_intact_path: str | None = None
+        """The copy that was last read or written successfully. It may be the only one, so it is overwritten last."""
         self._has_durable_names = False
         self._write_task: asyncio.Task[OSError | None] | None = None
 
@@ -100,6 +102,8 @@ class BoundsFile:
         self._bounds = {(bounds.topic_id, bounds.partition): bounds for bounds in intact or ()}
         if first != second:
             self._version += 1
+        if first is not None:
+            self._last_intact_path = self._paths[0]
         if intact is None:
             log.warning("%s has no intact copy, so this start cannot detect missing segments", self._directory)
         return first is not None and second is not None
@@ -147,9 +151,10 @@ class BoundsFile:
     async def _write_copies(self, data: bytes) -> bool:
         """Returns False if the disk is full. Raises `OSError`."""
         try:
-            for path in self._paths:
+            for path in sorted(self._paths, key=lambda path: path == self._last_intact_path):
                 with closing(await self._runtime.in_disk_thread(partial(self._overwrite, path, data))) as file:
                     await file.sync()
+                self._last_intact_path = path
             if not self._has_durable_names:
                 await self._runtime.in_disk_thread(self._sync_names)
         except OSError as error:

@@ -8,7 +8,7 @@ import pytest
 
 from sprawl.base.runtime.real.files import RealFile
 from sprawl.base.runtime.real.keyvalue import RocksStore
-from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY
+from sprawl.storage.files.log_bounds import BOUNDS_DIRECTORY, BoundsFile
 from sprawl.storage.files.transactions import TransactionIndexEntry
 from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ErrorCode
@@ -140,6 +140,26 @@ async def test_one_copy_of_the_bounds_suffices_and_restores_the_other(filled, co
     async with filled.log() as log:
         assert log.damaged is not None
     assert copies[0].read_bytes() == copies[1].read_bytes()
+
+
+@pytest.mark.parametrize("copy", [0, 1])
+async def test_torn_write_spares_the_only_intact_copy_of_the_bounds(filled, copy, monkeypatch):
+    filled.flip(sorted((filled.path / BOUNDS_DIRECTORY).iterdir())[copy], 20)
+    bounds = BoundsFile(filled.runtime, str(filled.path))
+    bounds.load()
+    write_at = RealFile.write_at
+
+    def tear(file, offset, data):
+        write_at(file, offset, bytes(len(data)))
+        raise OSError(errno.EIO, "torn write")
+
+    monkeypatch.setattr(RealFile, "write_at", tear)
+    with pytest.raises(OSError, match="torn write"):
+        await bounds.store()
+
+    after_restart = BoundsFile(filled.runtime, str(filled.path))
+    after_restart.load()
+    assert [log.end for log in after_restart] == [16]
 
 
 async def test_retention_of_an_earlier_release_is_not_damage(filled):
