@@ -35,6 +35,12 @@ class ApiError(Exception):
         self.code = code
         self.message = message if len(message) <= _MAX_MESSAGE else f"{message[: _MAX_MESSAGE - 1]}…"
 
+    @property
+    def standard_message(self) -> str:
+        """The message for a response about a topic or group that may be missing: see `ErrorCode.standard_phrase`."""
+        phrase = self.code.standard_phrase
+        return self.message if self.message.startswith(phrase) else f"{phrase} {self.message}".rstrip()
+
     def __str__(self) -> str:
         return f"{self.code.name}: {self.message}" if self.message else self.code.name
 
@@ -209,6 +215,18 @@ class ErrorCode(IntEnum):
     def retriable(self) -> bool:
         """True if a client may send the same request again."""
         return self in _RETRIABLE
+
+    @property
+    def standard_phrase(self) -> str:
+        """The text that applications search for to recognize a missing topic or group. Empty for other errors."""
+        return _STANDARD_PHRASES.get(self, "")
+
+
+_STANDARD_PHRASES: Final = {
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "This server does not host this topic-partition.",
+    ErrorCode.UNKNOWN_TOPIC_ID: "This server does not host this topic ID.",
+    ErrorCode.GROUP_ID_NOT_FOUND: "The group id does not exist.",
+}
 
 
 _RETRIABLE = frozenset(

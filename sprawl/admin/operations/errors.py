@@ -81,6 +81,7 @@ class ClusterRefusedError(Exception):
     def of(cls, subject: str, code: int, message: str | None) -> ClusterRefusedError:
         known = ErrorCode(code) if code in ErrorCode._value2member_map_ else ErrorCode.UNKNOWN_SERVER_ERROR
         name = known.name if known == code else f"error {code}"
+        message = (message or "").removeprefix(known.standard_phrase).lstrip()
         return cls(
             f"{subject}: {name}" + (f": {message}" if message else ""),
             _EXITS.get(known, REFUSED),

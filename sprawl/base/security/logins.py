@@ -112,6 +112,7 @@ class ConnectionLogin:
                          SaslHandshake                       EXCHANGE
         VERSIONS_KNOWN   SaslHandshake                       EXCHANGE; NEW if ApiVersions was refused
         EXCHANGE         SaslAuthenticate, or raw tokens     OPEN after the proof; closed after a failure
+                         ApiVersions                         closed after the error ILLEGAL_SASL_STATE
         OPEN             everything                          EXPIRED at the end of the session
         EXPIRED          SaslHandshake                       EXCHANGE
 
@@ -145,7 +146,7 @@ class ConnectionLogin:
                     self.phase = LoginPhase.VERSIONS_KNOWN
                 return True
             case LoginPhase.EXCHANGE:
-                return api_key == ApiKey.SASL_AUTHENTICATE
+                return api_key in (ApiKey.SASL_AUTHENTICATE, ApiKey.API_VERSIONS)
             case LoginPhase.OPEN:
                 return True
             case _:

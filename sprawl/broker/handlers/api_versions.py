@@ -9,7 +9,8 @@ import re
 from collections.abc import Callable, Container, Iterable
 from typing import Final
 
-from sprawl.base.wire.dispatch import RequestContext
+from sprawl.base.security.logins import LoginPhase
+from sprawl.base.wire.dispatch import Hangup, Outcome, RequestContext
 from sprawl.broker.handlers.api import APIS, Access, ApiHandlers, Callers, api
 from sprawl.cluster.metadata.features import ALWAYS_ON, SUPPORTED
 from sprawl.cluster.metadata.image import MetadataImage
@@ -68,7 +69,11 @@ class ApiVersionsHandlers(ApiHandlers):
         and nodes ask on each of their many connections."""
 
     @api(ApiKey.API_VERSIONS, access=Access.EVERYONE)
-    def api_versions(self, context: RequestContext, request: ApiVersionsRequest) -> Response:
+    def api_versions(self, context: RequestContext, request: ApiVersionsRequest) -> Outcome:
+        login = context.connection.login
+        if login is not None and login.phase is LoginPhase.EXCHANGE:
+            return _reject_during_sasl()
+
         version = context.api_version
         if not request.MIN_VERSION <= version <= request.MAX_VERSION:
             return ApiVersionsResponse(
@@ -77,8 +82,8 @@ class ApiVersionsHandlers(ApiHandlers):
         if version >= _SOFTWARE_NAMED_SINCE and not (
             _SOFTWARE.fullmatch(request.client_software_name) and _SOFTWARE.fullmatch(request.client_software_version)
         ):
-            if context.connection.login is not None:
-                context.connection.login.reject_versions()
+            if login is not None:
+                login.reject_versions()
             return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
         image = self._image()
         if version >= _IDENTITY_SINCE and self._misrouted(context, request, image):
@@ -135,3 +140,8 @@ class ApiVersionsHandlers(ApiHandlers):
             lowest = lowest if declared.announced_from is None else declared.announced_from
             highest = highest if declared.announced_to is None or self._unfinished else declared.announced_to
         return ApiVersion(api_key=key, min_version=lowest, max_version=highest)
+
+
+async def _reject_during_sasl() -> Response:
+    response = ApiVersionsResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE)
+    raise Hangup("sent ApiVersions during its SASL exchange", response)

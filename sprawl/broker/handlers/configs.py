@@ -125,7 +125,7 @@ class ConfigHandlers(ApiHandlers):
             self._must(context, Operation.DESCRIBE_CONFIGS, kind, resource.resource_name)
             entries = self._entries(kind, resource.resource_name)
         except ApiError as refusal:
-            answer.error_code, answer.error_message = refusal.code, refusal.message
+            answer.error_code, answer.error_message = refusal.code, refusal.standard_message
             return answer
         keys = resource.configuration_keys
         if keys and kind is ConfigKind.BROKER and resource.resource_name == CLUSTER_WIDE:
@@ -321,7 +321,7 @@ def _outcomes(resources: Iterable[Any], refusals: Mapping[int, ApiError]) -> lis
     return [
         AlterConfigsResourceResponse(
             error_code=refusals[place].code if place in refusals else ErrorCode.NONE,
-            error_message=refusals[place].message if place in refusals else None,
+            error_message=refusals[place].standard_message if place in refusals else None,
             resource_type=resource.resource_type,
             resource_name=resource.resource_name,
         )

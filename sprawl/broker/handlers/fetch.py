@@ -41,7 +41,7 @@ from sprawl.broker.pending.request_timeouts import RequestTimeouts
 from sprawl.broker.pending.slow_reads import LARGE_READ_BYTES, SlowReads
 from sprawl.broker.routing.leader_hints import LeaderHints
 from sprawl.broker.routing.old_rights import OldRights
-from sprawl.broker.routing.router import NearestReplica, Router
+from sprawl.broker.routing.router import TOPIC_IDS_SINCE, NearestReplica, Router
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.raft.requests import is_metadata_fetch
 from sprawl.cluster.raft.serving import QuorumService
@@ -50,7 +50,6 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import EpochEndOffset, FetchRequest, FetchResponse
 
 ANY_REPLICA_SINCE: Final = 11
-_TOPIC_IDS_SINCE: Final = 13
 _REPLICA_STATE_SINCE: Final = 15
 _SHORT_POLL_MS: Final = 20
 _SHORT_POLLS_SECONDS: Final = 0.5
@@ -131,7 +130,7 @@ class FetchHandlers(ApiHandlers):
             return self._quorum.fetch(request)
 
         now = node.clock.monotonic()
-        by_topic_id = context.api_version >= _TOPIC_IDS_SINCE
+        by_topic_id = context.api_version >= TOPIC_IDS_SINCE
         session = self._sessions.of(request, by_topic_id=by_topic_id, now=now, replica=follower)
         wait_ms = min(request.max_wait_ms, _SHORT_POLL_MS) if now < self._short_polls_until else request.max_wait_ms
         return FollowerFetch(self._follower_services, context, request, session, follower).begin_with_wait(wait_ms)
@@ -142,7 +141,7 @@ class FetchHandlers(ApiHandlers):
         epoch = request.session_epoch
         session = _session_of_connection(self._sessions, context, request, now) if epoch == FINAL_EPOCH else None
         if session is None:
-            session = self._sessions.of(request, by_topic_id=context.api_version >= _TOPIC_IDS_SINCE, now=now)
+            session = self._sessions.of(request, by_topic_id=context.api_version >= TOPIC_IDS_SINCE, now=now)
             if epoch == INITIAL_EPOCH and not context.is_inter_broker:
                 session.consumer = ClientName.of(context.client_id, context.client_host)
         return session

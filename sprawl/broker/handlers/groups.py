@@ -288,5 +288,7 @@ class GroupHandlers(ApiHandlers):
             check_access(self._authorizer, context, Operation.DELETE, group(group_id))
             await self._coordinator.delete_group(group_id)
         except ApiError as refusal:
-            return DeletableGroupResult(group_id=group_id, error_code=refusal.code, error_message=refusal.message)
+            return DeletableGroupResult(
+                group_id=group_id, error_code=refusal.code, error_message=refusal.standard_message
+            )
         return DeletableGroupResult(group_id=group_id, error_message=None)

@@ -38,7 +38,7 @@ from sprawl.broker.pending.read_scheduler import ReadScheduler
 from sprawl.broker.pending.request_timeouts import RequestTimeouts
 from sprawl.broker.pending.transactional_produce import TransactionalProduce
 from sprawl.broker.routing.leader_hints import LeaderHints
-from sprawl.broker.routing.router import NotYetServed, PossiblyElected, Router
+from sprawl.broker.routing.router import NotYetServed, PossiblyElected, Router, has_zero_topic_id
 from sprawl.cluster.metadata.image import INTERNAL_TOPICS
 from sprawl.cluster.metadata.settings import check_client_may_write
 from sprawl_protocol.api import ApiKey
@@ -287,7 +287,8 @@ class ProduceHandlers(ApiHandlers):
                         if partition.tally is not None:
                             partition.tally.add(context, header.size, writes=True)
                 except ApiError as error:
-                    answer.reject_batch(error)
+                    is_zero_id = has_zero_topic_id(topic_data.name, topic_data.topic_id, context.api_version)
+                    answer.reject_batch(ApiError(ErrorCode.UNKNOWN_TOPIC_ID) if is_zero_id else error)
                     if isinstance(error, NotYetServed):
                         self._router.record_early_batch(topic_data.name, topic_data.topic_id, data, error)
                     name = topic_data.name or self._router.topic_name("", topic_data.topic_id)

@@ -120,7 +120,7 @@ class ProducerHandlers(ApiHandlers):
             partition = self._router.replica(name, NO_ID, index, whole=False)
             answer.active_producers = await _described(partition.log.producers, self._expired_before_ms())
         except ApiError as error:
-            answer.error_code, answer.error_message = int(error.code), error.message
+            answer.error_code, answer.error_message = int(error.code), error.standard_message
         return answer
 
 

@@ -118,4 +118,4 @@ class ReassignmentHandlers(ApiHandlers):
 
 
 def _said(outcome: ApiError | None) -> tuple[int, str | None]:
-    return (int(ErrorCode.NONE), None) if outcome is None else (int(outcome.code), outcome.message)
+    return (int(ErrorCode.NONE), None) if outcome is None else (int(outcome.code), outcome.standard_message)

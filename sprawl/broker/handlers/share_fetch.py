@@ -445,7 +445,10 @@ def _fetched(
             answer.records = delivered.as_one()
             answer.acquired_records = cast("list[AcquiredRecords]", delivered.acquired)
         if refusal is not None:
-            answer.acknowledge_error_code, answer.acknowledge_error_message = int(refusal.code), refusal.message
+            answer.acknowledge_error_code, answer.acknowledge_error_message = (
+                int(refusal.code),
+                refusal.standard_message,
+            )
         answers[topic_id, index] = answer
     return by_topic(ShareFetchableTopicResponse, answers.items())
 
@@ -453,7 +456,7 @@ def _fetched(
 def acknowledged_as(partition: TopicIdPartition, refusal: ApiError | None) -> ShareAcknowledgeResponsePartitionData:
     answer = ShareAcknowledgeResponsePartitionData(partition_index=partition[1])
     if refusal is not None:
-        answer.error_code, answer.error_message = int(refusal.code), refusal.message
+        answer.error_code, answer.error_message = int(refusal.code), refusal.standard_message
     return answer
 
 

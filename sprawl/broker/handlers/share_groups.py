@@ -237,7 +237,7 @@ class ShareGroupHandlers(ApiHandlers):
 
     def _hidden(self, context: RequestContext, name: str, index: int) -> DescribeShareGroupOffsetsResponsePartition:
         refusal = self._topic_refusal(context, Operation.DESCRIBE, name)
-        code, message = (0, None) if refusal is None else (int(refusal.code), refusal.message)
+        code, message = (0, None) if refusal is None else (int(refusal.code), refusal.standard_message)
         return DescribeShareGroupOffsetsResponsePartition(
             partition_index=index, start_offset=UNKNOWN_OFFSET, error_code=code, error_message=message
         )
@@ -277,7 +277,7 @@ class ShareGroupHandlers(ApiHandlers):
                 refusal_of_one = refusals[topic_entry.topic_name] or results.get((topic_id, index), missing)
                 result = AlterShareGroupOffsetsResponsePartition(partition_index=index)
                 if refusal_of_one is not None:
-                    result.error_code, result.error_message = int(refusal_of_one.code), refusal_of_one.message
+                    result.error_code, result.error_message = int(refusal_of_one.code), refusal_of_one.standard_message
                 answer.partitions.append(result)
             response.responses.append(answer)
         return response
@@ -308,7 +308,7 @@ class ShareGroupHandlers(ApiHandlers):
                 answer.topic_id = topics[name].id
                 refusal_of_one = results.get(answer.topic_id, missing)
             if refusal_of_one is not None:
-                answer.error_code, answer.error_message = int(refusal_of_one.code), refusal_of_one.message
+                answer.error_code, answer.error_message = int(refusal_of_one.code), refusal_of_one.standard_message
             response.responses.append(answer)
         return response
 
@@ -354,7 +354,7 @@ def _offset(
     """Like Kafka, reports no start offset until a member has completed a record, although the leader has chosen one."""
     answer = DescribeShareGroupOffsetsResponsePartition(partition_index=index, start_offset=UNKNOWN_OFFSET)
     if isinstance(state, ApiError):
-        answer.error_code, answer.error_message = int(state.code), state.message
+        answer.error_code, answer.error_message = int(state.code), state.standard_message
     elif state is not None:
         answer.leader_epoch = state.leader_epoch
         if state.finished_records != UNKNOWN_OFFSET:
@@ -449,7 +449,7 @@ async def _results(
         try:
             fields = await ask(SharePartitionKey(request.group_id, topic_id, asked.partition), asked) or {}
         except ApiError as refusal:
-            fields = {"error_code": int(refusal.code), "error_message": refusal.message}
+            fields = {"error_code": int(refusal.code), "error_message": refusal.standard_message}
         return partition_kind(partition=asked.partition, **fields)
 
     return [

@@ -260,7 +260,7 @@ class TopicHandlers(ApiHandlers):
                     await self._check_may_grow(topic_entry.name, topic_entry.count)
                     wanted.append(topic_entry)
                 except ApiError as refusal:
-                    answer.error_code, answer.error_message = refusal.code, refusal.message
+                    answer.error_code, answer.error_message = refusal.code, refusal.standard_message
         charges = self._mutations.for_request(context, strict=context.api_version >= _ADD_REFUSED_SINCE)
         results = await self._controller.create_partitions(
             [
@@ -279,7 +279,7 @@ class TopicHandlers(ApiHandlers):
         for topic_entry, result in zip(wanted, results, strict=True):
             if isinstance(result, ApiError):
                 answers[topic_entry.name].error_code = result.code
-                answers[topic_entry.name].error_message = result.message
+                answers[topic_entry.name].error_message = result.standard_message
         if not request.validate_only:
             await self._settle(request.timeout_ms)
         return CreatePartitionsResponse(results=list(answers.values()), throttle_time_ms=charges.throttle_ms)
@@ -323,4 +323,6 @@ def _not_created(name: str, code: ErrorCode, message: str) -> CreatableTopicResu
 
 
 def _not_deleted(name: str | None, topic_id: UUID, refusal: ApiError) -> DeletableTopicResult:
-    return DeletableTopicResult(name=name, topic_id=topic_id, error_code=refusal.code, error_message=refusal.message)
+    return DeletableTopicResult(
+        name=name, topic_id=topic_id, error_code=refusal.code, error_message=refusal.standard_message
+    )

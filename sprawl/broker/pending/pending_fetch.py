@@ -31,7 +31,7 @@ from sprawl.broker.pending.request_timeouts import RequestTimeout, RequestTimeou
 from sprawl.broker.pending.slow_reads import SlowReads, aborted_of
 from sprawl.broker.routing.leader_hints import LeaderHints
 from sprawl.broker.routing.old_rights import OldRights
-from sprawl.broker.routing.router import NearestReplica, Router
+from sprawl.broker.routing.router import NearestReplica, Router, has_zero_topic_id
 from sprawl.storage.log.reading import LogRegion
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchRequest, FetchResponse, PartitionData
@@ -361,6 +361,8 @@ class PendingFetch(Later):
         """Responds immediately with an error. Old clients get a retriable one instead of KAFKA_STORAGE_ERROR."""
         if error is ErrorCode.KAFKA_STORAGE_ERROR and self.context.api_version < _STORAGE_ERROR_SINCE:
             error = ErrorCode.NOT_LEADER_OR_FOLLOWER
+        elif has_zero_topic_id(entry.topic.name, entry.topic.id, self.context.api_version):
+            error = ErrorCode.UNKNOWN_TOPIC_ID
         self.put_status_row(entry, error)
         entry.topic.traffic.failed_fetches += 1
         self.is_urgent = True

@@ -20,8 +20,11 @@ from sprawl.cluster.gossip.digest import Digest
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionProduceData
+from sprawl_protocol.primitives import NO_ID
 from sprawl_protocol.records import read_header
 
+TOPIC_IDS_SINCE: Final = 13
+"""The first version of Produce and of Fetch that identifies topics by ID."""
 _METADATA_SECONDS: Final = 0.2
 """Longest time for which a request waits for metadata that its client may have got from another node."""
 _BUSY_CPU: Final = (0.75, 0.9)
@@ -76,7 +79,7 @@ class Router:
         partition = self._partitions.find(topic, index) if topic else self._partitions.find_by_id(topic_id, index)
         if partition is not None and partition.replica.insync is not None:
             return partition
-        return self.leader(topic, index) if topic else self.leader_by_id(topic_id, index)
+        return self.leader(topic, index) if topic or topic_id == NO_ID else self.leader_by_id(topic_id, index)
 
     async def find_once_open(self, topic: str, topic_id: UUID, index: int, began: float, seconds: float) -> Partition:
         """Returns as `find`, but waits for a partition that was just created, or that this node is about to lead.
@@ -168,6 +171,11 @@ class Router:
         is_candidate = leader >= 0 and self._node_id in topic.partitions[index].replicas and self._may_lag()
         error = PossiblyElected if is_candidate else ApiError
         return error(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{topic.name}-{index} is led by broker {leader}")
+
+
+def has_zero_topic_id(topic: str, topic_id: UUID, api_version: int) -> bool:
+    """Distinguishes the zero topic ID in Produce or Fetch from an empty topic name, which `find` takes it for."""
+    return not topic and topic_id == NO_ID and api_version >= TOPIC_IDS_SINCE
 
 
 class NearestReplica:

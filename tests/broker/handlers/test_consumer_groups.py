@@ -51,12 +51,12 @@ async def test_member_joins_and_is_described(version: int) -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
         joined = await ask(handlers.consumer_group_heartbeat, joining(), version)
-        assert (joined.error_code, joined.member_id, joined.member_epoch) == (ErrorCode.NONE, "m", 1)
+        assert (joined.error_code, joined.member_id, joined.member_epoch) == (ErrorCode.NONE, "m", 2)
         (assigned,) = joined.assignment.topic_partitions
         assert (assigned.topic_id, assigned.partitions) == (IMAGE.topics["t"].id, [0, 1])
         request = ConsumerGroupDescribeRequest(group_ids=[GROUP, "other"])
         group, missing = (await ask(handlers.consumer_group_describe, request, version)).groups
-        assert (group.group_state, group.group_epoch, group.assignor_name) == ("Stable", 1, "uniform")
+        assert (group.group_state, group.group_epoch, group.assignor_name) == ("Stable", 2, "uniform")
         (member,) = group.members
         assert [(each.topic_name, each.partitions) for each in member.assignment.topic_partitions] == [("t", [0, 1])]
         assert member.target_assignment == member.assignment

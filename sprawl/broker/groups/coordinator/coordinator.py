@@ -152,6 +152,7 @@ class GroupCoordinator:
 
     def consumer_group(self, group_id: str) -> ConsumerGroup:
         """Returns a group that the caller must not change. Raises `ApiError`."""
+        _check_group_id(group_id)
         return self._led.shard_of(group_id).find(ConsumerGroup, group_id)
 
     # Share groups
@@ -166,6 +167,7 @@ class GroupCoordinator:
 
     def share_group(self, group_id: str) -> ShareGroup:
         """Returns a group that the caller must not change. Raises `ApiError`."""
+        _check_group_id(group_id)
         return self._led.shard_of(group_id).find(ShareGroup, group_id)
 
     def share_state_losses(self) -> list[tuple[str, str, int]]:
@@ -200,6 +202,7 @@ class GroupCoordinator:
 
     def streams_group(self, group_id: str) -> StreamsGroup:
         """Returns a group that the caller must not change. Raises `ApiError`."""
+        _check_group_id(group_id)
         return self._led.shard_of(group_id).find(StreamsGroup, group_id)
 
     # Offsets

@@ -28,7 +28,7 @@ from sprawl.broker.groups.streams.records import (
     StreamsMemberRecord,
     StreamsTargetRecord,
 )
-from sprawl.broker.groups.streams.state import FIRST_EPOCH, StreamsGroupState
+from sprawl.broker.groups.streams.state import StreamsGroupState
 from sprawl.broker.groups.streams.topic_plan import TopicPlan, plan_topics
 from sprawl.broker.groups.streams.topology import NO_TASKS, AssignedTasks, CurrentTasks, TaskIds
 from sprawl.broker.groups.subscribed_topics import hash_of
@@ -214,7 +214,7 @@ class StreamsMembership(GroupMembership[StreamsGroupState, StreamsGroupSettings]
             assignment_settings=self.settings.of_assignments,
         )
         if changed or updated != known:
-            self.write(StreamsEpochRecord(state.group_id, replace(updated, epoch=max(known.epoch, FIRST_EPOCH) + 1)))
+            self.write(StreamsEpochRecord(state.group_id, replace(updated, epoch=state.next_epoch)))
 
     def is_outdated(self, now: Instant, image: MetadataImage) -> bool:
         return now.monotonic_ms >= self.sessions.first_assignment_ms and super().is_outdated(now, image)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from sprawl.broker.groups.modern_group import ModernGroupState, ModernGroupStatus
+from sprawl.broker.groups.modern_group import FIRST_EPOCH, ModernGroupState, ModernGroupStatus
 from sprawl.broker.groups.state_records import TargetEpoch
 from sprawl.broker.groups.streams.members import StreamsMemberDetails
 from sprawl.broker.groups.streams.records import (
@@ -18,9 +16,6 @@ from sprawl.broker.groups.streams.records import (
     StreamsTopologyRecord,
 )
 from sprawl.broker.groups.streams.topology import AssignedTasks, CurrentTasks, StreamsTopology, TaskId
-
-FIRST_EPOCH: Final = 1
-"""Epoch of the target assignment of a new group, which has no tasks. Epoch 0 would tell members to join again."""
 
 
 class StreamsGroupState(ModernGroupState[StreamsMemberDetails, CurrentTasks, AssignedTasks]):

@@ -34,7 +34,7 @@ def refusal_of(member: Member) -> ErrorCode:
 def test_first_member_gets_all_partitions_with_its_first_heartbeat() -> None:
     member = Member(Coordinated(IMAGE), "a")
     answer = member.beat()
-    assert answer is not None and answer.epoch == 1
+    assert answer is not None and answer.epoch == 2
     assert member.assigned == at(IMAGE, "t", 0, 1, 2, 3)
 
 

@@ -67,7 +67,7 @@ async def test_members_that_start_together_cost_one_write() -> None:
         it.log.gate.set()
         answers = await asyncio.gather(first, *others)
         assert len(it.log.appends) == 2
-        assert {each.epoch for each in answers[1:]} >= {2}
+        assert {each.epoch for each in answers[1:]} >= {3}
         appends = len(it.log.appends)
         assert len(it.coordinator.consumer_group(GROUP).state.members) == 21
         assert len(it.log.appends) == appends
@@ -102,7 +102,7 @@ async def test_member_whose_departure_was_not_written_is_fenced() -> None:
         answer = await it.beat("a")
         it.log.refuses = [ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one left")]
         assert await refusal_of(it.beat("a", LEAVING)) is ErrorCode.COORDINATOR_NOT_AVAILABLE
-        assert it.coordinator.list_groups()[0][0].members == 1 and answer.epoch == 1
+        assert it.coordinator.list_groups()[0][0].members == 1 and answer.epoch == 2
         await asyncio.sleep(2)
         assert it.coordinator.list_groups()[0][0].members == 0
 
