@@ -32,7 +32,7 @@ LISTENERS ?= PLAINTEXT://127.0.0.1:9092
 HTTP ?= 127.0.0.1:9644
 
 .DEFAULT_GOAL := help
-.PHONY: help setup start demo hello check test test-all test-release lint unit unit-rest unit-cpu-bound compat-rest oldest newest search compiled compat kafka minio emulators kubernetes bench docs lock release clean
+.PHONY: help setup start demo hello check test test-all test-release lint unit unit-rest unit-cpu-bound compat-rest oldest newest search coverage mutations compiled compat kafka minio emulators kubernetes bench docs lock release clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -106,6 +106,17 @@ unit-cpu-bound: $(TOOLS)
 search: export HYPOTHESIS_PROFILE := search
 search: $(TOOLS) ## run the property tests with new random examples
 	$(BIN)/pytest tests -n auto -m hypothesis $(PYTEST_ARGS)
+
+COVERED_TESTS ?= tests/base/security tests/broker tests/cluster tests/storage tests/scenarios
+coverage: $(TOOLS) ## report the branches of safety-critical code that no test reaches, also in build/coverage/html
+	rm -rf build/coverage
+	$(STEADY) $(BIN)/coverage run -m pytest -n auto --timeout=3600 -m 'not needs and not release' $(COVERED_TESTS) $(PYTEST_ARGS)
+	$(BIN)/coverage combine --quiet
+	$(BIN)/coverage html --quiet --directory build/coverage/html
+	$(BIN)/coverage report
+
+mutations: $(TOOLS) ## list random changes of safety-critical code that no test notices; ARGS='--seed 7' repeats a sample
+	$(STEADY) $(BIN)/python -m tools.mutation $(ARGS)
 
 # Versions without a wheel for this Python are no choice: pip could not install them either, or would compile for minutes.
 COMPILED := aiohttp cramjam crc32c cryptography google-re2 librt lightgbm lz4 msgspec numpy pyyaml rocksdict uvloop zstandard
