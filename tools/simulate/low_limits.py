@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 from unittest.mock import patch
 
+from sprawl.broker.coordinators import writer
 from sprawl.broker.coordinators.writer import CoordinatorWriter
 from sprawl.broker.transactions import records, state_machine
 from sprawl.features.delays import copier, copy_plan, delay_index
@@ -36,6 +37,7 @@ class LowLimits:
             patch.object(state_machine, "LAST_EPOCH", self.last_epoch),
             patch.object(records, "LAST_EPOCH", self.last_epoch),
             patch.object(CoordinatorWriter, "__init__", begin_small),
+            patch.object(writer, "TRIM_DELAY_SECONDS", min(self.snapshot_bytes / 20_000, 1.0)),
             patch.multiple(copier, _FREE_SECONDS=3.0, _MOVED_AFTER_MS=2000),
             patch.object(node, "WAL_SEGMENT_BYTES", self.snapshot_bytes),
             patch.object(copy_plan, "_SPARSE", 2),

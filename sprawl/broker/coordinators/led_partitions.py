@@ -18,12 +18,15 @@ from typing import Final, Generic
 
 from sprawl.base.runtime.tasks import restarting
 from sprawl.broker.coordinators.shard import MakeShard, ShardT
-from sprawl.broker.coordinators.writer import CoordinatorWriter, client_error
+from sprawl.broker.coordinators.writer import REPLAY_COST, CoordinatorWriter, client_error
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.partitions.leader_proof import LeaderProof
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger("sprawl.coordinators.led_partitions")
+
+LOAD_HOLD_SECONDS: Final = 3.0
+"""Time from the start of a load during which requests wait for it. Later ones get COORDINATOR_LOAD_IN_PROGRESS."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +109,7 @@ class LedPartitions(Generic[ShardT]):
         former = self._tasks.get(partition)
         led = self._led[partition] = LedPartition(self._settings, self._log, self._make_shard, partition, epoch)
         self._tasks[partition] = asyncio.create_task(self._serve(led, former), name=f"coordinator of {led.name}")
+        self._tasks[partition].add_done_callback(lambda _: led.hold_ended.set())
 
     def resign(self, partition: int) -> None:
         """Stops serving a partition that another node leads or that was deleted."""
@@ -170,6 +174,9 @@ class LedPartitions(Generic[ShardT]):
         except ApiError as refusal:
             raise client_error(refusal) from None
 
+    def find(self, partition: int) -> LedPartition[ShardT] | None:
+        return self._led.get(partition)
+
     def all_led(self) -> tuple[LedPartition[ShardT], ...]:
         """Returns all led partitions, including those that are loading."""
         return tuple(self._led.values())
@@ -233,14 +240,13 @@ class CoordinatorTopicSettings:
     replication_factor: int
     config: Mapping[str, str]
     """Settings of the topic when it is created."""
-    snapshot_bytes: int = 16 * 1024 * 1024
-    """Compaction rewrites and trims a partition once it has grown by this much and by the size of its live state."""
+    snapshot_bytes: int = 256 * 1024
+    """Minimum growth of a partition's replay cost between two snapshots, which is 400 to 800 small records."""
     load_retry_ms: int = 1_000
 
 
 _STEP_BYTES: Final = 16 * 1024
-_RECORD_COST: Final = 256
-"""Decoding a record takes as long as reading this many bytes. A step takes about a millisecond."""
+"""Replay cost of one loading step, which takes about a millisecond."""
 
 
 class LedPartition(Generic[ShardT]):
@@ -265,6 +271,8 @@ class LedPartition(Generic[ShardT]):
         self._make_shard = make_shard
         self.shard: ShardT | None = None
         """None while the partition is loading."""
+        self.hold_ended: Final = asyncio.Event()
+        """Set once requests stop waiting, because the first load has completed, failed or taken too long."""
 
     async def run(self, *, is_reload: bool) -> None:
         """Loads the partition, then serves it until cancelled. `is_reload`: an earlier run in this epoch has failed."""
@@ -272,12 +280,16 @@ class LedPartition(Generic[ShardT]):
             self._log, self._settings.topic, self.partition, self.epoch, self._settings.snapshot_bytes
         )
         shard: ShardT | None = None
+        hold_timer = asyncio.get_running_loop().call_later(LOAD_HOLD_SECONDS, self.hold_ended.set)
         try:
-            shard, size = await self._load(writer, is_reload=is_reload)
+            shard, cost = await self._load(writer, is_reload=is_reload)
             await shard.loaded()
             self.shard = shard
-            await writer.run(shard.snapshot, size)
+            self.hold_ended.set()
+            await writer.run(shard.snapshot, cost)
         finally:
+            hold_timer.cancel()
+            self.hold_ended.set()
             self.shard = None
             error = ApiError(
                 ErrorCode.NOT_COORDINATOR, f"{self.name} is no longer led by this broker: find the coordinator again"
@@ -287,21 +299,22 @@ class LedPartition(Generic[ShardT]):
             writer.close(error)
 
     async def _load(self, writer: CoordinatorWriter, *, is_reload: bool) -> tuple[ShardT, int]:
-        """Returns the shard and the size of its records. Retries until the partition can be read."""
+        """Returns the shard and the replay cost of its records. Retries until the partition can be read."""
         while True:
             shard, size, unknown, work = self._make_shard(writer), 0, 0, 0
             try:
                 if is_reload:
                     await self._log.until_committed(self.partition)  # the failed run's last appends may be in flight
                 async for record in self._log.read_all(self.partition):
-                    length = len(record.key) + len(record.value or b"")
+                    length = len(record.key) + len(record.value or b"") + REPLAY_COST
                     size += length
                     unknown += not shard.replay(record)
-                    work += length + _RECORD_COST
+                    work += length
                     if work > _STEP_BYTES:
                         work = 0
                         await sleep(0)
             except ApiError as refusal:
+                self.hold_ended.set()
                 retry_ms = self._settings.load_retry_ms
                 log.warning("%s: loading failed, retrying in %d ms: %s", self.name, retry_ms, refusal.message)
                 await sleep(retry_ms / 1000)

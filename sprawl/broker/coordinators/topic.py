@@ -7,14 +7,21 @@ needs a coordinator.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, Generic
 from uuid import UUID
 
 from sprawl.base.runtime.tasks import cancel_all, restarting
-from sprawl.broker.coordinators.led_partitions import CoordinatorTopicSettings, LedPartitions, Sweep
+from sprawl.broker.coordinators.led_partitions import (
+    LOAD_HOLD_SECONDS,
+    CoordinatorTopicSettings,
+    LedPartitions,
+    Sweep,
+    partition_of,
+)
 from sprawl.broker.coordinators.shard import MakeShard, ShardT
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl.broker.routing.isolation import Isolation
@@ -74,6 +81,8 @@ class CoordinatorTopic(Generic[ShardT]):
         )
         self._topic_id: UUID | None = None
         self._changed = asyncio.Event()
+        self._followed = asyncio.Event()
+        """Set and replaced whenever the led partitions have been updated from an image."""
         self._creating = asyncio.Lock()
         self._worker: asyncio.Task[None] | None = None
 
@@ -142,6 +151,32 @@ class CoordinatorTopic(Generic[ShardT]):
         await self._node.settled(image.offset)
         self._follow(image)
 
+    # Holding requests
+
+    def pending_load(self, keys: Iterable[str] | None) -> asyncio.Event | None:
+        """Returns the next event to wait for if this broker is taking over one of the keys. None means all keys."""
+        topic = self._node.image().topics.get(self._settings.topic)
+        if topic is None:
+            return None
+
+        count = len(topic.partitions)
+        for index in range(count) if keys is None else (partition_of(key, count) for key in keys):
+            if self._node.isolation.leader_of(topic, index) != self._node.node_id:
+                continue
+            led = self.led.find(index)
+            if led is None or led.epoch < topic.partitions[index].leader_epoch:
+                return self._followed
+            if not led.hold_ended.is_set():
+                return led.hold_ended
+        return None
+
+    async def until_loaded(self, keys: Iterable[str] | None) -> None:
+        """Waits until `pending_load` returns None, for at most `LOAD_HOLD_SECONDS`."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LOAD_HOLD_SECONDS):
+                while (progress := self.pending_load(keys)) is not None:
+                    await progress.wait()
+
     # Following the metadata
 
     async def _work(self) -> None:
@@ -168,3 +203,5 @@ class CoordinatorTopic(Generic[ShardT]):
                 if partition.leader == self._node.node_id
             }
         )
+        self._followed.set()
+        self._followed = asyncio.Event()

@@ -5,7 +5,8 @@ write. The callbacks run after the append and in order, so the applied state is 
 that arrives while the writer is idle is appended immediately, in the same event loop iteration.
 
 Once the log has grown enough since the last snapshot, the writer appends the live state again, in chunks between other
-entries, and then trims everything before the first chunk. A crash in between only leaves a longer log.
+entries, and a second later trims everything before the first chunk. A crash in between only leaves a longer log. Growth
+is measured as the cost of replaying it, so the next leader's load time depends on the live state, not on history.
 
 The records of a producer's transaction are in the log, but not in the live state or a snapshot until their marker
 arrives. The log therefore keeps everything from the first transaction that was open when the snapshot began. Markers
@@ -38,6 +39,13 @@ _BATCH_BYTES: Final = 256 * 1024
 _ENTRY_COST: Final = 500
 """Completing an entry takes as long as writing this many bytes."""
 _QUEUE_BYTES: Final = 16 * 1024 * 1024
+REPLAY_COST: Final = 256
+"""Decoding a record or a batch header takes as long as replaying this many bytes."""
+_GROWTH_FACTOR: Final = 2
+"""Minimum growth between two snapshots, relative to the live state. Snapshots thus add at most 50% to the writes."""
+TRIM_DELAY_SECONDS: Final = 1.0
+"""Time from a snapshot to its trim, in which consumers of the topic can finish reading the older records. No snapshot
+starts meanwhile, which also limits the fsyncs of the log start offset."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +81,7 @@ class CoordinatorWriter:
     def __init__(self, log: KeyedLog, topic: str, partition: int, epoch: int, snapshot_bytes: int) -> None:
         """Creates the writer for one leader epoch of a partition.
 
-        A snapshot is written once the log has grown by `snapshot_bytes` and by the size of its live state.
+        A snapshot is written once the replay cost has grown by `snapshot_bytes` and by twice that of the live state.
         """
         self.partition: Final = partition
         self.epoch: Final = epoch
@@ -95,6 +103,8 @@ class CoordinatorWriter:
         self._snapshot: Iterator[Sequence[KeyValue]] | None = None
         self._snapshot_start = 0
         self._snapshot_size = 0
+        self._needs_trim = False
+        self._compaction_delay: asyncio.TimerHandle | None = None
 
     # Decisions
 
@@ -215,7 +225,7 @@ class CoordinatorWriter:
             entry.done(error)
         except Exception as bug:  # noqa: BLE001 - the log calls this, and must not suffer from it
             self._bug = bug
-        if self._queue or self._has_grown or self._bug is not None:
+        if self._queue or self._is_compaction_due or self._bug is not None:
             self._rouse()
 
     # The owner's side
@@ -223,6 +233,8 @@ class CoordinatorWriter:
     def close(self, error: ApiError) -> None:
         """Rejects further entries and fails all queued ones with `error`, in order."""
         self._closed = error
+        if self._compaction_delay is not None:
+            self._compaction_delay.cancel()
         entry, self._at_once = self._at_once, None
         if entry is not None:
             entry.done(error)
@@ -230,29 +242,27 @@ class CoordinatorWriter:
             self._queue.popleft().done(error)
         self._queued_bytes = 0
 
-    async def run(self, snapshot: Callable[[], Iterator[Sequence[KeyValue]]], loaded_bytes: int = 0) -> None:
-        """Appends queued entries and snapshots until cancelled. `loaded_bytes` is the size of the log so far."""
-        self._grown = loaded_bytes
+    async def run(self, snapshot: Callable[[], Iterator[Sequence[KeyValue]]], load_cost: int = 0) -> None:
+        """Appends queued entries and snapshots until cancelled. `load_cost` is the replay cost of the log so far."""
+        self._grown = load_cost
+        if self._is_compaction_due:
+            self._delay_compaction()  # held requests and the loads of other partitions go first
         while True:
             if self._bug is not None:
                 raise self._bug
             if self._queue:
                 await self._write_next()
-                if self._snapshot is None and self._has_grown:
-                    self._begin_snapshot(snapshot)
+
             if self._snapshot is not None:
                 await self._continue_snapshot(self._snapshot)
+            elif self._is_compaction_due and self._needs_trim:
+                await self._trim()
+            elif self._is_compaction_due:
+                self._begin_snapshot(snapshot)
             elif not self._queue:
                 self._wake.clear()
                 self._is_idle = True
                 await self._wake.wait()
-                if self._has_grown:  # through direct writes
-                    self._begin_snapshot(snapshot)
-
-    @property
-    def _has_grown(self) -> bool:
-        """Returns True if a snapshot is due."""
-        return self._grown > max(self._snapshot_bytes, self._last_snapshot_size)
 
     async def _write_next(self) -> None:
         entries = self._take_batch()
@@ -297,7 +307,7 @@ class CoordinatorWriter:
     def _observe(self, append: _PendingAppend) -> ApiError | None:
         """Returns the error for clients."""
         if append.error is None:
-            self._grown += sum(entry.size for entry in append.entries)
+            self._grown += REPLAY_COST + sum(entry.size + REPLAY_COST * len(entry.records) for entry in append.entries)
             return None
         level = logging.WARNING if append.entries[0].is_plain else logging.INFO
         log.log(level, "%s: write of %d entries failed: %s", self.name, len(append.entries), append.error.message)
@@ -333,7 +343,21 @@ class CoordinatorWriter:
 
     # Snapshots
 
+    @property
+    def _is_compaction_due(self) -> bool:
+        """Returns True if a snapshot or its trim is due."""
+        has_grown = self._grown > max(self._snapshot_bytes, _GROWTH_FACTOR * self._last_snapshot_size)
+        return self._compaction_delay is None and (has_grown or self._needs_trim)
+
+    def _delay_compaction(self) -> None:
+        self._compaction_delay = asyncio.get_running_loop().call_later(TRIM_DELAY_SECONDS, self._resume_compaction)
+
+    def _resume_compaction(self) -> None:
+        self._compaction_delay = None
+        self._rouse()
+
     def _begin_snapshot(self, snapshot: Callable[[], Iterator[Sequence[KeyValue]]]) -> None:
+        self._grown = 0
         try:
             open_since = self._log.stable_offset(self.partition)
             self._snapshot_start = min(open_since, self._log.end_offset(self.partition))
@@ -341,26 +365,33 @@ class CoordinatorWriter:
             return  # this node lost the leadership, and the writer will be closed
         self._snapshot = snapshot()
         self._snapshot_size = 0
-        self._grown = 0
 
     async def _continue_snapshot(self, snapshot: Iterator[Sequence[KeyValue]]) -> None:
         try:
             chunk = next(snapshot, None)
             if chunk is not None:
                 await self._log.put(self.partition, chunk, self.epoch).wait()
-                self._snapshot_size += _size(chunk)
+                self._snapshot_size += _size(chunk) + REPLAY_COST * len(chunk)
                 return
-            await self._log.trim(self.partition, self._snapshot_start)
             self._last_snapshot_size = self._snapshot_size
-            log.info(
-                "%s: compacted to %d bytes of live state, trimmed before offset %d",
-                self.name,
-                self._snapshot_size,
-                self._snapshot_start,
-            )
+            self._needs_trim = True
         except ApiError as refusal:
-            log.warning("%s: compaction failed, retrying later: %s", self.name, refusal.message)
+            self._log_compaction_failure(refusal)
         self._snapshot = None
+        self._delay_compaction()
+
+    async def _trim(self) -> None:
+        self._needs_trim = False
+        try:
+            await self._log.trim(self.partition, self._snapshot_start)
+        except ApiError as refusal:
+            self._log_compaction_failure(refusal)
+        else:
+            log.debug("%s: compacted, and trimmed before offset %d", self.name, self._snapshot_start)
+
+    def _log_compaction_failure(self, error: ApiError) -> None:
+        level = logging.DEBUG if error.code is ErrorCode.NOT_LEADER_OR_FOLLOWER else logging.WARNING
+        log.log(level, "%s: compaction failed, retrying later: %s", self.name, error.message)
 
 
 def _settling(settle: Done, apply: Apply) -> Done:

@@ -4,20 +4,24 @@ A paused or partitioned broker would otherwise respond from stale groups, transa
 declaration specifies the keys of its requests (`served_by.Coordinated`), so handlers do not need their own checks.
 While the broker holds its lease, a response is sent immediately. Otherwise, the follower fetches that commit a
 request's records usually serve as its proof too.
+
+A request for a coordinator that is still loading first waits for the load, because some clients report
+COORDINATOR_LOAD_IN_PROGRESS to the application, or leave their group.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Iterable
 from functools import partial
 from typing import Any
 
-from sprawl.base.wire.dispatch import Handler, Later, Outcome, RequestContext, Settled
+from sprawl.base.wire.dispatch import Handler, Later, Outcome, RequestContext, Settled, response_of
 from sprawl.broker.coordinators.writer import client_error
 from sprawl.broker.handlers.api import Api, refused
 from sprawl.broker.handlers.coordinators import Coordinators
 from sprawl.broker.handlers.served_by import Coordinated
 from sprawl.broker.partitions.leader_proof import LeaderProof, prove_all
+from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Request, Response
 
@@ -27,10 +31,21 @@ def proven(declared: Api, handler: Handler, coordinators: Coordinators) -> Handl
     served_by = declared.served_by
     if not isinstance(served_by, Coordinated):
         return handler
-    led = coordinators[served_by.kind].led
+    topic = coordinators[served_by.kind]
+    needs_state = declared.key is not ApiKey.HEARTBEAT  # a loading coordinator accepts every classic heartbeat
 
     def handle(context: RequestContext, request: Any) -> Outcome:
-        proofs = led.proofs(served_by.keys(request))
+        keys = served_by.keys(request)
+        if needs_state and topic.pending_load(keys) is not None:
+            return serve_once_loaded(context, request, keys)
+        return serve(context, request, keys)
+
+    async def serve_once_loaded(context: RequestContext, request: Any, keys: Iterable[str] | None) -> Response | None:
+        await topic.until_loaded(keys)
+        return await response_of(serve(context, request, keys))
+
+    def serve(context: RequestContext, request: Any, keys: Iterable[str] | None) -> Outcome:
+        proofs = topic.led.proofs(keys)
         outcome = handler(context, request)
         if isinstance(outcome, Later):
             return outcome.through(partial(_once_proven, context, request, proofs))

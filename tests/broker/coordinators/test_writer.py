@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Sequence
 
-from sprawl.broker.coordinators.writer import CoordinatorWriter
+from sprawl.broker.coordinators.writer import TRIM_DELAY_SECONDS, CoordinatorWriter
 from sprawl.broker.internal_topics.keyed_log import KeyValue
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.broker.groups.fakes import EPOCH, FakeLog, on_virtual_time, settle
@@ -176,7 +176,7 @@ async def test_journal_writes_snapshot_and_trims_grown_log() -> None:
             live[key] = value
 
         writer.write([(key, value)], apply)
-        await settle()
+        await asyncio.sleep(0.1)
     replayed = {key: value for _, key, value in log.partitions[0]}
     assert replayed == live == {b"key-0": b"value 297", b"key-1": b"value 298", b"key-2": b"value 299"}
     assert len(log.trims) >= 2 and log.trims == sorted(log.trims)
@@ -201,7 +201,7 @@ async def test_journal_snapshot_does_not_overwrite_concurrent_changes() -> None:
 
             writer.write([(key, value)], apply)
             await asyncio.sleep(0)
-    await settle()
+    await asyncio.sleep(3 * TRIM_DELAY_SECONDS)
     assert {key: value for _, key, value in log.partitions[0]} == live
     assert log.trims
     task.cancel()
@@ -214,10 +214,10 @@ async def test_a_snapshot_that_fails_costs_nothing_but_itself() -> None:
     task = serving(writer, {b"live": b"state"})
     log.refuses = []
     writer.write([(b"k", b"v")], lambda _: log.refuses.append(NOT_LEADER))
-    await settle()
+    await asyncio.sleep(3 * TRIM_DELAY_SECONDS)
     assert log.trims == []
     writer.write([(b"k", b"v")], outcomes.of("next"))  # type: ignore[arg-type]
-    await settle()
+    await asyncio.sleep(3 * TRIM_DELAY_SECONDS)
     assert outcomes.seen == ["next"]
     assert log.trims, "the next one succeeds"
     task.cancel()
@@ -231,7 +231,7 @@ async def test_a_large_live_state_is_not_written_again_for_every_little_growth()
     task = serving(writer, live)
     for _ in range(150):
         writer.write([(b"1", bytes(100))], lambda _: None)
-        await settle()
+        await asyncio.sleep(1)
     assert 1 <= len(log.trims) <= 3, "10,000 bytes live, 15,000 written"
     task.cancel()
 
@@ -280,3 +280,18 @@ async def test_a_bug_behind_a_lone_entry_ends_the_journal_and_not_the_log() -> N
     writer.write([(b"k", b"v")], lambda _: 1 // 0)  # type: ignore[arg-type, return-value]
     await settle()
     assert isinstance(task.exception(), ZeroDivisionError)
+
+
+@on_virtual_time
+async def test_burst_stays_readable_for_a_second_and_is_then_compacted_without_further_writes() -> None:
+    log = FakeLog()
+    writer = journal_of(log, snapshot_bytes=1000)
+    task = serving(writer, {b"key": b"value"})
+    for _ in range(100):
+        await writer.commit([(b"key", b"value")], lambda: None)
+        await asyncio.sleep(TRIM_DELAY_SECONDS / 200)
+    assert len(log.partitions[0]) == 101
+
+    await asyncio.sleep(2 * TRIM_DELAY_SECONDS)
+    assert len(log.partitions[0]) == 1
+    task.cancel()

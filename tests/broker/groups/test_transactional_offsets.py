@@ -211,6 +211,7 @@ async def run_history(seed: int, steps: int = 60) -> None:
                 await it.__aexit__()
                 it = Coordinating(log, settings)
                 await it.__aenter__()
+        await asyncio.sleep(0.4 if step % 2 else 0)
         unstable = {at.partition for at in it.coordinator.pending_offsets(GROUP)}
         assert unstable == {each for offsets in pending.values() for each in offsets}, f"step {step}"
         for each in range(PARTITIONS):

@@ -510,6 +510,7 @@ async def test_the_log_stays_small_and_keeps_everything() -> None:
         for offset in range(500):
             await it.commit(offset, joined, partition=offset % 3)
             if offset % 50 == 0:
+                await asyncio.sleep(1)
                 it.coordinator.heartbeat(GROUP, joined.member_id, None, joined.generation)
     assert len(log.partitions[0]) < 200, "500 commits of 3 partitions need not stay"
     async with Coordinating(log, settings) as it:
