@@ -1,0 +1,51 @@
+"""`python -m tools.mutation`: lists the random mutations that no test detects.
+
+Many mutations are harmless, so read the survivors instead of judging their number. One can hide another: confirm a
+survivor with `--only`. Brokers in other processes are not mutated.
+"""
+
+from __future__ import annotations
+
+import random
+import sys
+from typing import Annotated, Final
+
+import pytest
+import typer
+
+from tools.mutation.runner import MutationRunner
+from tools.mutation.sample import draw
+from tools.mutation.switches import MutationSwitches
+
+_TESTS: Final = ["tests/storage", "tests/cluster", "tests/base/security", "tests/broker", "tests/scenarios"]
+
+
+def main(
+    tests: Annotated[list[str] | None, typer.Argument(help="Run these tests instead of those of the core.")] = None,
+    seed: Annotated[int | None, typer.Option(help="Repeat the sample of an earlier run on the same source.")] = None,
+    count: Annotated[int, typer.Option(min=1, help="Number of mutations.")] = 120,
+    only: Annotated[list[int] | None, typer.Option(help="Try only this mutation. May be repeated.")] = None,
+    long: Annotated[bool, typer.Option(help="Include the tests that are marked `long`.")] = True,
+) -> None:
+    seed = random.randrange(1_000_000) if seed is None else seed
+    mutations = {number: mutation for number, mutation in enumerate(draw(seed, count)) if not only or number in only}
+    print(f"seed {seed}", flush=True)
+
+    switches = MutationSwitches(mutations)
+    sys.meta_path.insert(0, switches)
+    runner = MutationRunner(switches, mutations)
+    markers = "not needs and not release" + ("" if long else " and not long")
+    options = ["-qq", "--tb=no", "--assert=plain", "--timeout=0", "-o", "console_output_style=classic", "-m", markers]
+    if exit_code := pytest.main([*options, *(tests or _TESTS)], plugins=[runner]):
+        raise typer.Exit(exit_code)
+
+    for test in runner.failing_controls:
+        print(f"fails without a mutation: {test}")
+    for number in sorted(runner.survivors):
+        print(f"survived {number}: {mutations[number]}")
+    print(f"The tests detected {len(mutations) - len(runner.survivors)} of {len(mutations)} random mutations.")
+    raise typer.Exit(bool(runner.failing_controls))
+
+
+if __name__ == "__main__":
+    typer.run(main)
