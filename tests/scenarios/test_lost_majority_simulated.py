@@ -6,6 +6,7 @@ import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import closing, suppress
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -13,13 +14,17 @@ from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.base.config.broker import BrokerConfig
 from sprawl.base.config.identity import SECRET_FILE, establish, open_kept_twice
 from sprawl.base.contract.tiers import TrashReason
+from sprawl.base.objects.marker import read_marker
 from sprawl.base.objects.opening import open_store
 from sprawl.base.runtime import Runtime
 from sprawl.broker.tiers.bucket.former_objects import former_backup
 from sprawl.broker.tiers.restore.release import release_former_objects
 from sprawl.broker.tiers.restore.trash_reading import read_trash, trashed_batches
+from sprawl.broker.tiers.upload.backups import Backups
 from sprawl.cluster.controller.survivors import PartitionFate, given_up_directories
 from sprawl.cluster.controller.wanted_replicas import all_wanted
+from sprawl.cluster.metadata import recoveries
+from sprawl.cluster.metadata.cluster_state import schema_id_floor
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.cluster.metadata.recoveries import last_recovery_id
 from sprawl.cluster.raft.quorum import MetadataQuorum
@@ -28,9 +33,11 @@ from sprawl.server.recover_quorum import describe, recover_nodes
 from sprawl.server.recovery.plan import RecoveryPlan
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
 from sprawl_protocol import messages
+from tests.broker.handlers.access_world import codes, filled
 from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedCluster, SimulatedMember
+from tools.simulate.group_link import GroupLink
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
 from tools.simulate.transactions import TransactionError, TransactionWriter, read_committed
 from tools.simulated_runtime import NodeDownError, Simulation
@@ -551,3 +558,63 @@ def test_power_failure_at_any_step_leaves_the_old_cluster_or_the_new_one() -> No
         assert was_done == {False, True}
 
     tell(story, nodes=4, neighbour=True)
+
+
+@pytest.mark.long
+def test_second_recovery_skips_the_counters_of_a_first_one_that_left_no_backup(monkeypatch):
+    monkeypatch.setattr(recoveries, "_at_random", lambda minimum, _: minimum)
+
+    async def story(disaster):
+        await disaster.begin(settings=dict(TOPIC_SETTINGS))
+        await disaster.stop_producers()
+        await asyncio.sleep(5)
+        monkeypatch.setattr(Backups, "round", AsyncMock())
+
+        store = await disaster.cluster.tier.open("", disaster.world.driver.runtime)
+        images = []
+        for node in (1, 2):
+            disaster.cluster.stop()
+            disaster.survivor = disaster.members[node]
+            disaster.here = [disaster.survivor]
+            await disaster.command(accept_loss=True)
+            await disaster.restart(disaster.survivor)
+            while (await read_marker(store)).recovery != last_recovery_id(disaster.image):
+                await asyncio.sleep(0.1)
+            images.append(disaster.image)
+
+        first, second = images
+        assert second.next_producer_id > first.next_producer_id + 100_000
+        assert schema_id_floor(second) > schema_id_floor(first) + 100_000
+        assert second.topics[TOPIC].partitions[0].leader_epoch > first.topics[TOPIC].partitions[0].leader_epoch + 100
+
+    tell(story, tiered=True)
+
+
+@pytest.mark.long
+def test_plan_lists_a_group_that_is_rewound_to_the_surviving_records():
+    async def story(disaster):
+        await disaster.begin()
+        await disaster.survivor.stop()
+        disaster.names.remove("n1")
+        await disaster.until_more_is_acknowledged()
+        await disaster.stop_producers()
+        await commit(disaster.links, "billing", len(disaster.seen[0].acknowledged))
+        await asyncio.sleep(5)
+        disaster.lose_all_but(disaster.survivor)
+
+        plan = await disaster.command(accept_loss=True)
+
+        (end,) = (part.end_offset for part in plan.partitions if (part.topic.name, part.index) == (TOPIC, 0))
+        assert plan.logs.moved_offsets == {("billing", TOPIC, 0): end}
+        assert any("billing" in line for line in describe(plan))
+
+    tell(story, tiered=True)
+
+
+async def commit(links, group, offset):
+    topic = {"name": TOPIC, "partitions": [{"committed_offset": offset}]}
+    request = filled(messages.OffsetCommitRequest, {"group_id": group, "topics": [topic]})
+    link = GroupLink(links, group)
+    while (response := await link.ask(request, messages.OffsetCommitResponse, 8)) is None or codes(response) != {0}:
+        link.forget()
+        await asyncio.sleep(0.1)

@@ -12,8 +12,16 @@ from sprawl.cluster.controller.brokers import weight_of
 from sprawl.cluster.controller.departures import departing
 from sprawl.cluster.metadata.image import MetadataImage
 from sprawl.node.wiring.stops_feature import StopsFeature
-from sprawl_protocol.messages import UnregisterBrokerRequest, UnregisterBrokerResponse
+from sprawl_protocol.messages import (
+    CreatableTopic,
+    CreateTopicsRequest,
+    CreateTopicsResponse,
+    UnregisterBrokerRequest,
+    UnregisterBrokerResponse,
+)
 from tests.scenarios.test_reassignment_simulated import Deed, Operator, under_load
+from tools.harness.waiting import eventually
+from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import Simulation
@@ -185,3 +193,44 @@ def test_a_drain_ends_with_unregister() -> None:
         assert weight_of(image_of(member), 4) > 0
 
     play(deed, 4, [1, 2, 3])
+
+
+def grow_from_one_host(steps):
+    async def run():
+        cluster.start()
+        await until(cluster.members[1], StopsFeature.is_available)
+        await steps(Operator(world, cluster), cluster)
+        cluster.stop()
+
+    with Simulation(1, strict=False) as world:
+        cluster = SimulatedCluster(world, 1)
+        world.run(run(), limit=120)
+
+
+def test_joining_host_gets_no_grant_while_a_single_host_may_stop():
+    async def steps(_, cluster):
+        await until(cluster.members[1], StopsFeature.request_stop)
+        second = cluster.join()
+        second.start()
+        await until(second, StopsFeature.may_stop)
+
+        assert "broker 1 must stop first" in (await ask(second, StopsFeature.request_stop)).reason
+
+    grow_from_one_host(steps)
+
+
+def test_disconnected_second_host_is_unavailable_because_the_first_may_have_the_only_copy():
+    async def steps(operator, cluster):
+        topic = CreatableTopic(name=TOPIC, num_partitions=1, replication_factor=-1)
+        await operator.ask(CreateTopicsRequest(topics=[topic]), CreateTopicsResponse)
+        second = cluster.join()
+        second.start()
+        await operator.until(lambda partition: len(partition.isr_nodes) == 2)
+        await until(second, StopsFeature.is_available)
+
+        cluster.world.links.split(["n1"], ["n2"])
+        await eventually(lambda: not second.node.services.records.lifecycle.has_session_lease)
+
+        assert (await ask(second, StopsFeature.is_available)).verdict is StopVerdict.WAIT
+
+    grow_from_one_host(steps)

@@ -92,31 +92,9 @@ def test_clients_get_through_any_node_what_they_get_directly(scene):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("story", "seed"),
-    [
-        pytest.param("maintenance", 1036, id="a second machine that was cut off allows no eviction of the first"),
-        pytest.param("repair", 1256, id="a second recovery skips the counters of a first one that left no backup"),
-        pytest.param("maintenance", 2056, id="machines that join wait for the stop of a lone one"),
-    ],
-)
-def test_world_that_once_failed_is_well(story, seed):
-    clean_outcome(WorldPlan(story, seed, workloads=(), options={"nodes_differ": False}))
-
-
-def test_restore_does_not_wait_for_a_backup_from_the_future():
-    clean_outcome(WorldPlan("restore", 117016))
-
-
-@pytest.mark.long
 def test_share_group_continues_after_its_state_is_lost():
     (mutant,) = (mutant for mutant in MUTANTS if mutant.name == "lost-share-state-is-not-recreated")
     clean_outcome(revealing_world(mutant, 2))
-
-
-@pytest.mark.long
-def test_plan_of_a_recovery_names_the_groups_that_go_back():
-    clean_outcome(WorldPlan("repair", 9320, 25))
 
 
 @pytest.mark.parametrize("side", ["source", "copy"])

@@ -32,7 +32,7 @@ def test_before_login_a_client_may_only_ask_for_versions_and_log_in() -> None:
     assert login.admits(API_VERSIONS, 3)
     assert admitted(login) == {HANDSHAKE}, "the versions are known"
     login.begin("PLAIN", EXCHANGE)
-    assert admitted(login) == {AUTHENTICATE, VERSIONS}
+    assert admitted(login) == {AUTHENTICATE, API_VERSIONS}
 
 
 def test_after_login_everything_is_admitted() -> None:
@@ -48,7 +48,7 @@ def test_a_session_that_has_ended_admits_only_another_login() -> None:
     login.expire()
     assert admitted(login) == {HANDSHAKE}
     login.begin("PLAIN", EXCHANGE)
-    assert admitted(login) == {AUTHENTICATE, VERSIONS}
+    assert admitted(login) == {AUTHENTICATE, API_VERSIONS}
     login.succeed(ALICE, 120.0, over=True)
     assert (len(admitted(login)), login.ends_at, opened) == (5, 120.0, ["opened", "opened"])
 
@@ -58,7 +58,7 @@ def test_requests_go_on_while_a_client_logs_in_again_in_time() -> None:
     login.begin("PLAIN", EXCHANGE)
     assert METADATA in admitted(login)
     login.expire()
-    assert admitted(login) == {AUTHENTICATE, VERSIONS}
+    assert admitted(login) == {AUTHENTICATE, API_VERSIONS}
 
 
 def test_neither_the_user_nor_the_mechanism_may_change_during_a_connection() -> None:

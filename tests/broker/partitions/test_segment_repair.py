@@ -18,7 +18,8 @@ from sprawl.broker.partitions.segment_repair import SegmentRepair
 from sprawl.storage.cleanup.scrubber import Scrubber, ScrubSettings
 from sprawl.storage.log.reading import LogRead
 from sprawl_protocol.errors import ApiError
-from sprawl_protocol.records import headers
+from sprawl_protocol.records import Record, build_batch, headers
+from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tests import unguarded
 from tests.storage.cleanup.test_compaction import compact
 from tests.storage.conftest import Disk, append
@@ -170,3 +171,30 @@ async def test_segment_damaged_on_all_replicas_is_not_patched(tmp_path: Path) ->
         assert replica.log.damaged is not None
     assert [each.read_bytes() for each in one.segments] == spoilt
     assert not list((tmp_path / "one").glob("**/*.cleaned"))
+
+
+@pytest.mark.parametrize("marker_at", range(3), ids=["first offset", "middle", "last offset"])
+@pytest.mark.parametrize("has_marker", [True, False])
+async def test_repair_requires_the_abort_marker_even_if_the_size_fits(tmp_path, marker_at, has_marker):
+    aborted = build_batch(
+        [Record(0, 1000, b"", b"")], producer_id=7, producer_epoch=0, base_sequence=0, transactional=True
+    )
+    marker = build_marker(TransactionMarker(False, 0), 7, 0, 1000)
+    filler = build_batch([Record(0, 1000, bytes(4), bytes(6))])
+    assert len(filler) == len(marker)
+
+    async def fill(disk, batch_at_marker):
+        async with disk.log() as log:
+            for segment in ([aborted], [batch_at_marker if at == marker_at else filler for at in range(3)]):
+                for batch in segment:
+                    log.append(memoryview(bytearray(batch)), headers(batch), 0, 5_000)
+                log.roll()
+        return disk
+
+    one = await fill(Disk(tmp_path / "one"), marker)
+    two = await fill(Disk(tmp_path / "two"), marker if has_marker else filler)
+    harm(one.segments[1], flipped(marker_at * len(marker) + 70))
+
+    async with AsyncExitStack() as stack:
+        replica = await opened(stack, one)
+        assert await SegmentRepair(Other(await opened(stack, two))).patch(replica) == has_marker

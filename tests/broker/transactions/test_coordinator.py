@@ -270,3 +270,12 @@ async def test_live_state_survives_the_compaction_of_the_log() -> None:
         assert await code_of(it.end(ProducerIdentity(1, 0), transactional_id="id-9")) is (
             ErrorCode.INVALID_PRODUCER_ID_MAPPING
         )
+
+
+@on_virtual_time
+async def test_list_transactions_fails_instead_of_omitting_a_loading_partition():
+    async with TransactionCoordinating() as it:
+        await it.init()
+        it.led.lead(0, it.log.epoch + 1)
+        with raises_code(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS):
+            await it.coordinator.list_transactions(TransactionFilter())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import AsyncMock, Mock
 from uuid import UUID
 
 import pytest
@@ -26,9 +27,11 @@ from sprawl.cluster.metadata.voters import Address, ReplicaKey
 from sprawl.cluster.raft import requests
 from sprawl.cluster.raft.decisions import Announce, AskForVote
 from sprawl.cluster.raft.history import Step
+from sprawl.cluster.raft.proposals import VoteRequests
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.messages import KRaftVersionRecord, LeaderChangeMessage, VotersRecord
+from sprawl_protocol.messages import BeginQuorumEpochResponse, KRaftVersionRecord, LeaderChangeMessage, VotersRecord
 from sprawl_protocol.primitives import NO_ID
+from tests.broker.handlers.access_world import filled
 from tests.cluster.controller.world import DIRECTORY, Member, start
 from tools.simulated_runtime import Simulation
 
@@ -418,3 +421,35 @@ def test_a_restarted_broker_never_finds_itself_a_leader(monkeypatch: pytest.Monk
 
 def _led_by(broker_id: int, image: MetadataImage) -> int:
     return sum(partition.leader == broker_id for _, partition in all_partitions(image))
+
+
+def test_leader_steps_down_if_begin_quorum_epoch_returns_a_newer_epoch():
+    async def run():
+        member = await start(node.runtime, register=False)
+        replica = member.quorum._replica
+        newer = {"partitions": [{"leader_id": -1, "leader_epoch": replica.raft.epoch + 5}]}
+        peers = Mock(request=AsyncMock(return_value=filled(BeginQuorumEpochResponse, {"topics": [newer]})))
+        assert replica.leading
+
+        await VoteRequests(replica, peers, lambda: None).announce(Announce(ReplicaKey(2, NO_ID), replica.raft.epoch))
+
+        assert replica.raft.epoch >= 6
+        await member.stop()
+
+    with Simulation(1) as world:
+        node = world.node("a")
+        world.run(run(), on=node)
+
+
+def test_no_task_of_the_quorum_outlives_its_stop():
+    async def run():
+        member = await start(node.runtime, register=False)
+        tasks = set(member.quorum._tasks)
+        await member.quorum.stop()
+
+        assert tasks and all(task.done() for task in tasks)
+        await member.stop()
+
+    with Simulation(1) as world:
+        node = world.node("a")
+        world.run(run(), on=node)

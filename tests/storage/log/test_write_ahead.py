@@ -13,6 +13,7 @@ from sprawl.storage.salvage import salvage_logs
 from sprawl.storage.wal.write_ahead_frames import LoggedBatches, Synced, WalSegmentName, pack_frame, read_wal_segments
 from sprawl.storage.wal.write_ahead_replay import RECEIPTS_DIRECTORY
 from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
+from tools.harness.waiting import eventually
 from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.files import SimulatedFile
 
@@ -451,3 +452,23 @@ def test_files_deleted_while_running_are_created_again(machine, path):
     machine.restart(power_failed=True)
     (log,) = machine.run(machine.start(power_failed=True))
     assert (log.damaged, log.log_end_offset) == (None, acknowledged)
+
+
+@pytest.mark.parametrize("directory", [LAPS, RECEIPTS, "/data/orders-0"])
+def test_failed_fsync_of_any_file_fails_the_log(machine, monkeypatch, directory):
+    sync = SimulatedFile.sync
+
+    async def failing_sync(file):
+        if file.path.rpartition("/")[0] == directory:
+            monkeypatch.undo()
+            raise OSError(errno.EIO, "lost write")
+        await sync(file)
+
+    async def story():
+        (log,) = await machine.start_warm()
+        monkeypatch.setattr(SimulatedFile, "sync", failing_sync)
+        append(log)
+        await eventually(lambda: log.failed is not None)
+        assert "lost write" in str(log.failed)
+
+    machine.run(story())

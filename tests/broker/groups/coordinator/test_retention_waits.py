@@ -35,7 +35,7 @@ class Stage:
 @asynccontextmanager
 async def staged(directory: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Stage]:
     monkeypatch.setattr(retention_waits, "_FILLING", 0.0)  # the disk of this machine is no part of the test
-    async with watched(directory) as world:
+    async with watched(directory, node_id="0") as world:  # the ID that is easiest to mistake for "no coordinator"
         stage = Stage(world)
         await create_topic(
             stage.session, NewTopic("orders", settings={"sprawl.retention.wait.groups": "billing,audit"})
