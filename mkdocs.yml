@@ -67,6 +67,7 @@ nav:
           - planning.md
           - monitoring.md
           - operations.md
+          - upgrade-notes.md
           - how-to/new-addresses.md
       - Security:
           - security.md

@@ -33,7 +33,7 @@ class BalanceConfig:
         BalancerMode.ADVISE,
         "Which moves the balancer makes without approval: none with `advise`, leader moves that relieve an overload "
         "with `leaders`, and all moves, including replica copies, with `auto`. `off` disables the balancer. "
-        "Clusters created with 0.7.0 or later default to `leaders`.",
+        "A new cluster uses `leaders`, so the default shown here applies only to restored and older clusters.",
         enum=BalancerMode,
         dynamic=True,
     )
