@@ -7,19 +7,27 @@ import os
 import sys
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from tools.bench.production.clusters import BenchmarkCluster, ClusterSecurity, SaslSslKafka, sprawl_server
-from tools.bench.production.load import ProductionLoad, ProductionRound, measure
-from tools.bench.production.report import HEADER, table_row
+from tools.bench.production.fleet import FLEET_LOADS, FLEET_TOPICS, FleetLoad, measure_fleet, running_fleet
+from tools.bench.production.load import ProductionLoad, measure
+from tools.bench.production.report import FLEET_HEADER, HEADER, fleet_row, table_row
 from tools.bench.versus_kafka.jvm import FINISHED_PART, CompilerWatch
 from tools.harness.server import Server
 
-_DEFAULT_LOADS: Final = ("keyed:100", "keyed:1000", "keyed:10000", "bulk:10", "bulk:40")
+R = TypeVar("R")
+
+_DEFAULT_LOADS: Final = ("keyed:100", "keyed:150:30", "keyed:1000", "keyed:10000", "bulk:8", "bulk:10", "bulk:40")
+_LOAD_SYNTAX: Final = (
+    "keyed:RECORDS_PER_SECOND[:PARTITIONS], bulk:MB_PER_SECOND, SCENARIO[:CLIENTS[:RATE]], or `fleet` for all "
+    f"scenarios: {', '.join(FLEET_LOADS)}"
+)
 _WARM_ROUND_SECONDS: Final = 10.0
 
 
@@ -29,15 +37,32 @@ class ProductionContender:
     cluster: BenchmarkCluster
     topic_config: Mapping[str, str] = field(default_factory=dict)
 
+    @property
+    def needs_warm_up(self) -> bool:
+        return isinstance(self.cluster.server, SaslSslKafka)
 
-def parse_load(text: str) -> ProductionLoad:
-    kind, _, rate = text.partition(":")
-    if kind not in ("keyed", "bulk") or not rate.isdecimal() or not int(rate):
-        raise argparse.ArgumentTypeError(f"{text!r} is neither keyed:RECORDS_PER_SECOND nor bulk:MB_PER_SECOND")
 
-    if kind == "keyed":
-        return ProductionLoad(rate=int(rate), keyed=True, size=300)
-    return ProductionLoad(rate=int(rate) * 1000, keyed=False, size=1000, producers=1, consumers=1)
+def parse_load(text: str) -> ProductionLoad | FleetLoad:
+    kind, *arguments = text.split(":")
+    if all(argument.isdecimal() and int(argument) for argument in arguments):
+        match kind, [int(argument) for argument in arguments]:
+            case "keyed", [rate]:
+                return ProductionLoad(rate=rate, keyed=True, size=300)
+            case "keyed", [rate, partitions]:
+                return ProductionLoad(rate=rate, keyed=True, size=300, partitions=partitions)
+            case "bulk", [rate]:
+                return ProductionLoad(rate=rate * 1000, keyed=False, size=1000, producers=1, consumers=1)
+            case _, [] if kind in FLEET_LOADS:
+                return FLEET_LOADS[kind]
+            case _, [clients] if kind in FLEET_LOADS:
+                return replace(FLEET_LOADS[kind], clients=clients)
+            case _, [clients, rate] if kind in FLEET_LOADS:
+                return replace(FLEET_LOADS[kind], clients=clients, rate=rate)
+    raise argparse.ArgumentTypeError(f"{text!r} is not {_LOAD_SYNTAX}")
+
+
+def _parse_loads(text: str) -> list[ProductionLoad | FleetLoad]:
+    return [*FLEET_LOADS.values()] if text == "fleet" else [parse_load(text)]
 
 
 def _start_contenders(options: argparse.Namespace, directory: Path, stack: ExitStack) -> list[ProductionContender]:
@@ -45,19 +70,19 @@ def _start_contenders(options: argparse.Namespace, directory: Path, stack: ExitS
         stack.callback(server.kill)
         server.start()
         print(f"{server.directory}: pids {server.pids}", file=sys.stderr)
-        return BenchmarkCluster(server, security)
+        return BenchmarkCluster(server, security, options.brokers)
 
     def start_sprawl(name: str, security: ClusterSecurity | None, build: Path | None = None) -> ProductionContender:
-        server = sprawl_server(Path(tempfile.mkdtemp(dir=directory)), security, build)
+        server = sprawl_server(Path(tempfile.mkdtemp(dir=directory)), security, options.brokers, build)
         return ProductionContender(name, start(server, security))
 
     security = ClusterSecurity(directory)
     kafkas = []
     if not options.sprawl_only:
-        kafka = start(SaslSslKafka(directory / "kafka", security), security)
-        _warm(kafka, options.loads, options.warm)
+        kafka = start(SaslSslKafka(directory / "kafka", security, options.brokers), security)
         kafkas.append(ProductionContender("Kafka", kafka))
-        kafkas.append(ProductionContender("Kafka with fsync", kafka, {"flush.messages": "1"}))
+        if options.fsync:
+            kafkas.append(ProductionContender("Kafka with fsync", kafka, {"flush.messages": "1"}))
 
     sprawls = [start_sprawl("Sprawl", security)]
     if options.plaintext:
@@ -66,17 +91,15 @@ def _start_contenders(options: argparse.Namespace, directory: Path, stack: ExitS
     return sprawls + kafkas
 
 
-def _warm(kafka: BenchmarkCluster, loads: Sequence[ProductionLoad], max_seconds: float) -> None:
-    """Repeats the loads until Kafka's JIT compilers are idle, or for `max_seconds`."""
+def _warm(kafka: BenchmarkCluster, run_load: Callable[[float], object], max_seconds: float) -> None:
+    """Repeats the load that is measured next, until Kafka's JIT compilers are idle, or for `max_seconds`."""
     compilers = CompilerWatch(kafka.server.pids)
     compilers.set_niceness(os.nice(0) - 10)
     deadline = time.monotonic() + max_seconds
+    compilers.compiling_part()
 
-    while time.monotonic() < deadline:
-        with kafka.topic(loads[0].partitions, {}) as topic:
-            for load in loads:
-                measure(kafka, topic, load, _WARM_ROUND_SECONDS, seed=0)
-
+    while (remaining := deadline - time.monotonic()) > 0:
+        run_load(min(remaining, _WARM_ROUND_SECONDS))
         jit_share = compilers.compiling_part()
         print(f"warm-up: JIT compilation takes {jit_share:.0%} of Kafka's CPU time", file=sys.stderr)
         if jit_share < FINISHED_PART:
@@ -85,25 +108,42 @@ def _warm(kafka: BenchmarkCluster, loads: Sequence[ProductionLoad], max_seconds:
     compilers.set_niceness(os.nice(0))
 
 
-def _compare(contenders: Sequence[ProductionContender], load: ProductionLoad, rounds: int, seconds: float) -> None:
-    """Prints one row for each contender. Their order is reversed after each round."""
-    results: dict[str, list[ProductionRound]] = {contender.name: [] for contender in contenders}
+def _alternate(contenders: Mapping[str, Callable[[float, int], R]], options: argparse.Namespace) -> dict[str, list[R]]:
+    """Measures the rounds of each contender, given a duration and a seed. Their order is reversed after each round."""
+    results: dict[str, list[R]] = {name: [] for name in contenders}
+    order = list(contenders)
+    for number in range(1, options.rounds + 1):
+        for name in order:
+            result = contenders[name](options.seconds, number)
+            print(f"{name}: {result}", file=sys.stderr)
+            results[name].append(result)
+        order.reverse()
+    return results
+
+
+def _compare(contenders: Sequence[ProductionContender], load: ProductionLoad, options: argparse.Namespace) -> None:
     with ExitStack() as stack:
-        turns = []
+        runs = {}
         for contender in contenders:
             topic = stack.enter_context(contender.cluster.topic(load.partitions, contender.topic_config))
-            measure(contender.cluster, topic, load, 1.0, seed=0)  # opens the partitions
-            turns.append((contender, topic))
+            run = runs[contender.name] = partial(measure, contender.cluster, topic, load)
+            run(1.0, seed=0)  # opens the partitions
+            if contender.needs_warm_up:
+                _warm(contender.cluster, partial(run, seed=0), options.warm)
 
-        for number in range(1, rounds + 1):
-            for contender, topic in turns:
-                result = measure(contender.cluster, topic, load, seconds, seed=number)
-                print(f"{load}, {contender.name}: {result}", file=sys.stderr)
-                results[contender.name].append(result)
-            turns.reverse()
+        for name, rounds in _alternate(runs, options).items():
+            print(table_row(load, name, rounds), flush=True)
 
-    for name, measured in results.items():
-        print(table_row(load, name, measured), flush=True)
+
+def _compare_fleet(contenders: Sequence[ProductionContender], load: FleetLoad, options: argparse.Namespace) -> None:
+    for contender in contenders:
+        if contender.needs_warm_up and options.warm:
+            with running_fleet(contender.cluster, load):
+                _warm(contender.cluster, time.sleep, options.warm)
+
+    runs = {contender.name: partial(measure_fleet, contender.cluster, load) for contender in contenders}
+    for name, rounds in _alternate(runs, options).items():
+        print(fleet_row(load, name, rounds), flush=True)
 
 
 def main() -> None:
@@ -111,23 +151,35 @@ def main() -> None:
     parser.add_argument(
         "loads",
         nargs="*",
-        type=parse_load,
-        default=[parse_load(text) for text in _DEFAULT_LOADS],
-        help=f"keyed:RECORDS_PER_SECOND or bulk:MB_PER_SECOND (default: {' '.join(_DEFAULT_LOADS)})",
+        type=_parse_loads,
+        default=[_parse_loads(text) for text in _DEFAULT_LOADS],
+        help=f"{_LOAD_SYNTAX} (default: {' '.join(_DEFAULT_LOADS)})",
     )
+    parser.add_argument("--brokers", type=int, choices=(1, 3), default=3, help="also the replication factor")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=15.0, help="the duration of a round")
-    parser.add_argument("--warm", type=float, default=1200.0, help="the longest warm-up of Kafka, in seconds")
+    parser.add_argument("--warm", type=float, default=300.0, help="the longest warm-up of Kafka per load, in seconds")
+    parser.add_argument("--no-fsync", dest="fsync", action="store_false", help="omit Kafka with flush.messages=1")
     parser.add_argument("--sprawl-only", action="store_true", help="run without Kafka, for example to profile")
     parser.add_argument("--plaintext", action="store_true", help="add Sprawl without TLS, SASL and ACLs")
     parser.add_argument("--beside", type=Path, action="append", default=[], metavar="BUILD", help="add another build")
     options = parser.parse_args()
+    loads = [load for parsed in options.loads for load in parsed]
 
     with tempfile.TemporaryDirectory(prefix="production-") as directory, ExitStack() as stack:
         contenders = _start_contenders(options, Path(directory), stack)
-        print(HEADER)
-        for load in options.loads:
-            _compare(contenders, load, options.rounds, options.seconds)
+        if record_loads := [load for load in loads if isinstance(load, ProductionLoad)]:
+            print(HEADER)
+            for load in record_loads:
+                _compare(contenders, load, options)
+
+        if fleet_loads := [load for load in loads if isinstance(load, FleetLoad)]:
+            contenders = [contender for contender in contenders if not contender.topic_config]
+            for contender in contenders:
+                contender.cluster.create_topics(FLEET_TOPICS, {})
+            print(f"\n{FLEET_HEADER}")
+            for fleet_load in fleet_loads:
+                _compare_fleet(contenders, fleet_load, options)
 
 
 if __name__ == "__main__":

@@ -1,9 +1,8 @@
-"""Starts clusters of three brokers with the same security settings, which also apply to replication."""
+"""Starts clusters with the same security settings, which also apply to replication."""
 
 from __future__ import annotations
 
 import itertools
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,21 +13,26 @@ from confluent_kafka.admin import (
     AclOperation,
     AclPermissionType,
     AdminClient,
+    OffsetSpec,
     ResourcePatternType,
     ResourceType,
+    ScramCredentialInfo,
+    ScramMechanism,
+    UserScramCredentialUpsertion,
 )
-from confluent_kafka.cimpl import NewTopic
+from confluent_kafka.cimpl import NewTopic, TopicPartition
 
 from tools.bench.kafka_dist import answers_kafka, obtain
 from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
 from tools.certificates import Authority
 from tools.harness.server import Server
 from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
+from tools.harness.waiting import until
 
-BROKERS: Final = 3
 USER: Final = "app"
 PASSWORD: Final = "benchmark-only"
-_TOPIC_PREFIX: Final = "bench-"
+PREFIX: Final = "bench-"
+"""The start of all topic names, group IDs and transactional IDs."""
 _TIMEOUT_SECONDS: Final = 180
 
 
@@ -59,8 +63,8 @@ class SaslSslSprawl(SprawlServer):
 class SaslSslKafka(KafkaCluster):
     """Only the controllers use plaintext."""
 
-    def __init__(self, directory: Path, security: ClusterSecurity) -> None:
-        super().__init__(obtain(), directory, BROKERS)
+    def __init__(self, directory: Path, security: ClusterSecurity, brokers: int) -> None:
+        super().__init__(obtain(), directory, brokers)
         for member in self.members:
             member.settings |= security.settings | {
                 "listeners": member.settings["listeners"].replace("PLAINTEXT", "SASL_SSL"),
@@ -71,18 +75,23 @@ class SaslSslKafka(KafkaCluster):
                 "ssl.truststore.location": security.authority_file,
                 "super.users": "User:admin;User:ANONYMOUS",
                 "log.segment.delete.delay.ms": "0",  # otherwise the deletion falls into a later round
+                "offsets.topic.replication.factor": str(brokers),
+                "transaction.state.log.replication.factor": str(brokers),
+                "transaction.state.log.min.isr": str(min(2, brokers)),
             }
 
     def ready(self) -> bool:
         return answers_kafka(self.controller_port)
 
 
-def sprawl_server(directory: Path, security: ClusterSecurity | None, build: Path | None = None) -> SprawlServer:
+def sprawl_server(
+    directory: Path, security: ClusterSecurity | None, brokers: int, build: Path | None = None
+) -> SprawlServer:
     """Returns a Sprawl cluster that is not started yet. `build` replaces this process's PYTHONPATH."""
     if security is None:
-        server = SprawlServer(directory, settings=NO_UNDELETE, nodes=BROKERS)
+        server = SprawlServer(directory, settings=NO_UNDELETE, nodes=brokers)
     else:
-        server = SaslSslSprawl(directory, settings=NO_UNDELETE | security.settings, nodes=BROKERS)
+        server = SaslSslSprawl(directory, settings=NO_UNDELETE | security.settings, nodes=brokers)
 
     if build is not None:
         server.environment = {"PYTHONPATH": str(build.resolve())}
@@ -92,10 +101,12 @@ def sprawl_server(directory: Path, security: ClusterSecurity | None, build: Path
 class BenchmarkCluster:
     """A started cluster, in which ACLs let `USER` produce and consume."""
 
-    def __init__(self, server: Server, security: ClusterSecurity | None) -> None:
+    def __init__(self, server: Server, security: ClusterSecurity | None, brokers: int) -> None:
         self.server = server
+        self.uses_scram = False
+        self._brokers = brokers
         self.authority_file = "" if security is None else security.authority_file
-        self._topic_numbers = itertools.count()
+        self._name_numbers = itertools.count()
 
         settings = {"bootstrap.servers": server.bootstrap, "log_level": "0"}
         if security is not None:
@@ -106,29 +117,53 @@ class BenchmarkCluster:
                 "sasl.username": "admin",
                 "sasl.password": PASSWORD,
             }
-        self._admin = AdminClient({**settings})
+        self.admin_settings = settings
+        self.admin = AdminClient({**settings})
 
         self._wait_for_brokers()
         if security is not None:
-            self._allow(AclOperation.READ)
-            self._allow(AclOperation.WRITE)
+            self._allow(AclOperation.READ, ResourceType.TOPIC)
+            self._allow(AclOperation.WRITE, ResourceType.TOPIC)
+            self._allow(AclOperation.READ, ResourceType.GROUP)
+            self._allow(AclOperation.WRITE, ResourceType.TRANSACTIONAL_ID)
+
+    def new_name(self) -> str:
+        return f"{PREFIX}{next(self._name_numbers)}"
 
     @contextmanager
     def topic(self, partitions: int, config: Mapping[str, str]) -> Iterator[str]:
-        name = f"{_TOPIC_PREFIX}{next(self._topic_numbers)}"
-        topic = NewTopic(name, partitions, BROKERS, config={"min.insync.replicas": "2", **config})
-        self._admin.create_topics([topic], request_timeout=_TIMEOUT_SECONDS)[name].result()
+        name = self.new_name()
+        self.create_topics({name: partitions}, config)
         yield name
-        self._admin.delete_topics([name], request_timeout=_TIMEOUT_SECONDS)[name].result()
+        self.admin.delete_topics([name], request_timeout=_TIMEOUT_SECONDS)[name].result()
+
+    def create_topics(self, partitions: Mapping[str, int], config: Mapping[str, str]) -> None:
+        """Creates topics with a replica on each broker, and waits until their leaders serve them."""
+        config = {"min.insync.replicas": str(min(2, self._brokers)), **config}
+        topics = [NewTopic(name, count, self._brokers, config=config) for name, count in partitions.items()]
+        for creation in self.admin.create_topics(topics, request_timeout=_TIMEOUT_SECONDS).values():
+            creation.result()
+        until("the leaders of the new topics", lambda: self._serves(partitions), _TIMEOUT_SECONDS)
+
+    def switch_to_scram(self) -> None:
+        """Makes later clients authenticate with SCRAM-SHA-256, which the brokers must have enabled."""
+        credential = ScramCredentialInfo(ScramMechanism.SCRAM_SHA_256, 4096)
+        upsertion = UserScramCredentialUpsertion(USER, credential, PASSWORD.encode())
+        self.admin.alter_user_scram_credentials([upsertion])[USER].result()
+        self.uses_scram = True
+
+    def _serves(self, partitions: Mapping[str, int]) -> bool:
+        wanted = [TopicPartition(name, index) for name, count in partitions.items() for index in range(count)]
+        offsets = self.admin.list_offsets(dict.fromkeys(wanted, OffsetSpec.latest()), request_timeout=30)
+        return not any(offset.exception() for offset in offsets.values())
 
     def _wait_for_brokers(self) -> None:
-        deadline = time.monotonic() + _TIMEOUT_SECONDS
-        while len(self._admin.list_topics(timeout=_TIMEOUT_SECONDS).brokers) < BROKERS:
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"fewer than {BROKERS} brokers after {_TIMEOUT_SECONDS} s")
-            time.sleep(0.5)
+        def have_registered() -> bool:
+            return len(self.admin.list_topics(timeout=_TIMEOUT_SECONDS).brokers) == self._brokers
 
-    def _allow(self, operation: AclOperation) -> None:
-        resource = (ResourceType.TOPIC, _TOPIC_PREFIX, ResourcePatternType.PREFIXED)
+        until(f"{self._brokers} brokers", have_registered, _TIMEOUT_SECONDS)
+
+    def _allow(self, operation: AclOperation, resource_type: ResourceType) -> None:
+        resource = (resource_type, PREFIX, ResourcePatternType.PREFIXED)
         binding = AclBinding(*resource, f"User:{USER}", "*", operation, AclPermissionType.ALLOW)
-        self._admin.create_acls([binding])[binding].result()
+        self.admin.create_acls([binding])[binding].result()

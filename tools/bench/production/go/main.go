@@ -1,49 +1,26 @@
-// Runs one load with franz-go's producers and consumers. The only argument is a `job` in JSON.
-//
-// It prints an empty line when the measured period starts and when it ends, and then the result in JSON.
-// Latency counts from the time at which a record was due, so a slow broker cannot hide its backlog.
+// Runs one load with franz-go. The arguments are its kind, `records` or `fleet`, and its job in JSON.
 package main
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/binary"
-	"encoding/json"
-	"fmt"
 	"log"
-	"math/rand"
 	"os"
-	"slices"
-	"strconv"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
 const (
 	linger  = 5 * time.Millisecond // the default of Java and librdkafka
-	leadIn  = 2 * time.Second      // covers the logins and the first fetches
 	timeout = 3 * time.Minute
 )
 
-type job struct {
-	Bootstrap, Authority, User, Password, Topic  string
-	Partitions, Producers, Consumers, Rate, Size int
-	Keyed                                        bool
-	Seconds                                      float64
-	Seed                                         int64
-}
-
-type run struct {
-	job
-	start, end time.Time
-	produced   atomic.Int64
-	lock       sync.Mutex
-	latencies  []float64
+type address struct {
+	Bootstrap, Authority, User, Password string
+	Scram                                bool
 }
 
 func check(err error) {
@@ -52,15 +29,19 @@ func check(err error) {
 	}
 }
 
-func (r *run) client(options ...kgo.Opt) *kgo.Client {
-	options = append(options, kgo.SeedBrokers(r.Bootstrap))
-	if r.Authority != "" {
-		pem, err := os.ReadFile(r.Authority)
+func (a address) client(options ...kgo.Opt) *kgo.Client {
+	options = append(options, kgo.SeedBrokers(a.Bootstrap))
+	if a.Authority != "" {
+		pem, err := os.ReadFile(a.Authority)
 		check(err)
 		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM(pem)
-		login := plain.Auth{User: r.User, Pass: r.Password}
-		options = append(options, kgo.DialTLSConfig(&tls.Config{RootCAs: roots}), kgo.SASL(login.AsMechanism()))
+		login := plain.Auth{User: a.User, Pass: a.Password}.AsMechanism()
+		if a.Scram {
+			login = scram.Auth{User: a.User, Pass: a.Password}.AsSha256Mechanism()
+		}
+		config := &tls.Config{RootCAs: roots, CurvePreferences: []tls.CurveID{tls.X25519}}
+		options = append(options, kgo.DialTLSConfig(config), kgo.SASL(login))
 	}
 
 	client, err := kgo.NewClient(options...)
@@ -68,92 +49,6 @@ func (r *run) client(options ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-func (r *run) consume(number int, since time.Time) {
-	offsets := map[int32]kgo.Offset{}
-	for partition := number; partition < r.Partitions; partition += r.Consumers {
-		offsets[int32(partition)] = kgo.NewOffset().AfterMilli(since.UnixMilli())
-	}
-	client := r.client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.Topic: offsets}))
-
-	for {
-		fetches := client.PollFetches(context.Background())
-		check(fetches.Err())
-		now := time.Now()
-
-		r.lock.Lock()
-		for record := range fetches.RecordsAll() {
-			due := time.Unix(0, int64(binary.BigEndian.Uint64(record.Value)))
-			if !due.Before(r.start) {
-				r.latencies = append(r.latencies, now.Sub(due).Seconds()*1000)
-			}
-		}
-		r.lock.Unlock()
-	}
-}
-
-// produce sends records with exponentially distributed intervals.
-func (r *run) produce(number int) {
-	client := r.client(
-		kgo.DefaultProduceTopic(r.Topic), kgo.ProducerLinger(linger), kgo.ProducerBatchCompression(kgo.NoCompression()),
-	)
-	random := rand.New(rand.NewSource(r.Seed*1000 + int64(number)))
-	interval := float64(time.Second) * float64(r.Producers) / float64(r.Rate)
-
-	for due := time.Now(); due.Before(r.end); due = due.Add(time.Duration(random.ExpFloat64() * interval)) {
-		if early := time.Until(due); early > 0 {
-			time.Sleep(max(early, time.Millisecond))
-		}
-
-		record := &kgo.Record{Value: make([]byte, r.Size)}
-		binary.BigEndian.PutUint64(record.Value, uint64(due.UnixNano()))
-		if r.Keyed {
-			record.Key = strconv.AppendInt(nil, random.Int63n(1e6), 10)
-		}
-		if due.UnixNano() >= r.start.UnixNano() {
-			r.produced.Add(1)
-		}
-		client.Produce(context.Background(), record, func(_ *kgo.Record, err error) { check(err) })
-	}
-	check(client.Flush(context.Background()))
-}
-
-// sortedLatencies waits until every measured record has been consumed.
-func (r *run) sortedLatencies() []float64 {
-	for ; ; time.Sleep(20 * time.Millisecond) {
-		r.lock.Lock()
-		latencies := r.latencies
-		r.lock.Unlock()
-		if int64(len(latencies)) >= r.produced.Load() {
-			return slices.Sorted(slices.Values(latencies))
-		}
-	}
-}
-
 func main() {
-	var r run
-	check(json.Unmarshal([]byte(os.Args[1]), &r.job))
-	launch := time.Now()
-	r.start = launch.Add(leadIn)
-	r.end = r.start.Add(time.Duration(r.Seconds * float64(time.Second)))
-	time.AfterFunc(time.Until(r.end)+timeout, func() { log.Fatalf("records were not consumed within %s", timeout) })
-
-	for number := range r.Consumers {
-		go r.consume(number, launch)
-	}
-	var producers sync.WaitGroup
-	for number := range r.Producers {
-		producers.Go(func() { r.produce(number) })
-	}
-
-	for _, moment := range []time.Time{r.start, r.end} {
-		time.Sleep(time.Until(moment))
-		fmt.Println()
-	}
-
-	producers.Wait()
-	latencies := r.sortedLatencies()
-	count := len(latencies)
-	check(json.NewEncoder(os.Stdout).Encode(map[string]any{
-		"records": count, "p50_ms": latencies[count/2], "p99_ms": latencies[count*99/100],
-	}))
+	map[string]func([]byte){"records": runRecords, "fleet": runFleet}[os.Args[1]]([]byte(os.Args[2]))
 }
