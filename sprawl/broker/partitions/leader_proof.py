@@ -29,10 +29,11 @@ class LeaderProof:
 
     __slots__ = ("_arrived", "_leader_epoch", "_replica")
 
-    def __init__(self, replica: Replica) -> None:
+    def __init__(self, replica: Replica, arrived: float | None = None) -> None:
+        """`arrived` is the request's arrival by the event loop's clock, and defaults to now."""
         self._replica = replica
         self._leader_epoch = replica.leader_epoch
-        self._arrived = asyncio.get_running_loop().time()
+        self._arrived = asyncio.get_running_loop().time() if arrived is None else arrived
 
     @property
     def holds(self) -> bool:

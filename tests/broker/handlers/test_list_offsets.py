@@ -1,4 +1,4 @@
-"""Offsets that a new leader tells before it knows what its predecessor has committed (KIP-207)."""
+"""ListOffsets on a new leader (KIP-207), on a follower, and with special timestamps."""
 
 from __future__ import annotations
 
@@ -29,11 +29,14 @@ class Routing:
     async def find_once_open(self, *_: object) -> Partition:
         return self._led
 
+    def replica(self, *_: object) -> Partition:
+        return self._led
 
-async def told(led: Partition, timestamp: int, version: int = 9) -> tuple[ErrorCode, int]:
+
+async def told(led: Partition, timestamp: int, version: int = 9, replica_id: int = -1) -> tuple[ErrorCode, int]:
     handlers = LogOffsetHandlers(cast(Any, Routing(led)), AllowAll(), LatestLimits(lambda: MetadataImage("")))
     wanted = ListOffsetsPartition(partition_index=0, timestamp=timestamp)
-    request = ListOffsetsRequest(topics=[ListOffsetsTopic(name="orders", partitions=[wanted])])
+    request = ListOffsetsRequest(replica_id=replica_id, topics=[ListOffsetsTopic(name="orders", partitions=[wanted])])
     answer = (await ask(handlers.list_offsets, request, version)).topics[0].partitions[0]
     return ErrorCode(answer.error_code), answer.offset
 
@@ -47,7 +50,8 @@ async def test_new_leader_returns_no_latest_offset_before_high_watermark_is_know
         await led.replica.until_durable()
         led.lead(image(5, (1, 2), (1, 2)))
         assert (await told(led, timestamp))[0] is ErrorCode.OFFSET_NOT_AVAILABLE
-        assert (await told(led, timestamp, version=4))[0] is ErrorCode.LEADER_NOT_AVAILABLE
+        if timestamp != LARGEST_TIME:  # which needs version 7
+            assert (await told(led, timestamp, version=4))[0] is ErrorCode.LEADER_NOT_AVAILABLE
         assert await told(led, EARLIEST) == (ErrorCode.NONE, 0)
         led.replica.fetched_by(2, 5, 1)
         assert (await told(led, timestamp))[0] is ErrorCode.NONE
@@ -61,6 +65,27 @@ async def test_a_new_leader_tells_the_place_of_what_it_knows_to_be_committed(tmp
         led.replica.fetched_by(2, 5, 1)
         led.lead(image(5, (1, 2), (1, 2)))
         assert await told(led, WRITTEN_AT) == (ErrorCode.NONE, 0)
+
+
+@pytest.mark.parametrize(("timestamp", "since"), [(-3, 7), (-4, 8), (-5, 9), (-6, 11)])
+async def test_special_timestamp_needs_its_version(tmp_path: Path, timestamp: int, since: int) -> None:
+    async with partition(tmp_path) as led:
+        assert await told(led, timestamp, since - 1) == (ErrorCode.UNSUPPORTED_VERSION, -1)
+        assert (await told(led, timestamp, since))[0] is ErrorCode.NONE
+        assert await told(led, -7, since) == (ErrorCode.UNSUPPORTED_VERSION, -1)
+
+
+async def test_debugging_replica_id_returns_the_log_end_of_any_replica(tmp_path: Path) -> None:
+    async with partition(tmp_path, (1, 2), (1, 2)) as replica:
+        send(replica)
+        await replica.replica.until_durable()
+        assert await told(replica, LATEST) == (ErrorCode.NONE, 0)
+        assert await told(replica, LATEST, replica_id=-2) == (ErrorCode.NONE, 1)
+
+        replica.follow(image(5, (1, 2), (1, 2), leader=2))
+        assert await told(replica, LATEST) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)
+        assert await told(replica, LATEST, replica_id=-2) == (ErrorCode.NONE, 1)
+        assert await told(replica, WRITTEN_AT, replica_id=-2) == (ErrorCode.NONE, 0)
 
 
 async def test_other_tasks_run_while_the_offsets_of_many_partitions_are_found(tmp_path: Path) -> None:
