@@ -78,7 +78,6 @@ class Connection(asyncio.BufferedProtocol):
         "_receiving",
         "_sends_files",
         "_sent_at",
-        "_starting_tls",
         "_transport",
         "_unread_responses",
         "_writing_paused",
@@ -160,7 +159,6 @@ class Connection(asyncio.BufferedProtocol):
         self._at_eof = False
         """True once the client has closed its side of the connection."""
         self._held = False
-        self._starting_tls: asyncio.Task[None] | None = None
         self._idle_close: asyncio.Task[None] | None = None
         self._muted: asyncio.TimerHandle | None = None
         self._muted_until = 0.0
@@ -230,19 +228,20 @@ class Connection(asyncio.BufferedProtocol):
 
     def _begin_tls(self, context: ServerContext) -> None:
         loop = asyncio.get_running_loop()
-        if self._transport is None:
+        if self._transport is None or self._transport.is_closing():
             return
         if self._pipeline.in_flight:
             loop.call_soon(self._begin_tls, context)
             return
         from sprawl.base.wire.tls_channel import TlsChannel  # imports cryptography, which is slow
 
-        channel = TlsChannel(self, below=self._transport)
+        plaintext = self._transport
+        channel = TlsChannel(self, context)
         self._transport = cast("asyncio.Transport", channel)
         self._held = False
         self.reading_paused = False
         self.state.certificate_hash = context.certificate_hash
-        self._starting_tls = loop.create_task(channel.start_tls(context), name=f"TLS with {self}")
+        channel.take_over(plaintext)
 
     # -- asyncio callbacks ----------------------------------------------------------------------------------
 

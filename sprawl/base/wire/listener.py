@@ -120,7 +120,6 @@ class KafkaListener:
             self.host if shares_port else host_to_bind(self.host),
             self._port,
             backlog=self._limits.backlog,
-            tls=None if self.tls is None else self.tls.context,
             preamble=None if self.tls is None and self._proxies is None else self._read_proxy_header,
         )
         self._sweeper = restarting(self._sweep, f"sweep {self.name}")
@@ -199,7 +198,7 @@ class KafkaListener:
         from sprawl.base.wire.tls_channel import TlsChannel  # imports cryptography, which only TLS needs
 
         assert self.tls is not None, "this listener speaks TLS"
-        return TlsChannel(self._accept(client), self.tls.principal_of)
+        return TlsChannel(self._accept(client), self.tls.context, self.tls.principal_of)
 
     def _accept(self, client: tuple[str, int] | None = None) -> Connection:
         connection = Connection(

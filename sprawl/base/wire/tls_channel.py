@@ -1,9 +1,11 @@
-"""Sits between asyncio's TLS transport and a Kafka connection, and encrypts responses in small chunks.
+"""The server side of TLS, between a socket's transport and a Kafka connection.
 
-asyncio encrypts everything that it is given immediately, and then counts it as sent. A 55 MiB fetch response would
-block the event loop for tens of milliseconds, and its encrypted copy would escape the memory budget. The channel
-encrypts at most `TURN_BYTES` per iteration, and only while the client is reading; the rest stays in place and counts as
-unread. File regions (`FilePart`) are read in chunks too.
+The event loop's own TLS transport allocates 256 KiB per connection, whereas this channel decrypts into the connection's
+buffer (docs/decisions/0091-tls-channel.md).
+
+Encrypting a whole 55 MiB fetch response would block the event loop for tens of milliseconds, and the encrypted copy
+would escape the memory budget. The channel encrypts at most `TURN_BYTES` per iteration, and only while the client is
+reading; the rest stays in place and counts as unread. File regions (`FilePart`) are read in chunks too.
 
 TLS has no half-close. A client that sends its last request and disconnects is still served, and the connection closes
 once it has no work left.
@@ -16,6 +18,7 @@ import logging
 import ssl
 from collections import deque
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from sprawl.base.reporting.client_harm import Validity
@@ -33,33 +36,39 @@ log = logging.getLogger("sprawl.wire.tls_channel")
 PIECE_BYTES: Final = 64 * 1024
 TURN_BYTES: Final = 1024 * 1024
 """Bytes encrypted per event loop iteration, which takes about 0.5 ms."""
+HANDSHAKE_SECONDS: Final = 10.0
 CLOSING_SECONDS: Final = 2.0
 """Timeout for the client to confirm the TLS shutdown.
 
-The Java client misses a shutdown that arrives together with a response. Its next request would then hang for the 30 s
-during which asyncio keeps the socket open.
+The Java client misses a shutdown that arrives together with a response. Its next request would hang for as long as
+the socket stays open.
 """
 
 
-class TlsChannel(asyncio.BufferedProtocol):
+class TlsChannel(asyncio.Protocol):
     """Acts as a protocol toward asyncio's transport, and as a transport toward the connection."""
 
     def __init__(
         self,
         connection: Connection,
+        context: ssl.SSLContext,
         principal_of: Callable[[bytes | None], Principal] = lambda _: ANONYMOUS,
-        *,
-        below: asyncio.Transport | None = None,
     ) -> None:
         """Wraps a connection.
 
-        `principal_of` returns the principal for a client's DER certificate, or raises `PrincipalRefused`. `below` is
-        the transport of a connection that started in plaintext.
+        `principal_of` returns the principal for a client's DER certificate, or raises `PrincipalRefused`.
         """
         self._connection = connection
         self._principal_of = principal_of
         self._transport: asyncio.Transport | None = None
-        self._below = below
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._has_plaintext = False
+        """True if the connection's buffer was too small for the last decrypted record."""
+        self._has_handshake = False
+        self._is_connected = False
+        """True once the connection uses this channel, and must be notified of its loss."""
         self._backlog: deque[memoryview | FilePart] = deque()
         self._size = 0
         """Bytes in the backlog."""
@@ -70,20 +79,38 @@ class TlsChannel(asyncio.BufferedProtocol):
         """True while this channel has paused the connection's writing."""
         self._next_write: asyncio.Handle | asyncio.Task[None] | None = None
         self._closing = False
-        self._closing_deadline: asyncio.TimerHandle | None = None
+        self._has_sent_shutdown = False
+        self._deadline: asyncio.TimerHandle | None = None
+        """Ends a handshake or a shutdown that takes too long."""
         self._lost = False
         self._reading = True
         self._busy_at_eof: bool | None = None
         """Whether the connection still had requests to process at EOF, or None before EOF."""
 
-    # asyncio callbacks
+    def take_over(self, transport: asyncio.Transport) -> None:
+        """Upgrades a plaintext connection to TLS. Responses wait until the handshake is complete."""
+        self._is_connected = True
+        self.connection_made(transport)
+        transport.set_protocol(self)
+        transport.resume_reading()
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = transport = cast("asyncio.Transport", transport)  # uvloop's is no subclass
-        transport.set_write_buffer_limits(high=PIECE_BYTES)
+    # handshake and decryption
+
+    def _continue_handshake(self) -> None:
+        """Raises `SSLWantReadError` while the handshake is incomplete, and `SSLError` if it fails."""
+        self._tls.do_handshake()
+        self._has_handshake = True
+        self._cancel_deadline()
+        if self._is_connected:
+            self._write()
+        else:
+            self._connect()
+
+    def _connect(self) -> None:
+        self._is_connected = True
         self._connection.connection_made(cast("asyncio.Transport", self))
 
-        tls: ssl.SSLObject = transport.get_extra_info("ssl_object")
+        tls = self._tls
         assert isinstance(tls.context, ServerContext), "listeners have such contexts"
         principal = ANONYMOUS
         try:
@@ -96,48 +123,90 @@ class TlsChannel(asyncio.BufferedProtocol):
             self._connection.certificate = Validity(*times)
         self._connection.log_in(principal, tls.context.certificate_hash)
 
-    async def start_tls(self, context: ServerContext) -> None:
-        """Upgrades a plaintext connection to TLS. Responses wait until the handshake is complete."""
-        assert self._below is not None, "the connection began in plain text"
-        problem: Exception | None = None
-        transport: asyncio.Transport | None = None
+    def _process_incoming(self) -> None:
         try:
-            transport = await asyncio.get_running_loop().start_tls(self._below, self, context, server_side=True)
-        except OSError as failure:
-            log.debug("%s: TLS failed: %s", self._connection, failure)
-            problem = failure
+            if not self._has_handshake:
+                self._continue_handshake()
+            while self._reading and not self._closing and self._has_unread_bytes():
+                self._decrypt()
+        except ssl.SSLWantReadError:
+            pass  # the rest of a TLS record has not arrived yet
+        except ssl.SSLZeroReturnError:
+            self.eof_received()
+        except ssl.SSLError as problem:
+            log.debug("%s: TLS failed: %s", self._connection, problem)
+            self.abort()
+        self._send_outgoing()
 
-        if self._lost:
-            return
-        if transport is None:  # the loop reports no loss during a handshake
-            self.connection_lost(problem)
-            return
+    def _has_unread_bytes(self) -> bool:
+        return self._incoming.pending > 0 or self._has_plaintext
 
-        self._transport = transport
+    def _decrypt(self) -> None:
+        """Fills one buffer of the connection. Raises `SSLError`, after it has passed on the intact bytes."""
+        buffer = self._connection.get_buffer(-1)
+        read: Any = self._tls.read  # with a buffer it returns a count, which its type stub omits
+        filled = 0
+        try:
+            while True:
+                count: int = read(len(buffer) - filled, buffer[filled:] if filled else buffer)
+                if not count:
+                    raise ssl.SSLZeroReturnError
+                filled += count
+                if filled == len(buffer) or not self._incoming.pending:
+                    break
+        finally:
+            self._has_plaintext = filled == len(buffer) and self._tls.pending() > 0
+            if filled:
+                self._connection.buffer_updated(filled)
+
+    def _continue_reading(self) -> None:
+        """Processes the bytes that arrived before a pause, and only then reads more, so that they cannot pile up."""
+        transport = self._open_transport()
+        if transport is not None and not self._closing:
+            self._process_incoming()
+            if self._reading and not transport.is_closing():
+                transport.resume_reading()
+
+    def _open_transport(self) -> asyncio.Transport | None:
+        transport = self._transport
+        return None if transport is None or transport.is_closing() else transport
+
+    def _cancel_deadline(self) -> None:
+        if self._deadline is not None:
+            self._deadline.cancel()
+            self._deadline = None
+
+    # asyncio callbacks
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport = cast("asyncio.Transport", transport)  # uvloop's is no subclass
         transport.set_write_buffer_limits(high=PIECE_BYTES)
-        if not self._reading:
-            transport.pause_reading()
-        self._write()
+        self._deadline = asyncio.get_running_loop().call_later(HANDSHAKE_SECONDS, self.abort)
 
-    def get_buffer(self, sizehint: int) -> memoryview:
-        return self._connection.get_buffer(sizehint)
-
-    def buffer_updated(self, nbytes: int) -> None:
-        self._connection.buffer_updated(nbytes)
+    def data_received(self, data: bytes) -> None:
+        if not self._closing:
+            self._incoming.write(data)
+            self._process_incoming()
 
     def eof_received(self) -> None:
-        self._busy_at_eof = self._connection.eof_received()
+        if self._is_connected and not self._closing:
+            self._busy_at_eof = self._connection.eof_received()
+        self._drop_backlog()
+        self._send_shutdown()
+        if self._transport is not None:
+            self._transport.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
         self._lost = True
-        if self._closing_deadline is not None:
-            self._closing_deadline.cancel()
+        self._cancel_deadline()
         self._drop_backlog()
 
+        if not self._is_connected:
+            self._closing = True  # the connection only has to release its state
         if exc is None and not self._closing and self._busy_at_eof is None:
             self._busy_at_eof = self._connection.eof_received()
-        if exc is not None or self._closing or not self._busy_at_eof:
+        if self._closing or not self._busy_at_eof:
             self._connection.connection_lost(exc)
         elif self._paused:
             self._paused = False
@@ -163,7 +232,7 @@ class TlsChannel(asyncio.BufferedProtocol):
         return self._size + (0 if self._transport is None else self._transport.get_write_buffer_size())
 
     def writelines(self, buffers: Iterable[Buffer | FilePart]) -> None:
-        if self._lost or self._closing:
+        if self._lost or self._closing or self._has_sent_shutdown:
             return
         for buffer in buffers:
             if len(buffer):
@@ -178,13 +247,15 @@ class TlsChannel(asyncio.BufferedProtocol):
 
     def pause_reading(self) -> None:
         self._reading = False
-        if self._transport is not None:
-            self._transport.pause_reading()
+        if not self._has_sent_shutdown and (transport := self._open_transport()) is not None:
+            transport.pause_reading()
 
     def resume_reading(self) -> None:
         self._reading = True
-        if self._transport is not None and not self._transport.is_closing():
-            self._transport.resume_reading()
+        if self._has_unread_bytes():
+            asyncio.get_running_loop().call_soon(self._continue_reading)
+        elif (transport := self._open_transport()) is not None:
+            transport.resume_reading()
 
     def is_closing(self) -> bool:
         return self._closing or self._lost
@@ -200,47 +271,75 @@ class TlsChannel(asyncio.BufferedProtocol):
             self._close_if_flushed()
 
     def _close_if_flushed(self) -> None:
-        if not self._backlog and self._transport is not None and self._closing_deadline is None:
-            self._closing_deadline = asyncio.get_running_loop().call_later(CLOSING_SECONDS, self.abort)
-            self._transport.close()
+        if not self._has_handshake:
+            self.abort()
+        elif not self._backlog:
+            self._send_shutdown()
+
+    def _send_shutdown(self) -> None:
+        """Sends `close_notify` and a FIN, and discards what the client sends until it closes its side.
+
+        Closing a socket with unread bytes would send a reset, which can discard the last response.
+        """
+        transport = self._open_transport()
+        if transport is None or self._has_sent_shutdown or not self._has_handshake:
+            return
+        self._has_sent_shutdown = True
+        self._deadline = asyncio.get_running_loop().call_later(CLOSING_SECONDS, transport.abort)
+
+        self._incoming.read()  # OpenSSL would reject unread requests with an alert
+        with suppress(ssl.SSLError):  # it also tries to read the client's confirmation
+            self._tls.unwrap()
+        self._send_outgoing()
+        if self._closing and not transport.is_closing():
+            transport.resume_reading()
+            with suppress(OSError):  # the client has reset the connection, which the next read reports
+                transport.write_eof()
 
     def abort(self) -> None:
         if self._lost:
             self.close()
             return
         self._closing = True
-        if self._transport is None:
-            assert self._below is not None, "the channel has a transport, or is about to get one"
-            self._below.abort()
-            return
         self._drop_backlog()
-        self._transport.abort()
+        if self._transport is not None:
+            self._transport.abort()
 
     # chunked writing
 
     def _write(self) -> None:
         self._next_write = None
+        if not self._has_handshake:
+            return
+
         left = TURN_BYTES
-        while self._backlog and not self._transport_full and left > 0 and self._transport is not None:
+        while self._backlog and not self._transport_full and left > 0:
             try:
                 chunk = self._next_chunk()
+                if chunk:
+                    self._tls.write(chunk)
             except OSError as problem:
-                log.warning("%s: invalid TLS record: %s; closing the connection", self._connection, problem)
+                log.warning("%s: cannot send a response: %s; closing the connection", self._connection, problem)
                 self.abort()
                 return
             if not chunk:
                 self._next_write = asyncio.get_running_loop().create_task(self._load(), name="load a part of a file")
                 return
             left -= len(chunk)
-            self._transport.write(chunk)
+            self._send_outgoing()
 
-        if self._backlog and not self._transport_full and self._transport is not None:
+        if self._backlog and not self._transport_full:
             self._next_write = asyncio.get_running_loop().call_soon(self._write)
         if self._paused and self._size <= self._high_water // 4:
             self._paused = False
             self._connection.resume_writing()
         if self._closing:
             self._close_if_flushed()
+
+    def _send_outgoing(self) -> None:
+        records = self._outgoing.read()
+        if records and (transport := self._open_transport()) is not None:
+            transport.write(records)
 
     async def _load(self) -> None:
         first = self._backlog[0]
