@@ -20,6 +20,7 @@ from asyncio.tasks import sleep
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sprawl.base.config.broker import BrokerConfig
@@ -34,10 +35,11 @@ from sprawl.base.reporting.service_manager import HealthStatus, ServiceManager, 
 from sprawl.base.runtime import Clock, Runtime, collector
 from sprawl.base.runtime.build import IS_COMPILED
 from sprawl.base.runtime.interface import is_full
-from sprawl.base.runtime.real import RealRuntime
+from sprawl.base.runtime.real import RealRuntime, stalls
 from sprawl.base.runtime.real import run as run_on_loop
+from sprawl.base.runtime.real.heap import tend_heap
 from sprawl.base.runtime.real.network import notifier
-from sprawl.base.runtime.tasks import unless_stopped
+from sprawl.base.runtime.tasks import cancel_all, restarting, unless_stopped
 from sprawl.base.wire.proxy_protocol import ProxyGate
 from sprawl.node.collectors.process import ProcessMetrics, capacity_seconds, seconds_since_start
 from sprawl.server.data_directory import check_single, check_startable, must_join
@@ -177,6 +179,8 @@ class _NodeProcess:
         """The reason why a start waits."""
         self._http_server = HttpServer(self._node, config, runtime, counts.loop_use, os.environ)
         self._pages: StatusServer | None = None
+        self._heap: asyncio.Task[None] | None = None
+        self._stalls: stalls.StallWatch | None = None
         send = notifier(os.environ) if lifeline is None else notifier_of_supervisor(os.environ)
         self._manager = ServiceManager(send, watchdog_seconds(os.environ, os.getpid()), lambda: not self._failed)
         self._telling = asyncio.create_task(tell_long_start(self._step, runtime.clock))
@@ -193,6 +197,8 @@ class _NodeProcess:
         await self._http_server.start()
         self._telling.cancel()
         collector.freeze_and_tune()
+        self._heap = restarting(partial(tend_heap, self._runtime.in_disk_thread), "heap")
+        self._stalls = stalls.log_stalls()
         self._process_metrics.forget_start()
         where = ", ".join(f"{name}://{address(host, port)}" for name, host, port in self._node.addresses)
         log.info("ready in %.2f s: %s", seconds_since_start() or self._runtime.clock.monotonic() - self._began, where)
@@ -230,6 +236,9 @@ class _NodeProcess:
     async def close(self) -> None:
         self._telling.cancel()
         self._process_metrics.stop()
+        if self._stalls is not None:
+            self._stalls.stop()
+        await cancel_all([self._heap])
         await self._http_server.stop()
         self._manager.close()
         if self._pages is not None:

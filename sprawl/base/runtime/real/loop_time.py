@@ -40,6 +40,13 @@ class LoopTimes:
             busy = max(busy, wall - (self.polling - earlier.polling))
         return min(busy / wall, 1.0)
 
+    def occupied_since(self, earlier: LoopTimes) -> float:
+        """Returns the seconds since `earlier` in which the loop was running or blocked, but not waiting for a core."""
+        seconds = self.wall - earlier.wall - (self.waiting_for_core - earlier.waiting_for_core)
+        if self.polling is not None and earlier.polling is not None:
+            seconds -= self.polling - earlier.polling
+        return max(seconds, self.cpu - earlier.cpu)
+
     def cores_since(self, earlier: LoopTimes) -> float:
         return (self.cpu - earlier.cpu) / (self.wall - earlier.wall)
 
