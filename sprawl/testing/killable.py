@@ -209,7 +209,7 @@ class CuttableDatagram:
 
 class KillableFileSystem(RealFileSystem):
     def __init__(self, real: RealFileSystem, life: Life) -> None:
-        super().__init__(real._readers, real._syncers, real._kernel)
+        super().__init__(real._readers, real._syncers, real._kernel, real._freer)
         self._life = life
         self.opened: WeakSet[KillableFile] = WeakSet()
         self.locks: list[Callable[[], None]] = []
@@ -217,7 +217,13 @@ class KillableFileSystem(RealFileSystem):
     def open(self, path: str, *, create: bool = False) -> RealFile:
         self._life.check()
         file = KillableFile(
-            path, create=create, readers=self._readers, syncers=self._syncers, kernel=self._kernel, meter=self.syncs
+            path,
+            create=create,
+            readers=self._readers,
+            syncers=self._syncers,
+            kernel=self._kernel,
+            meter=self.syncs,
+            freer=self._freer,
         )
         file.life = self._life
         self.opened.add(file)
@@ -259,9 +265,9 @@ class KillableFile(RealFile):
         self.life.check()
         return super().append(buffers)
 
-    def truncate(self, size: int) -> None:
+    def _truncate_on_disk(self, size: int) -> None:
         self.life.check()
-        super().truncate(size)
+        super()._truncate_on_disk(size)
 
 
 class KillableState(SqliteState):

@@ -160,6 +160,10 @@ class SimulatedFile:
         self._process.node.disk.give_space(len(self._inode.data) - size)
         self._inode.truncate(size)
 
+    def begin_truncation(self, size: int) -> Callable[[], None]:
+        self._check()
+        return lambda: self.truncate(size)
+
     def close(self) -> None:
         self._closed = True
 

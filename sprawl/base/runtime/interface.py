@@ -176,6 +176,12 @@ class File(Protocol):
         Raises `ValueError` if `size` exceeds its size or, like all operations, if it is closed.
         """
 
+    def begin_truncation(self, size: int) -> Callable[[], None]:
+        """Truncates the file for its readers, and returns the blocking step that truncates it on the disk.
+
+        Use it where the kernel may have much to free. Call the step once, in a thread, before any other change.
+        """
+
     def close(self) -> None:
         """Closes the file. Reads and syncs in progress still complete normally."""
 
@@ -199,10 +205,10 @@ class FileSystem(Protocol):
         """Renames atomically within one file system, replacing `new`. It is durable after `sync_dir` of the parent."""
 
     def remove(self, path: str) -> None:
-        """Removes a file. Raises `FileNotFoundError`."""
+        """Removes a file. On the event loop, its space may become free a moment later. Raises `FileNotFoundError`."""
 
     def remove_tree(self, path: str) -> None:
-        """Removes a directory recursively. Raises `FileNotFoundError`."""
+        """Removes a directory recursively. It blocks, so use a thread. Raises `FileNotFoundError`."""
 
     def sync_dir(self, path: str) -> None:
         """Fsyncs a directory, which makes creations, renames and removals in it durable. It blocks, so use a thread.

@@ -476,6 +476,7 @@ class Log:
         self.stored_start_offset = start
         self.damage.emptied(offset)
         self._on_truncated(offset)
+        self.damage.truncated(offset)
         self.mark_durable(offset)
 
     def _on_truncated(self, offset: int) -> None:
@@ -483,7 +484,6 @@ class Log:
         self.high_watermark = min(self.high_watermark, offset)
         self.checkpoints.is_outdated = True
         self.flusher.truncated()
-        self.damage.truncated(offset)
 
     def _move_end(self, end: int) -> None:
         self.log_end_offset = end

@@ -203,9 +203,12 @@ class Truncation:
         try:
             await self._state.disk.run(self._segments.remove_files_after, boundary.segment)
             await self._sync.until_synced()  # a reader may have found damage meanwhile
-            self._truncate_last_file(boundary)
+            truncate_file = self._truncate_segments(boundary)
             log.end_at(boundary.offset, boundary.producers)
+            if truncate_file is not None:
+                await self._state.disk.run(truncate_file)
             await boundary.segment.file.sync()
+            log.damage.truncated(boundary.offset)
             await self._sync.until_synced()  # the removal of damage markers must be durable before any append
         except (OSError, ValueError) as error:
             log.check_usable()
@@ -280,12 +283,10 @@ class Truncation:
         if not self._index.broken:
             self._index.confirm(checkpoint)
 
-    def _truncate_last_file(self, boundary: BatchBoundary) -> None:
-        """Truncates the files to `boundary`. The caller fsyncs the segment that ends there. Raises `OSError`."""
+    def _truncate_segments(self, boundary: BatchBoundary) -> Callable[[], None] | None:
+        """Ends the segments at `boundary`, and returns the blocking step that truncates the last one's file, if any."""
         segment = boundary.segment
         self._segments.end_with(segment)
-        if segment.file.size > boundary.position:
-            segment.file.truncate(boundary.position)
 
         segment.truncations += 1
         segment.size = boundary.position
@@ -297,6 +298,7 @@ class Truncation:
         if segment.is_empty:
             segment.first_timestamp = -1
         self._log_files.invalidate_reads()
+        return segment.file.begin_truncation(boundary.position) if segment.file.size > boundary.position else None
 
     async def _reset(self, offset: int, start: int | None = None, *, keep_in: str | None = None) -> None:
         """Makes the log start and end at `offset`. With `start`, it starts there instead, in the cloud tier."""

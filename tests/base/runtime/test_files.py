@@ -59,6 +59,21 @@ def test_nothing_appended_is_nothing_written(place: Place) -> None:
     place.run(scenario)
 
 
+def test_truncation_in_a_thread_keeps_the_earlier_bytes(place: Place) -> None:
+    async def scenario(runtime: Runtime) -> None:
+        file = runtime.files.open(f"{place.directory}/log", create=True)
+        file.append([b"0123456789"])
+        await runtime.in_disk_thread(file.begin_truncation(4))
+        file.append([b"abc"])
+        too_late = file.begin_truncation(1)
+        file.close()
+        with pytest.raises(ValueError, match="closed"):
+            await runtime.in_disk_thread(too_late)
+        assert runtime.files.read_bytes(file.path) == b"0123abc"
+
+    place.run(scenario)
+
+
 def test_truncated_file_goes_on_at_its_new_end(place: Place) -> None:
     async def scenario(runtime: Runtime) -> None:
         file = runtime.files.open(f"{place.directory}/log", create=True)

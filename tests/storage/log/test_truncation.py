@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import threading
 
 import pytest
 
@@ -53,6 +55,25 @@ async def test_truncation_removes_records_from_offset_on(
         assert log.damaged is None
         assert log.epochs.entries == ((0, 0), (1, 10), (2, 20), (9, 26))
         assert await offsets(log) == list(range(28))
+
+
+async def test_segment_is_truncated_in_a_thread_while_the_log_rejects_appends(
+    disk: Disk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    truncations = []
+    truncate = os.ftruncate
+
+    def watched_truncate(descriptor: int, size: int) -> None:
+        is_on_loop = threading.current_thread() is threading.main_thread()
+        truncations.append((is_on_loop, log.is_steady(), log.log_end_offset))
+        truncate(descriptor, size)
+
+    async with disk.log() as log:
+        await filled(log)
+        await log.make_stable()
+        monkeypatch.setattr(os, "ftruncate", watched_truncate)
+        await log.truncation.truncate_to(26)
+        assert truncations == [(False, False, 26)]
 
 
 @pytest.mark.parametrize("offset", range(0, 42, 3))

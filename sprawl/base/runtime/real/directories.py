@@ -15,23 +15,31 @@ from shutil import rmtree
 
 from sprawl.base.runtime.interface import Buffer, is_out_of_files
 from sprawl.base.runtime.real.files import RealFile, sync_file
+from sprawl.base.runtime.real.freeing import FileFreer
 from sprawl.base.runtime.real.kernel_syncs import KernelSyncs
 from sprawl.base.runtime.real.threads import WorkThreads
 from sprawl.base.runtime.sync_meter import SyncMeter
 
 
 class RealFileSystem:
-    __slots__ = ("_kernel", "_readers", "_syncers", "syncs")
+    __slots__ = ("_freer", "_kernel", "_readers", "_syncers", "syncs")
 
-    def __init__(self, readers: WorkThreads, syncers: WorkThreads, kernel: KernelSyncs) -> None:
+    def __init__(self, readers: WorkThreads, syncers: WorkThreads, kernel: KernelSyncs, freer: FileFreer) -> None:
         self._readers = readers
         self._syncers = syncers
         self._kernel = kernel
+        self._freer = freer
         self.syncs = SyncMeter(time.monotonic)
 
     def open(self, path: str, *, create: bool = False) -> RealFile:
         return RealFile(
-            path, create=create, readers=self._readers, syncers=self._syncers, kernel=self._kernel, meter=self.syncs
+            path,
+            create=create,
+            readers=self._readers,
+            syncers=self._syncers,
+            kernel=self._kernel,
+            meter=self.syncs,
+            freer=self._freer,
         )
 
     def exists(self, path: str) -> bool:
@@ -44,10 +52,12 @@ class RealFileSystem:
         Path(path).mkdir(parents=True, exist_ok=True)
 
     def rename(self, old: str, new: str) -> None:
-        Path(old).replace(new)
+        with self._freer.holding(new):
+            Path(old).replace(new)
 
     def remove(self, path: str) -> None:
-        Path(path).unlink()
+        with self._freer.holding(path):
+            Path(path).unlink()
 
     def remove_tree(self, path: str) -> None:
         rmtree(path)

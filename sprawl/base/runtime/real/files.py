@@ -15,12 +15,14 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from sprawl.base.runtime.interface import Buffer
 from sprawl.base.runtime.real.file_parts import RealFilePart
+from sprawl.base.runtime.real.freeing import FileFreer
 from sprawl.base.runtime.real.kernel_syncs import KernelSyncs
 from sprawl.base.runtime.real.threads import WorkThreads
 from sprawl.base.runtime.sync_meter import SyncMeter
@@ -42,6 +44,7 @@ class RealFile:
     __slots__ = (
         "_closed",
         "_fd",
+        "_freer",
         "_kernel",
         "_lock",
         "_meter",
@@ -65,6 +68,7 @@ class RealFile:
         syncers: WorkThreads,
         kernel: KernelSyncs,
         meter: SyncMeter,
+        freer: FileFreer,
     ) -> None:
         self._closed = True  # until it is open, also for __del__
         self._lock = threading.Lock()  # guards _closed and _references, because threads also call release()
@@ -75,6 +79,7 @@ class RealFile:
         self._syncers = syncers
         self._kernel = kernel
         self._meter = meter
+        self._freer = freer
         self._nowait = _NOWAIT
         self._needs_rollback = False  # an append failed, and its bytes could not be truncated yet
         self.truncations = 0
@@ -182,14 +187,31 @@ class RealFile:
         await self._in_thread(self._syncers, lambda: _rewrite(self._fd, offset, end))
 
     def truncate(self, size: int) -> None:
+        self._check_truncation(size)
+        self._truncate_on_disk(size)
+        self.truncations += 1
+        self._size = size
+
+    def begin_truncation(self, size: int) -> Callable[[], None]:
+        self._check_truncation(size)
+        self.truncations += 1
+        self._size = size
+        return partial(self._truncate_on_disk, size)
+
+    def _check_truncation(self, size: int) -> None:
         self._check_open()
         if size > self._size:
             raise ValueError(f"{self.path} has {self._size} bytes, and cannot be truncated to {size}")
 
-        os.ftruncate(self._fd, size)
-        self.truncations += 1
+    def _truncate_on_disk(self, size: int) -> None:
+        with self._lock:
+            self._check_open()
+            self._references += 1
+        try:
+            os.ftruncate(self._fd, size)
+        finally:
+            self.release()
         self._written_ns = time.time_ns()
-        self._size = size
         self._needs_rollback = False
 
     def close(self) -> None:
@@ -199,7 +221,7 @@ class RealFile:
             self._closed = True
             if self._references:
                 return
-        os.close(self._fd)
+        self._freer.close(self._fd)
 
     def __del__(self) -> None:
         self.close()
@@ -215,7 +237,7 @@ class RealFile:
             self._references -= 1
             if self._references or not self._closed:
                 return
-        os.close(self._fd)
+        self._freer.close(self._fd)
 
     def is_cached(self, offset: int) -> bool:
         """Returns True if the page cache has the byte at `offset`."""

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from sprawl.base.runtime.clock import Clock
 from sprawl.base.runtime.interface import LONG_REQUEST_THREADS, KeyValueStore, SmallState, Worker
 from sprawl.base.runtime.real.directories import RealFileSystem
+from sprawl.base.runtime.real.freeing import FileFreer
 from sprawl.base.runtime.real.kernel_syncs import KernelSyncs
 from sprawl.base.runtime.real.network import RealNetwork
 from sprawl.base.runtime.real.threads import WorkThreads
@@ -45,13 +46,14 @@ class RealRuntime:
         self._readers = WorkThreads(4, "sprawl-read")
         self._workers = WorkThreads(2, "sprawl-work")
         self._disk_workers = WorkThreads(32, "sprawl-disk")
+        self._freers = WorkThreads(1, "sprawl-free")
         self._long_request_workers = WorkThreads(LONG_REQUEST_THREADS, "sprawl-long")
 
         self._stores: StoreMemory | None = None
         self.clock = RealClock()
         self.rng = random.Random()  # noqa: S311 - jitter and choices
         self.network = RealNetwork()
-        self.files = RealFileSystem(self._readers, self._syncers, self._kernel)
+        self.files = RealFileSystem(self._readers, self._syncers, self._kernel, FileFreer(self._freers))
 
     @property
     def boot_id(self) -> str:
@@ -110,7 +112,7 @@ class RealRuntime:
     def close(self) -> None:
         """Waits for running jobs, and stops the threads."""
         self._long_request_workers.close()
-        for pool in (self._workers, self._disk_workers, self._readers, self._syncers, self._kernel):
+        for pool in (self._workers, self._disk_workers, self._readers, self._syncers, self._kernel, self._freers):
             pool.close()
 
 

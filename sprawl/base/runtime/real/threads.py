@@ -28,11 +28,11 @@ class WorkThreads:
         self._threads: list[Thread] = []
         self._unfinished = 0
         self._jobs: SimpleQueue[_Job | None] = SimpleQueue()
-        self._closed = False
+        self.is_closed = False
 
     def run(self, work: Callable[[], R], done: Callable[[], None] = _no_op) -> asyncio.Future[R]:
         """Runs `work` and then `done` in a pool thread, even if the caller is cancelled."""
-        if self._closed:
+        if self.is_closed:
             raise RuntimeError("the threads are closed")
 
         loop = asyncio.get_running_loop()
@@ -75,7 +75,7 @@ class WorkThreads:
 
     def close(self) -> None:
         """Waits for running jobs, drops the queued ones, and stops the threads."""
-        self._closed = True
+        self.is_closed = True
         while True:
             try:
                 job = self._jobs.get_nowait()
