@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import shutil
 import sys
 import tempfile
 from pathlib import Path
@@ -13,11 +14,12 @@ from tools.fleet.stalls import stalls_trial
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tools.fleet", description=__doc__)
+    parser.add_argument("--log", type=Path, help="keep the brokers' log in this file")
     trials = parser.add_subparsers(required=True)
 
     stalls = trials.add_parser("stalls", help="report the longest event loop iterations; needs 12 GB of disk")
     stalls.add_argument("--consumers", type=int, default=1000)
-    stalls.add_argument("--show", type=int, default=3, help="the number of iterations to show for each phase")
+    stalls.add_argument("--show", type=int, default=3, help="iterations per phase, by duration and by CPU time")
     stalls.set_defaults(trial=stalls_trial)
 
     memory = trials.add_parser("memory", help="replace all consumers repeatedly, and report the broker's memory")
@@ -31,8 +33,13 @@ def main() -> None:
 
     options = vars(parser.parse_args())
     trial = options.pop("trial")
+    log = options.pop("log")
     with tempfile.TemporaryDirectory(prefix="fleet-") as directory:
-        sys.exit(0 if trial(Path(directory), **options) else 1)
+        try:
+            sys.exit(0 if trial(Path(directory), **options) else 1)
+        finally:
+            if log is not None:
+                shutil.copy(Path(directory, "server.out"), log)
 
 
 if __name__ == "__main__":

@@ -41,16 +41,16 @@ class RecordedStall(msgspec.Struct):
     seconds: float
     cpu_seconds: float
     gc_seconds: float
-    stacks: list[tuple[list[str], int]]
+    stacks: list[tuple[list[str], float]]
 
     def __str__(self) -> str:
         lines = [
             f"  {self.seconds * 1000:.0f} ms, with {self.cpu_seconds * 1000:.0f} ms of CPU time and "
             f"{self.gc_seconds * 1000:.0f} ms of garbage collection"
         ]
-        samples = sum(count for _, count in self.stacks)
-        for frames, count in self.stacks[:_SHOWN_STACKS]:
-            lines.append(f"    {count} of {samples} samples: {' < '.join(frames[:_SHOWN_FRAMES])}")
+        total = sum(seconds for _, seconds in self.stacks)
+        for frames, seconds in self.stacks[:_SHOWN_STACKS]:
+            lines.append(f"    {seconds / total:.0%}: {' < '.join(frames[:_SHOWN_FRAMES])}")
         return "\n".join(lines)
 
 
@@ -71,6 +71,8 @@ class StallReport:
         self.too_long += too_long
 
         longest = sorted(stalls, key=lambda stall: stall.seconds, reverse=True)[: self._show]
+        busiest = sorted(stalls, key=lambda stall: stall.cpu_seconds, reverse=True)[: self._show]
+        longest += [stall for stall in busiest if stall not in longest]
         headline = f"{name}: {len(too_long)} long iterations in {time.monotonic() - started:.0f} s"
         print(headline, *longest, sep="\n", flush=True)
 
@@ -177,8 +179,8 @@ def stalls_trial(directory: Path, consumers: int, show: int) -> bool:
     with server, ExitStack() as clients:
         cluster = BenchmarkCluster(server, security, _BROKERS)
         with report.phase("topic creation"):
-            for name, partitions in (FLEET_TOPICS | _IDLE_TOPICS).items():
-                cluster.create_topics({name: partitions}, {})
+            cluster.create_topics(FLEET_TOPICS, {})
+            cluster.create_topics(_IDLE_TOPICS, {})
         with report.phase("consumers connect"):
             clients.enter_context(running_fleet(cluster, quiet_consumers(consumers)))
 

@@ -10,19 +10,17 @@ import pytest
 from sprawl.base.runtime.real import run
 from sprawl.base.runtime.real.loop_time import LoopTimes
 from sprawl.base.runtime.real.stalls import LoopStall, StallLog, StallWatch
-from tools.harness.waiting import until
 
 
 def test_stall_is_reported_with_the_blocking_function() -> None:
-    def block(watch: StallWatch) -> None:
-        time.sleep(0.05)
-        until("a sample", lambda: ".block:" in str(watch.samples.copy()))
+    def block() -> None:
+        time.sleep(0.2)
 
     async def scenario() -> LoopStall:
         stalls: asyncio.Queue[LoopStall] = asyncio.Queue()
         watch = StallWatch(0.01, stalls.put_nowait)
         try:
-            block(watch)
+            block()
             return await asyncio.wait_for(stalls.get(), 30)
         finally:
             watch.stop()

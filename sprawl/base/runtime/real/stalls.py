@@ -1,7 +1,7 @@
 """Detects long iterations of the event loop, and finds the code that ran in them.
 
-A timer on the loop measures the busy time since its previous run. While that timer is overdue, a thread samples the
-loop's stack (docs/decisions/0090-stall-watch.md).
+A timer on the loop measures the busy time since its previous run. Each run postpones SIGALRM, so the signal arrives
+only while the timer is overdue, and its handler samples the stack (docs/decisions/0090-stall-watch.md).
 """
 
 from __future__ import annotations
@@ -9,14 +9,14 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import sys
-import threading
+import signal
 import time
 import traceback
-from collections import Counter, deque
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import islice
+from types import FrameType
 from typing import Final
 
 from sprawl.base.runtime.real.loop_time import LoopClock
@@ -30,7 +30,6 @@ _LOGGED_SECONDS: Final = 1.0
 _LOG_PERIOD_SECONDS: Final = 60.0
 _TICKS_PER_THRESHOLD: Final = 4
 _MAX_FRAMES: Final = 12
-_MAX_SAMPLES: Final = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,12 +38,12 @@ class LoopStall:
     """The time in which the loop was running or blocked, excluding its waits for a core."""
     cpu_seconds: float
     elapsed_seconds: float
-    stacks: list[tuple[Stack, int]]
-    """The sampled stacks with their counts, most frequent first."""
+    stacks: list[tuple[Stack, float]]
+    """The sampled stacks with the elapsed seconds that they stand for, longest first."""
 
 
 class StallWatch:
-    """Reports each stall of at least `threshold` seconds when it ends. Create it on the event loop.
+    """Reports each stall of at least `threshold` seconds when it ends. Create it on the main thread's loop.
 
     A stall's duration can include other work of up to a quarter of the threshold.
     """
@@ -55,41 +54,47 @@ class StallWatch:
         self._report = report
         self._clock = LoopClock()
         self._last_tick = self._clock.read()
-        self.samples: deque[Stack] = deque(maxlen=_MAX_SAMPLES)
-        """The stacks of the current stall."""
-        self._stopped = threading.Event()
+        self._sampled_at = self._last_tick.wall
+        self._samples: defaultdict[Stack, float] = defaultdict(float)
+        self._is_stopped = False
 
-        self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
-        threading.Thread(target=self._sample, args=[threading.get_ident()], name="sprawl-stalls", daemon=True).start()
+        self._former_handler = signal.signal(signal.SIGALRM, self._sample)
+        signal.siginterrupt(signal.SIGALRM, False)
+        self._schedule()
 
     def stop(self) -> None:
+        self._is_stopped = True
         self._timer.cancel()
-        self._stopped.set()
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, self._former_handler or signal.SIG_IGN)  # by default, a late signal would kill
+
+    def _schedule(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
+        signal.setitimer(signal.ITIMER_REAL, 2 * self._interval)
 
     def _tick(self) -> None:
-        samples = self.samples.copy()
+        self._schedule()
+        samples = self._samples
+        self._samples = defaultdict(float)
         previous = self._last_tick
         now = self._last_tick = self._clock.read()
-        self.samples.clear()
-        self._timer = asyncio.get_running_loop().call_later(self._interval, self._tick)
+        self._sampled_at = now.wall
 
         seconds = now.occupied_since(previous)
         if seconds >= self._threshold:
-            stacks = Counter(samples).most_common()
+            stacks = sorted(samples.items(), key=lambda sample: sample[1], reverse=True)
             self._report(LoopStall(seconds, now.cpu - previous.cpu, now.wall - previous.wall, stacks))
 
-    def _sample(self, loop_thread: int) -> None:
-        while not self._stopped.wait(self._interval):
-            if time.monotonic() - self._last_tick.wall > 1.5 * self._interval and (stack := _stack_of(loop_thread)):
-                self.samples.append(stack)
-
-
-def _stack_of(thread: int) -> Stack:
-    innermost = sys._current_frames().get(thread)  # noqa: SLF001 - documented, despite its name
-    if innermost is None:
-        return ()
-    frames = islice(traceback.walk_stack(innermost), _MAX_FRAMES)
-    return tuple(f"{frame.f_globals.get('__name__')}.{frame.f_code.co_name}:{line}" for frame, line in frames)
+    def _sample(self, _: int, innermost: FrameType | None) -> None:
+        """Python runs this between two instructions, so it samples a blocking call when that call returns."""
+        if self._is_stopped:
+            return
+        frames = islice(traceback.walk_stack(innermost), _MAX_FRAMES)
+        stack = tuple(f"{frame.f_globals.get('__name__')}.{frame.f_code.co_name}:{line}" for frame, line in frames)
+        now = time.monotonic()
+        self._samples[stack] += now - self._sampled_at
+        self._sampled_at = now
+        signal.setitimer(signal.ITIMER_REAL, self._interval)
 
 
 class StallLog:
