@@ -62,8 +62,8 @@ class ApiVersionsHandlers(ApiHandlers):
         self._node_id = node_id
         self._any_node_listeners = any_node_listeners
         self._unfinished = unfinished
-        self._ranges: dict[ApiKey, ApiVersion] = {}
-        """Announced versions, by API. Each new connection asks for all of them."""
+        self._ranges: dict[tuple[tuple[ApiKey, ...], bool], list[ApiVersion]] = {}
+        """The versions for clients, by served APIs and kind of listener. Each new connection asks for them."""
         self._for_nodes: dict[int, tuple[MetadataImage, Response]] = {}
         """The last response to other nodes, by version, and the image that it was made from. It takes 0.1 ms to make,
         and nodes ask on each of their many connections."""
@@ -100,7 +100,7 @@ class ApiVersionsHandlers(ApiHandlers):
     def _response(self, context: RequestContext, image: MetadataImage, software: str) -> ApiVersionsResponse:
         version, finalized = context.api_version, {**image.features, **ALWAYS_ON}
         return ApiVersionsResponse(
-            api_keys=[self._range_of(key) for key in sorted(self._offered(context, software))],
+            api_keys=self._offered(context, software),
             supported_features=[
                 SupportedFeatureKey(name=name, min_version=minimum, max_version=greatest)
                 for name, (minimum, greatest) in SUPPORTED.items()
@@ -113,12 +113,20 @@ class ApiVersionsHandlers(ApiHandlers):
             ],
         )
 
-    def _offered(self, context: RequestContext, software: str) -> Iterable[ApiKey]:
+    def _offered(self, context: RequestContext, software: str) -> list[ApiVersion]:
         """Returns the advertised APIs. Other brokers see all of them, because they may ask during startup."""
         if context.peer is not None:
-            return REQUESTS
-        served = (key for key in self._served(software) if APIS[key].callers is not Callers.NODES)
-        return [key for key in served if not context.to_controller or key in CONTROLLER_APIS]
+            return [self._range_of(key) for key in sorted(REQUESTS)]
+
+        served = tuple(self._served(software))
+        ranges = self._ranges.get((served, context.to_controller))
+        if ranges is None:
+            ranges = self._ranges[served, context.to_controller] = [
+                self._range_of(key)
+                for key in sorted(served)
+                if APIS[key].callers is not Callers.NODES and (not context.to_controller or key in CONTROLLER_APIS)
+            ]
+        return ranges.copy()
 
     def _misrouted(self, context: RequestContext, request: ApiVersionsRequest, image: MetadataImage) -> bool:
         """Returns True if the client expected a different cluster or broker (KIP-1242)."""
@@ -128,12 +136,6 @@ class ApiVersionsHandlers(ApiHandlers):
         return request.cluster_id != image.cluster_id or not is_right_node
 
     def _range_of(self, key: ApiKey) -> ApiVersion:
-        versions = self._ranges.get(key)
-        if versions is None:
-            versions = self._ranges[key] = self._declared_range(key)
-        return versions
-
-    def _declared_range(self, key: ApiKey) -> ApiVersion:
         request, declared = REQUESTS[key], APIS.get(key)
         lowest, highest = request.MIN_VERSION, request.MAX_VERSION
         if declared is not None:
