@@ -26,7 +26,7 @@ _LIMIT_MESSAGES: Final = ("did not authenticate", "unauthenticated connections",
 
 def quiet_consumers(count: int) -> FleetLoad:
     """Returns consumers in groups of three, each of which receives a record every few seconds."""
-    return FleetLoad("quiet", count, 50, "{clients} quiet consumers")
+    return FleetLoad("quiet", count, min(count / 6, 50), "{clients} quiet consumers")
 
 
 @contextmanager

@@ -13,6 +13,7 @@ import time
 import urllib.request
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -90,7 +91,8 @@ class StallReport:
 class HeavyOperations:
     """The operations of the trial. Those on topics need the data that the previous ones leave."""
 
-    def __init__(self, server: SprawlServer, cluster: BenchmarkCluster) -> None:
+    def __init__(self, server: SprawlServer, cluster: BenchmarkCluster, group_size: int) -> None:
+        self._group_size = group_size
         self._server = server
         self._cluster = cluster
         self._client_file = server.directory / "client.properties"
@@ -134,7 +136,7 @@ class HeavyOperations:
             raise RuntimeError("the records in the cloud tier cannot be read")
 
     def rebalance(self) -> None:
-        with running_fleet(self._cluster, FLEET_LOADS["deploy"]):
+        with running_fleet(self._cluster, replace(FLEET_LOADS["deploy"], clients=self._group_size)):
             time.sleep(10)
 
     def scrape(self) -> None:
@@ -184,7 +186,7 @@ def stalls_trial(directory: Path, consumers: int, show: int) -> bool:
         with report.phase("consumers connect"):
             clients.enter_context(running_fleet(cluster, quiet_consumers(consumers)))
 
-        operations = HeavyOperations(server, cluster)
+        operations = HeavyOperations(server, cluster, group_size=min(consumers, 150))
         for operation in (
             operations.scrape,
             operations.doctor,

@@ -8,12 +8,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from itertools import takewhile
 from typing import Final
 
 _MAX_SCAN_SECONDS: Final = 1.0
 """Maximum time until an empty queue is dropped. Clients choose their timeouts, so queues must not accumulate."""
 _CLOCK_TOLERANCE: Final = 1e-6
+EXPIRIES_PER_ITERATION: Final = 16
+"""Consumers that started together keep timing out together. Other requests run between such portions of them."""
+MAX_DELAY_SECONDS: Final = 0.1
+"""A timeout that is this late expires regardless of `EXPIRIES_PER_ITERATION`."""
 
 
 class RequestTimeout:
@@ -70,7 +73,14 @@ class RequestTimeouts:
         loop = asyncio.get_running_loop()
         queue = self._queues[seconds]
         now = loop.time()
-        for timeout in list(takewhile(lambda waiting: waiting.deadline <= now + _CLOCK_TOLERANCE, queue)):
+        expired: list[RequestTimeout] = []
+        for timeout in queue:
+            delay = 0.0 if len(expired) < EXPIRIES_PER_ITERATION else MAX_DELAY_SECONDS
+            if timeout.deadline + delay > now + _CLOCK_TOLERANCE:
+                break
+            expired.append(timeout)
+
+        for timeout in expired:
             del queue[timeout]
             loop.call_soon(timeout.expire)
         if queue:

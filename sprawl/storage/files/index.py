@@ -27,10 +27,12 @@ import json
 import logging
 import struct
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
-from dataclasses import asdict, astuple, dataclass
+from dataclasses import astuple, dataclass
 from itertools import islice
 from typing import Any, Final
 from uuid import UUID
+
+import msgspec
 
 from sprawl.base.contract.unread import TombstoneSpan
 from sprawl.base.runtime import KeyValueStore
@@ -428,7 +430,7 @@ class LogIndex:
         if self._aborted_open_count != open_count:
             self._store.write([self.aborted(transaction) for transaction in aborted])
 
-        text = json.dumps(asdict(checkpoint), separators=(",", ":")).encode()
+        text = msgspec.json.encode(checkpoint)
         self._store.write([(self._id + b"c", text), (self._id + b"p", producers), (self._id + _WRITTEN_KEY, None)])
         if self.broken:
             self._last_checkpoint = None
@@ -453,7 +455,7 @@ class LogIndex:
         next checkpoint replaces it.
         """
         if self._aborted_open_count == self._store.open_count:
-            text = json.dumps({"place": page_cache_id, **asdict(checkpoint)}, separators=(",", ":")).encode()
+            text = msgspec.json.encode({"place": page_cache_id, **msgspec.to_builtins(checkpoint)})
             self._store.write([(self._id + _WRITTEN_KEY, text + b"\n" + producers)])
 
     def written_checkpoint(self, page_cache_id: str) -> tuple[Checkpoint, bytes] | None:

@@ -122,7 +122,10 @@ def notifier(environment: Mapping[str, str]) -> Callable[[bytes], None] | None:
 
 BURST: Final = 1000
 PER_SECOND: Final = 500
-_ACCEPTS_PER_ITERATION: Final = 5
+MIN_PER_SECOND: Final = 200
+"""The rate on a busy event loop, which has few iterations per second."""
+_MIN_PER_ITERATION: Final = 5
+_MAX_PER_ITERATION: Final = 100
 _HANDSHAKE_SECONDS: Final = 10.0
 """The timeout for a client's TLS handshake."""
 _ACCEPT_RETRY_SECONDS: Final = 1.0
@@ -131,16 +134,26 @@ _ACCEPT_RETRY_SECONDS: Final = 1.0
 class AcceptRateLimiter:
     """A token bucket for connections."""
 
-    __slots__ = ("_filled_at", "_tokens")
+    __slots__ = ("_filled_at", "_has_backlog", "_tokens")
 
     def __init__(self) -> None:
         self._tokens = float(BURST)
         self._filled_at = 0.0
+        self._has_backlog = False
+
+    def batch_size(self, now: float) -> int:
+        """Returns the number of connections to accept in one iteration, which grows with the time that they waited.
+
+        Otherwise the clients that have reconnected after a restart would keep the others out until their sessions end.
+        """
+        waited = now - self._filled_at if self._has_backlog else 0.0
+        return min(max(round(waited * MIN_PER_SECOND), _MIN_PER_ITERATION), _MAX_PER_ITERATION)
 
     def take(self, connections: int, now: float) -> float:
         """Counts connections, and returns the seconds to wait before the next one."""
         self._tokens = min(BURST, self._tokens + PER_SECOND * (now - self._filled_at)) - connections
         self._filled_at = now
+        self._has_backlog = connections >= _MIN_PER_ITERATION
         return max(0.0, -self._tokens / PER_SECOND)
 
 
@@ -234,8 +247,9 @@ class Acceptor:
     def _accept(self, listening: socket.socket) -> None:
         accepted = 0
         wait = 0.0
+        batch_size = self._rate_limiter.batch_size(self._loop.time())
         try:
-            while accepted < _ACCEPTS_PER_ITERATION:
+            while accepted < batch_size:
                 connection, _ = listening.accept()
                 accepted += 1
                 self._open(connection)

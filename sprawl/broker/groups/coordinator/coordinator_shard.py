@@ -71,6 +71,8 @@ _EXPECTED_REFUSALS: Final = frozenset({ErrorCode.NONE, ErrorCode.MEMBER_ID_REQUI
 
 _STEP_GROUPS: Final = 50
 """Groups to create per step while a partition loads. A step takes a few milliseconds."""
+_MIN_RESPONSES_PER_ITERATION: Final = 8
+_MAX_RESPONSE_ITERATIONS: Final = 32
 _STEP_OFFSETS: Final = 500
 """Offsets to scan or delete per step. A step takes a few milliseconds."""
 
@@ -589,10 +591,8 @@ class GroupCoordinatorShard:
         return answer
 
     def _carry_out(self, group: ClassicGroup, decisions: Decisions) -> None:
-        for ticket, answer in decisions.answers:
-            _, future = self._tickets.pop(ticket)
-            if not future.done():  # the request may have been cancelled
-                future.set_result(answer)
+        answers = [(self._tickets.pop(ticket)[1], answer) for ticket, answer in decisions.answers]
+        _respond_in_portions(answers, max(_MIN_RESPONSES_PER_ITERATION, len(answers) // _MAX_RESPONSE_ITERATIONS + 1))
         for write in decisions.writes:
             record = GroupRecord(group.group_id, write.group)
             self._writer.write_encoded(partial(encode, record), partial(self._group_written, group, write.id))
@@ -726,3 +726,12 @@ def _change_count(record: GroupsRecord) -> int:
 
 def _records_of(group_id: str, offsets: Offsets) -> list[OffsetRecord]:
     return [OffsetRecord(group_id, at.topic, at.partition, committed) for at, committed in offsets.items()]
+
+
+def _respond_in_portions(answers: Sequence[tuple[asyncio.Future[Answer], Answer]], size: int) -> None:
+    """Lets other requests run between the responses to a large group, which all become ready together."""
+    for future, answer in answers[:size]:
+        if not future.done():  # the request may have been cancelled
+            future.set_result(answer)
+    if len(answers) > size:
+        asyncio.get_running_loop().call_soon(_respond_in_portions, answers[size:], size)

@@ -185,8 +185,9 @@ func (f *fleet) idle() {
 
 func (f *fleet) quiet() {
 	f.idle()
-	for _, topic := range f.Topics {
-		f.produce(topic, f.Rate/float64(len(f.Topics)))
+	topics := f.Topics[:min(len(f.Topics), (f.Clients+groupSize-1)/groupSize)]
+	for _, topic := range topics {
+		f.produce(topic, f.Rate/float64(len(topics)))
 	}
 }
 
