@@ -193,3 +193,12 @@ def test_fields_of_proto2_need_a_label_in_new_schemas() -> None:
     with pytest.raises(SchemaError, match="int32 a: proto2 needs optional, required or repeated"):
         parse_schema("PROTOBUF", text, {}, new=True)
     parse_schema("PROTOBUF", text.replace("int32 a", "optional int32 a"), {}, new=True)
+
+
+def test_wording_names_the_incompatible_field_inside_a_union() -> None:
+    rows = (record(("id", "int"), ("zip", ["null", kind]), name="Value") for kind in ("int", "string"))
+    envelopes = (record(("before", ["null", row]), ("after", ["null", "Value"])) for row in rows)
+    old, new = (parse_schema("AVRO", json.dumps(envelope), {}, new=True) for envelope in envelopes)
+    before, after = new.problems_reading(old)
+    assert "field 'before.zip'" in before
+    assert "field 'after.zip'" in after
