@@ -416,3 +416,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Link {{ $labels.link }} is not copying all of its source's data. See sprawl-admin link verify."
+      - alert: SprawlConnectorFailed
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlConnectorFailed"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "See sprawl-admin alert list."
+      - alert: SprawlConnectUnreachable
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlConnectUnreachable"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "See sprawl-admin alert list."

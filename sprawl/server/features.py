@@ -16,6 +16,7 @@ PACKAGES: Final = (
     "sprawl.features.delays",
     "sprawl.features.links",
     "sprawl.features.erasure",
+    "sprawl.features.connect",
 )
 """In the order in which a broker starts them. A feature follows the features that it requires."""
 

@@ -17,7 +17,6 @@ from sprawl.server.api.acls import AclRoutes, QuotaRoutes
 from sprawl.server.api.buckets import BucketRoutes
 from sprawl.server.api.clusters import ClusterRoutes
 from sprawl.server.api.configs import ConfigRoutes
-from sprawl.server.api.connectors import ConnectorRoutes
 from sprawl.server.api.deleted_topics import DeletedTopicRoutes
 from sprawl.server.api.diagnosis import AlertRoutes, DiagnosisRoutes
 from sprawl.server.api.group_pauses import PauseRoutes
@@ -57,7 +56,6 @@ ROUTES: Final[tuple[type[HttpRoutes], ...]] = (
     QueueRoutes,
     NodeRoutes,
     DiagnosisRoutes,
-    ConnectorRoutes,
     AclRoutes,
     RightsRoutes,
     QuotaRoutes,

@@ -90,8 +90,8 @@ class HttpConfig:
     sprawl_connect_url: str = setting(
         PASSWORD,
         "",
-        "URLs of the Kafka Connect workers for the console, separated by commas: `http://HOST:PORT`, or "
-        "`http://USER:PASSWORD@HOST:PORT` with credentials. Empty disables the integration.",
+        "URLs of the Kafka Connect workers for the console and alerts, separated by commas: `http://HOST:PORT`, "
+        "or `http://USER:PASSWORD@HOST:PORT` with credentials. Empty disables the integration.",
     )
 
 

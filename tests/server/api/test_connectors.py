@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
+from sprawl.features.connect.feature import ConnectFeature
 from tests.server.api.asked import asked
 
 SECRETS = {
@@ -28,6 +29,7 @@ PLAIN = {
 }
 CONFIG = {**PLAIN, **SECRETS}
 FAILED = {"id": 0, "state": "FAILED", "worker_id": "w:8083", "trace": "refused"}
+TRACE = "a.ConnectException: stopped\n\tat a.B.run\nCaused by: org.postgresql.PSQLException: password geheim"
 STATUS = {"name": "to search", "connector": {"state": "RUNNING", "worker_id": "w:8083"}, "tasks": [FAILED]}
 
 
@@ -42,6 +44,9 @@ def connect() -> Iterator[tuple[str, list[tuple[str, str, Any]]]]:
             if self.command != "GET":
                 changes.append((self.command, self.path, json.loads(body) if body else None))
             answers = {
+                "/connectors?expand=status": {
+                    "to search": {"status": {**STATUS, "tasks": [{**FAILED, "trace": TRACE}]}}
+                },
                 "/connectors?expand=status&expand=info": {
                     "to search": {"status": STATUS, "info": {"type": "sink", "config": CONFIG}}
                 },
@@ -102,3 +107,15 @@ async def test_a_node_without_connect_says_what_to_set(tmp_path: Path) -> None:
         status, problem = await api.ask("GET", "/v1/connectors")
         assert status == 501
         assert "sprawl.connect.url" in problem["detail"]
+
+
+async def test_failed_task_is_reported_without_its_message_even_if_connect_stops(tmp_path: Path) -> None:
+    with ExitStack() as worker:
+        url, _ = worker.enter_context(connect())
+        async with asked(tmp_path, sprawl_connect_url=url) as api:
+            feature = api.world.built[0].feature(ConnectFeature)
+            for is_unreachable in (False, True):
+                await feature.poll()
+                assert feature.failures == {"to search": ["task 0 failed with PSQLException"]}
+                assert bool(feature.problem) is is_unreachable
+                worker.close()

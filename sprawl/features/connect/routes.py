@@ -17,10 +17,8 @@ from sprawl.admin.http.problems import Problem
 from sprawl.base.contract.connectors import ConnectorAction, ConnectorStatus, ConnectorTask
 from sprawl.base.contract.fields import LongText
 from sprawl.base.runtime.cooperative import cooperatively
-from sprawl.base.schemas.errors import RegistryError, SchemaError
-from sprawl.base.schemas.registry import RegistryUrl, ask_first
-from sprawl.base.schemas.settings import RegistrySettings, registry_settings
 from sprawl.base.security.access import Operation
+from sprawl.features.connect.workers import ConnectNotConfigured, ConnectUnavailable, ask_workers
 
 _SECRET: Final = re.compile(
     r"password|passwd|passphrase|secret|token|credential|jaas|private|user\.info|\bkey\b.*pem"
@@ -78,24 +76,15 @@ class ConnectorRoutes(HttpRoutes):
         audit = self._cluster.services.metadata.audit
         audit.done(call.caller, "connectors-changed", [f"{connector}: {action}"])
 
-    def _settings(self) -> RegistrySettings:
-        services = self._cluster.services
-        url = services.settings.broker(services.image()).sprawl_connect_url
-        try:
-            found = registry_settings({"schema.registry.url": url})
-        except SchemaError:
-            raise Problem(501, "sprawl.connect.url is not a valid URL: use the form http://127.0.0.1:8083") from None
-        if found is None:
-            raise Problem(501, "set sprawl.connect.url to the address of Kafka Connect, such as http://127.0.0.1:8083")
-        return found
-
     async def _ask(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
-        connect = self._settings()
-        workers = [RegistryUrl(url, connect, self._cluster.runtime) for url in connect.urls]
+        url = self._cluster.services.present().sprawl_connect_url
+        content = b"" if body is None else json.dumps(body).encode()
         try:
-            answer = await ask_first(workers, method, path, b"" if body is None else json.dumps(body).encode())
+            answer = await ask_workers(url, self._cluster.runtime, method, path, content)
             found = json.loads(answer.body) if answer.body else None
-        except (RegistryError, ValueError) as failure:
+        except ConnectNotConfigured as failure:
+            raise Problem(501, str(failure)) from None
+        except (ConnectUnavailable, ValueError) as failure:
             raise Problem(503, f"Kafka Connect: {failure}", Retry_After="1") from None
         if answer.status < 300:
             return found
