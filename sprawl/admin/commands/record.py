@@ -33,7 +33,7 @@ from sprawl.admin.operations.records.record_lines import (
     write_line,
 )
 from sprawl.admin.operations.records.record_reading import Reader, StartPosition, begins
-from sprawl.admin.operations.records.record_schemas import RecordSchemas, encoded
+from sprawl.admin.operations.records.record_schemas import RecordSchemas, encoded, payload_contents
 from sprawl.admin.operations.records.record_writing import NoPartitionError, Writer, Written
 from sprawl.admin.operations.records.table_records import TableRecords
 from sprawl.admin.operations.records.topic_registry import schemas_of
@@ -368,6 +368,7 @@ def topic_consume(
         decoder = reader_of(topic, schemas)
         matcher = RecordMatcher(decoder.codecs, words=words or ())
         escapes = _terminal_escapes(shape) if sys.stdout.isatty() else None
+        shows_payloads = sys.stdout.isatty() and not raw and shape is not LineFormat.JSON
         reported: set[str] = set()
         shown = 0
         async with aclosing(reader.records_by_time(follow=follow)) as records:
@@ -377,6 +378,8 @@ def topic_consume(
                 decoded = {} if schemas is None else await schemas.contents(name, record)
                 if not fits(record, number, decoded):
                     continue
+                if shows_payloads:
+                    decoded |= await payload_contents(schemas, name, record)
                 line = write_line(name, number, record, shape, separator, decoded)
                 say(line if escapes is None else line.translate(escapes))
                 for part, content in decoded.items():

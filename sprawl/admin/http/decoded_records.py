@@ -32,6 +32,7 @@ from sprawl.base.schemas.registry import schema_path, subject_path
 from sprawl.base.schemas.settings import RegistrySettings, registry_settings
 from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.base.security.access import Operation, Requester, topic
+from sprawl.broker.reading.connect_payloads import RecordPayloads
 from sprawl.broker.reading.field_mask import MaskedRecord
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl.broker.reading.quota import ReadQuota
@@ -109,7 +110,17 @@ class DecodedTexts:
 
     async def of(self, reader: RecordReader, records: Sequence[Record]) -> list[Omittable[DecodedParts]]:
         """Returns the content of each part that names a schema, or the reason why it is missing."""
-        return await reader.contents(records, self._texts)
+        decoded = await reader.contents(records, self._texts)
+        payloads = await reader.payloads(records, self._payload_texts)
+        return [
+            structs.replace(parts or DecodedParts(), **texts) if texts else parts
+            for parts, texts in zip(decoded, payloads, strict=True)
+        ]
+
+    def _payload_texts(self, payloads: RecordPayloads) -> dict[str, str]:
+        texts = {f"{part}_payload": write_json(payload) for part, payload in payloads.items()}
+        self._room -= sum(map(len, texts.values()))
+        return texts if self._room >= 0 else {}
 
     def _texts(self, contents: RecordContents) -> Omittable[DecodedParts]:
         parts = {

@@ -97,6 +97,10 @@ class DecodedPart(Struct):
 class DecodedParts(Struct):
     key: Omittable[DecodedPart] = UNSET
     value: Omittable[DecodedPart] = UNSET
+    key_payload: Annotated[Omittable[str], "Like `value_payload`, for the key."] = UNSET
+    value_payload: Annotated[
+        Omittable[str], "For Kafka Connect's data, the payload as JSON text with readable decimals, dates and times."
+    ] = UNSET
 
 
 class FoundRecord(ShownRecord):
@@ -197,6 +201,7 @@ class KeyCopy(Struct):
     ] = None
     node: Annotated[int | None, "For a disk, its broker."] = None
     file: Annotated[str | None, "An example of a file or object that still contains a value of the key."] = None
+    key: Annotated[ShownBytes, "The spelling of the key in this location, as it is stored."] = None
 
 
 class KeyErasure(Struct):

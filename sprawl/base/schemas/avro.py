@@ -7,6 +7,7 @@ the same, so that a record has the same bytes whichever client wrote it.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cached_property
 from typing import Any
 
 from sprawl.base.schemas.avro_binary import AvroInput
@@ -23,6 +24,7 @@ from sprawl.base.schemas.avro_types import (
     AvroType,
     AvroUnion,
 )
+from sprawl.base.schemas.connect import has_debezium_types, with_logical_types
 from sprawl.base.schemas.errors import SchemaError
 from sprawl.base.schemas.exact_json import bytes_to_json
 from sprawl.base.schemas.framing import Framed
@@ -39,6 +41,15 @@ class AvroCodec:
         except (TypeError, ValueError, RecursionError) as problem:
             raise SchemaError(f"its Avro schema is invalid: {problem!r}") from None
         self._is_bytes = node.kind == "bytes" and "logicalType" not in node.extra
+        self._texts = (text, *references)
+
+    @cached_property
+    def with_connect_types(self) -> AvroCodec | None:
+        """Returns a codec that also converts Debezium's logical types, if the schema has any. Raises `SchemaError`."""
+        if not any(map(has_debezium_types, self._texts)):
+            return None
+        text, *references = map(with_logical_types, self._texts)
+        return AvroCodec(text, references)
 
     def decode(self, framed: Framed) -> tuple[Any, str]:
         """Returns the value, and an empty message name. Raises `SchemaError`."""

@@ -1,25 +1,117 @@
-"""Identifies keys that are equal although their bytes differ, because they use different versions of a schema."""
+"""Defines when two keys are the same key, for `topic get`, erasure, `latest()` and tables.
+
+A key that has a schema or is a JSON object is identified by the values of its fields. Its format, its schema version,
+the order of its fields and its null fields do not count. Any other key is identified by its bytes. Compaction always
+compares bytes, as in Kafka.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, cast
+import json
+import re
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from sprawl.base.schemas.avro import AvroCodec
 from sprawl.base.schemas.avro_binary import AvroInput
-from sprawl.base.schemas.avro_types import AvroField, AvroRecord
+from sprawl.base.schemas.avro_types import AvroField, AvroPrimitive, AvroRecord
 from sprawl.base.schemas.compiled import SchemaCodec
+from sprawl.base.schemas.connect import DECIMAL, VARIABLE_DECIMAL, ConnectType, read_envelope
 from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.exact_json import COMPACT, with_sorted_keys, write_json
+from sprawl.base.schemas.exact_json import COMPACT, exact_number, with_sorted_keys, write_json
 from sprawl.base.schemas.framing import Framed, SchemaId
 from sprawl.base.schemas.json_schema import JsonSchemaCodec
-from sprawl.broker.reading.wanted_key import without_nulls
 
 if TYPE_CHECKING:
     from sprawl.base.schemas.protobuf import ProtobufCodec
 
+_GENERIC_NAMES: Final = ("Key", "ConnectDefault")
+"""The names that Debezium and Connect give to all keys. Other record names distinguish keys."""
+_MAX_JSON_BYTES: Final = 64 * 1024
+"""Larger keys without a registered schema are compared as bytes."""
+_WORD: Final = re.compile(rb"[A-Za-z0-9]+")
+_RESPELLED: Final = re.compile(rb'\\|"bytes"|\.time\.|\.connect\.data\.')
+"""Escapes and logical types, with which a key need not contain the text of its values."""
+_read_json: Final = json.JSONDecoder(parse_float=exact_number).decode
+
+
+def identity_of(value: Any, record_name: str = "") -> bytes:
+    """Returns the identity of a decoded key. A string equals the same text without a schema."""
+    name = "" if _short(record_name) in _GENERIC_NAMES else _short(record_name)
+    text = value if isinstance(value, str) else name + write_json(with_sorted_keys(without_nulls(value)), COMPACT)
+    return text.encode(errors="surrogatepass")
+
+
+def schemaless_identity(key: bytes) -> bytes:
+    """Returns the identity of a key that has no schema in a registry."""
+    with suppress(RecursionError):
+        name, values = read_json_key(key)
+        if values:
+            return identity_of(values[0], name)
+    return key
+
+
+def read_json_key(key: bytes) -> tuple[str, list[Any]]:
+    """Returns the record name of a JSON key, and its value as it is compared, written and displayed.
+
+    There are no values unless the key is a JSON object, which may be Connect's envelope.
+    """
+    if key.startswith(b"{") and len(key) <= _MAX_JSON_BYTES:
+        if envelope := read_envelope(key):
+            kind, payload = envelope
+            return kind.name if kind.fields else "", [_with_decimals(kind, payload), payload, kind.decode(payload)]
+        with suppress(ValueError, RecursionError):
+            return "", [_read_json(key.decode())]
+    return "", []
+
+
+def _with_decimals(kind: ConnectType, value: Any) -> Any:
+    """Decodes decimals, whose bytes depend on their scale."""
+    if kind.name in (DECIMAL, VARIABLE_DECIMAL) and value is not None:
+        return exact_number(text) if (text := _shortest_decimal(kind.decode(value))) else value
+    if not isinstance(value, dict):
+        return value
+    return value | {name: _with_decimals(field, value[name]) for name, field in kind.fields.items() if name in value}
+
+
+def _shortest_decimal(number: Any) -> str:
+    """Returns a decimal without trailing zeros, or an empty string for any other value."""
+    parts = re.fullmatch(r"(-?[0-9]+)(\.[0-9]+)?", str(number))
+    return "" if parts is None else parts[1] + (parts[2] or "").rstrip("0").rstrip(".")
+
+
+def without_nulls(value: Any) -> Any:
+    """Leaves out fields that are null, because an earlier version of the schema may lack them."""
+    if not isinstance(value, dict):
+        return value
+    return {name: without_nulls(inner) for name, inner in value.items() if inner is not None}
+
+
+class JsonSpellings:
+    """Recognizes the JSON keys that have one of several values, and parses only likely candidates."""
+
+    def __init__(self, values: Iterable[Any]) -> None:
+        self._identities: set[bytes] = set()
+        for value in values:
+            with suppress(RecursionError):  # such a key is compared as bytes
+                self._identities.add(identity_of(value))
+        last_words = {b"".join(_WORD.findall(identity)[-1:]) for identity in self._identities}
+        self._candidate = re.compile(b"|".join([*sorted(last_words), _RESPELLED.pattern]))
+
+    def has_value(self, value: Any) -> bool:
+        with suppress(RecursionError):
+            return identity_of(value) in self._identities
+        return False
+
+    def has_key(self, key: bytes) -> bool:
+        is_candidate = key.startswith(b"{") and self._candidate.search(key) is not None
+        return is_candidate and any(map(self.has_value, read_json_key(key)[1]))
+
 
 class KeyIdentities:
+    """Identifies the keys that have a schema in a registry."""
+
     def __init__(self, codecs: Mapping[SchemaId, SchemaCodec]) -> None:
         """Collects the Avro fields and defaults from `codecs`, which cover all keys of a topic."""
         self._codecs = codecs
@@ -43,8 +135,17 @@ class KeyIdentities:
             for name, versions in self._fields.items()
         )
 
+    @property
+    def are_json(self) -> bool:
+        return all(isinstance(codec, JsonSchemaCodec) for codec in self._codecs.values())
+
+    def encode_alike(self, framings: int) -> bool:
+        """Returns True if equal keys have equal bytes after their schema IDs, of which there are `framings`."""
+        encodings = set(map(_avro_encoding, self._codecs.values()))
+        return not self.are_json and (framings == 1 or (len(encodings) == 1 and None not in encodings))
+
     def of(self, key: Framed) -> bytes:
-        """Returns equal bytes for equal keys. A text equals the same text without a schema. Raises `SchemaError`."""
+        """Returns equal bytes for equal keys. Raises `SchemaError`."""
         codec = self._codecs[key.schema]
         if not isinstance(codec, AvroCodec | JsonSchemaCodec):  # Protobuf leaves out defaults, and has no names
             message = cast("ProtobufCodec", codec).parse(key)
@@ -55,8 +156,19 @@ class KeyIdentities:
         if isinstance(codec, AvroCodec) and isinstance(codec.type, AvroRecord):
             name = _short(codec.type.name)
             value = {**self._defaults[name], **value}
-        text = value if isinstance(value, str) else name + write_json(with_sorted_keys(without_nulls(value)), COMPACT)
-        return text.encode(errors="surrogatepass")
+        return identity_of(value, name)
+
+
+def _avro_encoding(codec: SchemaCodec) -> tuple[str, ...] | None:
+    """Describes the encoding of a flat Avro record, in which `int` equals `long`. Returns None for other schemas."""
+    if not isinstance(codec, AvroCodec) or not isinstance(codec.type, AvroRecord):
+        return None
+    encoding = [_short(codec.type.name)]
+    for field in codec.type.fields:
+        if not isinstance(field.type, AvroPrimitive) or field.type.logical == "decimal":
+            return None
+        encoding += [field.name, "long" if field.type.name == "int" else field.type.name, field.type.logical]
+    return tuple(encoding)
 
 
 def _short(name: str) -> str:

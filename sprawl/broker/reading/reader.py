@@ -24,6 +24,7 @@ from sprawl.base.schemas.errors import RegistryError, SchemaError
 from sprawl.base.schemas.framing import RecordPart
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import LARGEST_RECORD, ReadBudget, detached, size_of
+from sprawl.broker.reading.connect_payloads import RecordPayloads, connect_payloads
 from sprawl.broker.reading.cursor import within_quota
 from sprawl.broker.reading.field_mask import MaskedRecord
 from sprawl.broker.reading.left_out import LeftOut, LeftOutCause
@@ -140,11 +141,18 @@ class RecordReader:
     async def contents(self, records: Sequence[Record], keep: Callable[[RecordContents], T]) -> list[T]:
         """Decodes keys and values. A part that cannot be decoded has the reason. `keep` takes the contents of one
         record at a time, because decoded values are much larger than their bytes."""
+        return await self._map(records, lambda record: keep(self._contents_of(record)))
+
+    async def payloads(self, records: Sequence[Record], keep: Callable[[RecordPayloads], T]) -> list[T]:
+        """Like `contents`, for the readable form of Kafka Connect's data."""
+        return await self._map(records, lambda record: keep(connect_payloads(record, self.codecs)))
+
+    async def _map(self, records: Sequence[Record], work: Callable[[Record], T]) -> list[T]:
         kept: list[T] = []
 
         def decode() -> None:
             for record in resting(records[len(kept) :]):
-                kept.append(keep(self._contents_of(record)))  # noqa: PERF401 - a repetition goes on from here
+                kept.append(work(record))  # noqa: PERF401 - a repetition goes on from here
 
         await self.run(decode, is_short=len(records) <= _REST_RECORDS and sum(map(size_of, records)) <= _SHORT_BYTES)
         return kept

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.exact_json import write_json
+from sprawl.base.schemas.exact_json import COMPACT, write_json
 from sprawl.base.schemas.framing import RecordPart
 from sprawl.base.schemas.record_filter import RecordFilter
 from sprawl.base.schemas.text_search import TextSearch
+from sprawl.broker.reading.connect_payloads import connect_payloads
 from sprawl.broker.reading.field_mask import MaskedRecord
 from sprawl.broker.reading.left_out import LeftOut, LeftOutCause
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs
@@ -43,6 +44,8 @@ class RecordMatcher:
         for word in words:
             is_excluded = len(word) > 1 and word.startswith("!")
             self._searches.append((TextSearch(word[1:] if is_excluded else word), not is_excluded))
+        self._spans_fields = any(separator in text for text in (contains, *words) for separator in COMPACT)
+        """If set, spaces matter: the console displays JSON with them, and the terminal without."""
         self._wanted = wanted
         self._codecs = codecs
 
@@ -77,22 +80,28 @@ class RecordMatcher:
         parts = [record.value or b"", record.key or b""]
         for name, value in record.headers:
             parts += (name.encode(errors="replace"), value or b"")
-        if self._codecs is not None:
-            parts += _decoded_texts(record, self._codecs)
-
         text = b"\0".join(parts)
+
+        displayed = [] if self._codecs is None else list(_decoded_values(record, self._codecs))
+        if displayed or b'"payload"' in text:
+            displayed += connect_payloads(record, self._codecs).values()
+            texts = list(map(write_json, displayed))
+            if self._spans_fields:
+                texts += (write_json(content, COMPACT) for content in displayed)
+            text += "\0".join(["", *texts]).encode(errors="replace")
+
         for search, is_required in self._searches:  # noqa: SIM110 - a generator would cost as much as the search
             if search.is_in(text) != is_required:
                 return False
         return True
 
 
-def _decoded_texts(record: Record, codecs: LoadedCodecs) -> Iterator[bytes]:
-    """Yields the JSON of the parts that have a schema, because their bytes contain numbers and enums only in binary."""
+def _decoded_values(record: Record, codecs: LoadedCodecs) -> Iterator[Any]:
+    """Yields the parts that have a schema, because their bytes contain numbers and enums only in binary."""
     for part, header, data in (
         (RecordPart.KEY, _KEY_HEADER, record.key),
         (RecordPart.VALUE, _VALUE_HEADER, record.value),
     ):
         if data and (data[0] in _MAGIC_BYTES or header in dict(record.headers)):
             with suppress(SchemaError):  # such a part is also displayed as its bytes, which are searched
-                yield write_json(codecs.decode(record, part).value).encode(errors="replace")
+                yield codecs.decode(record, part).value

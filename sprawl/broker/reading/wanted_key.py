@@ -1,6 +1,7 @@
-"""Recognizes a key in all its encodings: as it was typed, and as any schema in the registry encodes it.
+"""Recognizes a key in all its encodings: as it was typed, as JSON, and as any schema in the registry encodes it.
 
-Each record identifies its schema, so no subject, strategy or version has to be guessed.
+Each record identifies its schema, so no subject, strategy or version has to be guessed. `key_identities.py` defines
+which keys are equal.
 """
 
 from __future__ import annotations
@@ -8,14 +9,17 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterator
 from contextlib import suppress
+from functools import cached_property
 from typing import Any, Final
 
+from sprawl.base.schemas.avro import AvroCodec
 from sprawl.base.schemas.compiled import SchemaCodec
 from sprawl.base.schemas.errors import SchemaError
 from sprawl.base.schemas.exact_json import exact_number
 from sprawl.base.schemas.framing import Framed, RecordPart, SchemaId, headers_of, unframe
 from sprawl.base.schemas.json_schema import JsonSchemaCodec
 from sprawl.broker.reading.batches import BatchPiece
+from sprawl.broker.reading.key_identities import JsonSpellings, read_json_key, schemaless_identity, without_nulls
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs, is_undecided
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.keyed_records import keyed_records
@@ -34,7 +38,7 @@ class WantedKey:
     def __init__(self, typed: bytes, codecs: LoadedCodecs | None, forms: Collection[bytes] = ()) -> None:
         """Wraps a key as the user typed it. `forms` lists other known encodings of the same key."""
         self.typed: Final = typed
-        self._forms = frozenset((typed, *forms))
+        self._forms = frozenset((typed, schemaless_identity(typed), *forms))
         self._unknown_schemas: set[SchemaId] = set()
         self._has_seen_plain_keys = False
         self._codecs = codecs
@@ -71,13 +75,18 @@ class WantedKey:
         """Returns False if no record of the piece has the key, without an object for each record."""
         if len(self._forms) > _MAX_SCANNED_FORMS or piece.may_have(self._forms):
             return True
-        if self._codecs is None:
-            return False
         content = bytes(piece.content)
+        if self._codecs is None and not self.typed.startswith(b"{") and b'"payload"' not in content:
+            return False
         try:
-            fronts = {key[:_ID_BYTES] for some in keyed_records(content, piece.count) for key in some.keys if key}
+            keys = [key for some in keyed_records(content, piece.count) for key in some.keys if key]
         except ProtocolError:
             return True  # iterating over the records reports the corruption
+        fronts = {key[:_ID_BYTES] for key in keys}
+        if any(front.startswith(b"{") for front in fronts) and any(map(self._spellings.has_key, keys)):
+            return True
+        if self._codecs is None:
+            return False
         if _KEY.header.encode() in content or any(front[0] == 1 for front in fronts):  # by a GUID
             return True
         self._has_seen_plain_keys |= any(front[0] or len(front) < _ID_BYTES for front in fronts)
@@ -98,11 +107,15 @@ class WantedKey:
             codec = self._codec(framed.schema)
             if isinstance(codec, JsonSchemaCodec):  # JSON has many spellings
                 self._encoded(framed.schema, codec)  # for `fits_no_key` and `framed`
-                return without_nulls(codec.decode(framed)[0]) in self._values()
-        except SchemaError:  # the key is only bytes
+                return self._spellings.has_value(codec.decode(framed)[0])
+        except SchemaError:  # the key has no schema in the registry
             self._has_seen_plain_keys = True
-            return False
+            return self._spellings.has_key(bytes(record.key))
         return codec is not None and _encoding_of(framed) in self._encoded(framed.schema, codec)
+
+    @cached_property
+    def _spellings(self) -> JsonSpellings:
+        return JsonSpellings(self._values())
 
     def _codec(self, schema: SchemaId) -> SchemaCodec | None:
         try:
@@ -122,6 +135,9 @@ class WantedKey:
                 for message in ("", *codec.record_names()):
                     with suppress(SchemaError, UnicodeEncodeError):  # the key is of another type
                         encodings.add(b"".join(codec.encode(value, message)))
+                with suppress(SchemaError, UnicodeEncodeError):
+                    if isinstance(codec, AvroCodec) and codec.with_connect_types is not None:  # dates as displayed
+                        encodings.add(codec.with_connect_types.encode(value, "")[1])
             self._encodings[schema] = encodings
         return self._encodings[schema]
 
@@ -129,7 +145,7 @@ class WantedKey:
         """Returns the values that the typed bytes may stand for: text, JSON, or a key with a schema."""
         if self._meanings is None:
             text = self.typed.decode(errors="replace")
-            values: list[Any] = [text]
+            values: list[Any] = [text, *read_json_key(self.typed)[1][:1]]
             with suppress(ValueError, RecursionError):
                 values.append(json.loads(text, parse_float=exact_number))
             if self._codecs is not None:
@@ -137,13 +153,6 @@ class WantedKey:
                     values.append(self._codecs.decode(Record(0, 0, self.typed, None), _KEY).value)
             self._meanings = [*values, *map(without_nulls, values)]
         return self._meanings
-
-
-def without_nulls(value: Any) -> Any:
-    """Leaves out fields that are null, because an earlier version of the schema may lack them."""
-    if not isinstance(value, dict):
-        return value
-    return {name: without_nulls(inner) for name, inner in value.items() if inner is not None}
 
 
 def _encoding_of(framed: Framed) -> bytes:

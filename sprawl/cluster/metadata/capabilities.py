@@ -52,6 +52,8 @@ class Capability(Enum):
     PRODUCE_FORWARDING = "0.8.0", "sprawl.produce.forwarding", 1, "does not support sprawl.produce.forwarding.ms"
     WINDOW_SWITCH = "0.8.0", "sprawl.window.switch", 1, "does not support sprawl.produce.window.enable"
     PACKED_START_OFFSETS = "0.8.0", "sprawl.packed.start.offsets", 1, "reads only one start offset per record"
+    TABLE_LAYOUTS = "0.9.0", "sprawl.table.layouts", 1, "supports neither upsert tables nor Connect's types"
+    JSON_KEYS = "0.9.0", "sprawl.table.layouts", 1, "does not recognize other spellings of a JSON key"
 
     def __init__(self, release: str, feature: str, level: int, older_behaviour: str) -> None:
         self.release = release

@@ -23,6 +23,7 @@ from sprawl.base.runtime.tasks import cancel_all
 from sprawl.base.security.access import Requester
 from sprawl.base.wire.client import ClientError
 from sprawl.cluster.calls.node_calls import NodeCalls
+from sprawl.cluster.metadata.capabilities import Capability, upgrade_advice
 from sprawl.cluster.metadata.image import MetadataImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -76,6 +77,8 @@ class ClusterKeySearch:
                         tasks.create_task(self._ask(node, KeySearchOrder(query, topic.id, step, partitions)))
         if self._layout(topic) != before and not self._query.only_table:
             result.unsearched.append("brokers or leaders changed during the search: repeat it")
+        if self._query.key.startswith(b"{") and (advice := upgrade_advice(self._image(), Capability.JSON_KEYS)):
+            result.unsearched.append(advice.rstrip("."))
         result.values.sort(key=lambda values: (values.place, values.partition, values.node or 0, values.key))
         return KeyInFiles(result.values, list(dict.fromkeys(result.unsearched)), result.removed_versions)
 

@@ -15,12 +15,23 @@ from sprawl.admin.commands.record import Topic, reader_of, schemas_for
 from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail, wrong_usage
 from sprawl.admin.operations.errors import NOT_FOUND, PARTIAL, UNHEALTHY, USAGE
-from sprawl.admin.options import LOCAL, Bootstrap, Http, OutputOption, Timeout, Yes, for_people, show_rows, target
+from sprawl.admin.options import (
+    LOCAL,
+    Bootstrap,
+    Http,
+    Output,
+    OutputOption,
+    Timeout,
+    Yes,
+    for_people,
+    show_rows,
+    target,
+)
 from sprawl.admin.output import Cells, all_cells, visible
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import Session, run
 from sprawl.admin.times import utc
-from sprawl.base.contract.records import KeyCopy, KeyErasure
+from sprawl.base.contract.records import Base64Bytes, KeyCopy, KeyErasure
 from sprawl.base.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.base.schemas.exact_json import bytes_of_json
 
@@ -71,7 +82,7 @@ def topic_erase(
 
     erasure = run(target(bootstrap, timeout, http), work)
     if erasure.copies or not for_people(output):
-        show_rows(erasure.copies, output, columns=_copy_cells)
+        _show_copies(erasure.copies, output)
     for warning in (*erasure.gaps, *erasure.notes):
         click.echo(f"Warning: {warning}.", err=True)
     if check:
@@ -98,9 +109,23 @@ async def _search_files(session: Session, timeout: float, query: StoredKeyQuery)
     return await session.get_if_served(path, KeyInFiles, query.seconds + timeout)
 
 
-def _copy_cells(copy: KeyCopy) -> Cells:
+def _show_copies(copies: list[KeyCopy], output: Output | None) -> None:
+    """Lists the key's spellings below the table, because Connect's are too long for a column."""
+    spellings = dict.fromkeys(filter(None, map(_spelling, copies)) if for_people(output) else ())
+    labels = {spelling: f"#{number}" for number, spelling in enumerate(spellings, 1)}
+    show_rows(copies, output, columns=partial(_copy_cells, labels))
+    for spelling, label in labels.items():
+        click.echo(f"Key {label}: {visible(spelling)}")
+
+
+def _spelling(copy: KeyCopy) -> str:
+    return f"{copy.key.base64} (base64)" if isinstance(copy.key, Base64Bytes) else copy.key or ""
+
+
+def _copy_cells(labels: dict[str, str], copy: KeyCopy) -> Cells:
     records = "not searched" if copy.records is None else copy.records
     gone_by = "no limit" if copy.gone_by is None else utc(copy.gone_by)
     if copy.records == 0 or copy.place in ("journal", "trash", "second region"):  # the nodes' settings decide
         gone_by = ""
-    return {**all_cells(copy), "records": records, "latest": utc(copy.latest), "gone_by": gone_by}
+    key = labels.get(_spelling(copy), _spelling(copy))
+    return {**all_cells(copy), "key": key, "records": records, "latest": utc(copy.latest), "gone_by": gone_by}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from base64 import b64decode
+from base64 import b64decode, b64encode
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from enum import Enum, auto
 from typing import Final, Literal
@@ -17,7 +17,7 @@ from sprawl.admin.operations.records.record_lines import RecordLine
 from sprawl.admin.operations.records.record_writing import Writer
 from sprawl.base.config.topics import FOREVER, TopicConfig
 from sprawl.base.contract.fields import with_fields
-from sprawl.base.contract.records import KeyCopy, KeyErasure
+from sprawl.base.contract.records import Base64Bytes, KeyCopy, KeyErasure, ShownBytes
 from sprawl.base.contract.stored_keys import (
     LONGEST_SEARCH_SECONDS,
     MAX_SEARCHED_KEYS,
@@ -153,10 +153,17 @@ def _copies(
     for form in stored:
         tombstone = new_tombstone if form.is_live else "present"
         yield KeyCopy(
-            "partition", form.partition, form.values, form.last.timestamp, tombstone, gone_by.get("partition")
+            "partition",
+            form.partition,
+            form.values,
+            form.last.timestamp,
+            tombstone,
+            gone_by.get("partition"),
+            key=_spelling(bytes(form.last.key or b"")),
         )
     for values in in_files.values:
         copy = KeyCopy(values.place, values.partition, values.records, node=values.node, file=values.file)
+        copy.key = _spelling(b64decode(values.key))
         if values in only_in_table:
             copy.tombstone = new_tombstone
         if (stored or values.place == "table") and "-stray/" not in values.file:
@@ -168,6 +175,11 @@ def _copies(
         yield KeyCopy("tier", records=count if step is ErasureStep.CHECK else None, gone_by=gone_by.get("tier"))
     if config.sprawl_table_mode != "off" and (stored or in_files.unsearched) and "table" not in places:
         yield KeyCopy("table", records=count, gone_by=gone_by.get("table"))
+
+
+def _spelling(key: bytes) -> ShownBytes:
+    text = key.decode(errors="surrogateescape")
+    return text if text.isprintable() else Base64Bytes(b64encode(key).decode())
 
 
 def _delays_ms(config: TopicConfig) -> dict[str, int]:

@@ -129,6 +129,13 @@ class RecordSchemas:
         raise problem
 
 
+async def payload_contents(schemas: RecordSchemas | None, topic: str, record: Record) -> dict[RecordPart, Content]:
+    """Returns the parts that have Kafka Connect's format, for display only: they cannot be encoded again."""
+    reader = RecordReader(topic, mask=None, quota=None) if schemas is None else schemas.reader(topic)
+    [payloads] = await reader.payloads([record], dict)
+    return {part: Content(payload, "connect") for part, payload in payloads.items()}
+
+
 async def encoded(
     topic: str,
     lines: AsyncGenerator[list[RecordLine], None],

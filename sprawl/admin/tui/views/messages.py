@@ -10,6 +10,7 @@ from typing import Final
 
 from sprawl.admin.operations.offsets import EARLIEST, LATEST
 from sprawl.admin.operations.records.record_reading import StartPosition
+from sprawl.admin.operations.records.record_schemas import payload_contents
 from sprawl.admin.times import typed_ms
 from sprawl.admin.tui.cells import (
     Styled,
@@ -141,6 +142,7 @@ class MessagesView(View):
         contents = await contents_of(access, part[0], record)
         if RecordPart.VALUE in contents and contents[RecordPart.VALUE].problem:
             self._schema_problem = f"{name} is not decoded: {contents[RecordPart.VALUE].problem}"
+        contents = {**contents, **await payload_contents(access.schemas, part[0], record)}
         key = line_of(readable(record.key, contents.get(RecordPart.KEY), self._shape), self._shape)
         value = readable(record.value, contents.get(RecordPart.VALUE), self._shape)
         preview = excerpt_of(value, self._shape, self._selection.words)

@@ -63,9 +63,9 @@ export function preview(data, wanted = "") {
   return data === "" ? html`<span class="none">empty</span>` : around(data, wanted);
 }
 
-/** Shows JSON of a schema registry in place of the bytes that it stands for. */
+/** Shows Connect's payload, or JSON of a schema registry, in place of the bytes that it stands for. */
 const previewOf = (record, part, wanted) => {
-  const decoded = record.decoded?.[part]?.json;
+  const decoded = record.decoded?.[`${part}_payload`] ?? record.decoded?.[part]?.json;
   return preview(decoded === undefined ? record[part] : decoded, wanted);
 };
 
@@ -91,6 +91,7 @@ function Details({ topic, record, again, sendBack, pick }) {
       ${problem && html`<p class="letter">Not decoded: ${visible(problem)}</p>`}
       <${Whole} data=${data} root=${name} pick=${pick} />`;
   };
+  const payload = content.decoded?.value_payload;
   const headers = [...(original.record?.headers ?? []), ...record.headers];
   return html`<div class="detail">
     <p class="about">
@@ -107,6 +108,7 @@ function Details({ topic, record, again, sendBack, pick }) {
       ${" "}${visible(letter.offset)}${letter.tries && `, in ${plural(Number(letter.tries), "delivery", "deliveries")}`}. ${visible(letter.why)}
       ${" "}${original.note}${" "}<button class="small" onClick=${sendBack}>Redrive</button>
     </p>`}
+    ${payload !== undefined && html`<h2>Payload<${Copy} text=${payload} /></h2><${Whole} data=${payload} />`}
     ${part("Key", "key")}${part("Value", "value")}
     ${headers.length > 0 &&
     html`<h2>Headers</h2>
