@@ -84,6 +84,7 @@ SHELL |= {
 SHELL |= {
     "sprawl/features/sql/locked_database.py",
     "sprawl/features/sql/memory_share.py",
+    "sprawl/features/sql/newest_records.py",
     "sprawl/features/sql/opened_topic.py",
 }
 """The process that answers SQL queries."""

@@ -94,6 +94,9 @@ class SimulatedPartition:
     def stable(self) -> int:
         return min(self.open.values(), default=self.end)
 
+    def visible_end(self, isolation_level: int) -> int:
+        return self.stable if isolation_level else self.end
+
     def append(
         self,
         values: Sequence[bytes | None],
@@ -192,7 +195,7 @@ class SimulatedTopic:
                                     partition_index=each.partition_index,
                                     offset=self.partitions[each.partition_index].start
                                     if each.timestamp == -2
-                                    else self.partitions[each.partition_index].stable,
+                                    else self.partitions[each.partition_index].visible_end(message.isolation_level),
                                 )
                                 for each in message.topics[0].partitions
                             ],

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from enum import StrEnum
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Final
 
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
 TABLES_FILE: Final = "tables.json"
 """File in the data directory that lists the tables that are deleted together with their topics."""
 TABLE_MODE: Final = "sprawl.table.mode"
+CONNECT_TYPES: Final = "sprawl.table.connect.types"
 OTHER_TABLES: Final = ("automq.table.topic.", "redpanda.iceberg.")
 """Prefixes of the equivalent settings in other products."""
 _TYPES: Final = {
@@ -40,6 +42,28 @@ _COLUMN_ENDS: Final = re.compile(r",(?![^()]*\))")
 """Commas outside of parentheses."""
 _NO_NAME: Final = re.compile(r"[\"'`;:=()\[\]{}<>]")
 """Characters that indicate a mistake in a column name."""
+
+
+class TableLayout(StrEnum):
+    """The meaning of a table's rows, which cannot change once it has some. The values are stored."""
+
+    RECORDS = "records"
+    CONNECT_RECORDS = "connect-records"
+    CURRENT_ROWS = "current-rows"
+
+    @classmethod
+    def of(cls, mode: str, *, connect_types: bool) -> TableLayout:
+        if mode == "upsert":
+            return cls.CURRENT_ROWS
+        return cls.CONNECT_RECORDS if connect_types else cls.RECORDS
+
+    @property
+    def description(self) -> str:
+        return {
+            TableLayout.RECORDS: "a row for each record",
+            TableLayout.CONNECT_RECORDS: "a row for each record, with Connect's types",
+            TableLayout.CURRENT_ROWS: "the current row of each key",
+        }[self]
 
 
 @dataclass(frozen=True, kw_only=True)

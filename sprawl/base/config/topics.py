@@ -40,7 +40,7 @@ from sprawl.base.config.definitions import (
     setting,
 )
 from sprawl.base.config.delays import LONGEST_DELAY_MS
-from sprawl.base.config.tables import OTHER_TABLES, column_problem
+from sprawl.base.config.tables import OTHER_TABLES, TableLayout, column_problem
 from sprawl.base.config.validation import DEFAULT_STRATEGY, STRATEGY, SchemaRule, SubjectStrategy
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -370,8 +370,15 @@ class TopicConfig(_Derives):
         "off",
         "Also writes the topic to an Apache Iceberg table, unless `off`. Values are decoded by their schema or as "
         "JSON (`auto`), only as JSON (`json`), by their schema ID (`value_schema_id_prefix`) or by the subject's "
-        "latest schema (`value_schema_latest`), or are stored as bytes (`key_value`).",
-        one_of("off", "auto", "json", "value_schema_id_prefix", "value_schema_latest", "key_value"),
+        "latest schema (`value_schema_latest`), or are stored as bytes (`key_value`). `upsert` decodes like `auto`, "
+        "but keeps only the current row of each key, and applies Debezium's change events.",
+        one_of("off", "auto", "json", "value_schema_id_prefix", "value_schema_latest", "key_value", "upsert"),
+    )
+    sprawl_table_connect_types: bool = setting(
+        BOOLEAN,
+        False,
+        "Makes SQL and the topic's table read the payload of Kafka Connect's JSON envelope, and the logical types of "
+        "Connect and Debezium in JSON and Avro. An upsert table always does.",
     )
     sprawl_table_target_lag_ms: int = setting(
         LONG, 60_000, "Target time, in ms, until a new record appears in the topic's Iceberg table.", at_least(1000)
@@ -429,6 +436,10 @@ class TopicConfig(_Derives):
     @cached_property
     def compacts(self) -> bool:
         return "compact" in self.cleanup_policy
+
+    @cached_property
+    def table_layout(self) -> TableLayout:
+        return TableLayout.of(self.sprawl_table_mode, connect_types=self.sprawl_table_connect_types)
 
     @cached_property
     def value_strategy(self) -> SubjectStrategy:

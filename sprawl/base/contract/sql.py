@@ -46,6 +46,9 @@ class SqlTopic(Struct, kw_only=True):
     may_be_outdated: Annotated[
         bool, "True if `latest()` may return an outdated value, because a newer record is unreadable."
     ] = False
+    partial: Annotated[bool, "True if partitions are missing, or `latest()` may differ from the current records."] = (
+        False
+    )
     without_fields: Annotated[int, "Number of records whose values have no fields. All their columns are null."] = 0
     warnings: Annotated[Sequence[str], "All reasons why the result may not cover all records."] = ()
     rest: Annotated[

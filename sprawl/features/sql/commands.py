@@ -17,7 +17,7 @@ from sprawl.admin.output import visible
 from sprawl.admin.session import ask
 from sprawl.base.contract.sql import SqlRequest, SqlResult, SqlTopic
 
-_SECONDS: Final = 120.0
+_SECONDS: Final = 310.0
 """Longer than a node works on a query."""
 
 app = CommandSet()
@@ -43,8 +43,8 @@ def sql(
     """Query topics with SQL. Topics are its tables, and the fields of their values are the columns.
 
     `kafka.timestamp`, `kafka.offset`, `kafka.partition`, `kafka.key` and `kafka.headers` have the rest of a record.
-    `latest(TOPIC)` has the newest record of each key. Exit code 8: partitions are missing from the result, or a
-    key may have a newer record that cannot be read.
+    `latest(TOPIC)` has the newest record of each key. Exit code 8: partitions are missing from the result, or
+    `latest()` could not read or compare all records.
 
     Example: `sprawl-admin sql "SELECT customer.name, sum(amount) FROM orders GROUP BY 1"`
     """
@@ -65,7 +65,7 @@ def sql(
     )
     for note in (note for note, has_warnings in notes if not has_warnings and for_people(output)):
         click.echo(visible(note), err=True)
-    if any(topic.missing_partitions or topic.may_be_outdated for topic in answer.topics):
+    if any(topic.partial or topic.missing_partitions or topic.may_be_outdated for topic in answer.topics):
         raise CommandExit(PARTIAL)
 
 

@@ -10,7 +10,7 @@ from sprawl.features.sql.messages import QueryMessage, QueryRefused, pack, unpac
 
 M = TypeVar("M", bound=QueryMessage)
 
-_SECONDS: Final = 60.0
+MESSAGE_SECONDS: Final = 60.0
 """Timeout for every message except the query itself. A busy host takes seconds to start the process."""
 
 
@@ -35,13 +35,13 @@ class Conversation:
         """Returns True if the process has exited, or must be killed because it is still busy."""
         return self._unanswered > 0
 
-    async def ask(self, message: QueryMessage, answer: type[M], seconds: float = _SECONDS) -> M:
+    async def ask(self, message: QueryMessage, answer: type[M], seconds: float = MESSAGE_SECONDS) -> M:
         """Sends a message to the query process, and returns its typed response. Raises `QueryError`."""
         reply = await self.say(message, seconds)
         assert isinstance(reply, answer), "the process answers each message in its own way"
         return reply
 
-    async def say(self, message: QueryMessage, seconds: float = _SECONDS) -> QueryMessage:
+    async def say(self, message: QueryMessage, seconds: float = MESSAGE_SECONDS) -> QueryMessage:
         """Sends a message, and returns the response. Raises `QueryError` for a rejection."""
         self._unanswered += 1
         try:

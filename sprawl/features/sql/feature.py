@@ -30,7 +30,12 @@ class SqlFeature(OptionalFeature):
 
                 tables = self._tables
                 self._made = SqlService(
-                    tables.cluster, self._runtime, self._budget, self._registry.record_schemas, tables.begun
+                    tables.cluster,
+                    self._runtime,
+                    self._budget,
+                    self._registry.record_schemas,
+                    tables.begun,
+                    self.services.config.data_dir,
                 )
             return self._made
 

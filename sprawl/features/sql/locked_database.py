@@ -8,16 +8,15 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from threading import Timer
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import duckdb
+import pyarrow as pa
 
 from sprawl.features.sql.messages import LATEST, QueryRefused, TableName
+from sprawl.features.sql.newest_records import NewestRecords
 from sprawl.features.sql.result_json import Result, result_of
 from sprawl.features.sql.sql_text import quoted_name, quoted_text
-
-if TYPE_CHECKING:
-    import pyarrow as pa
 
 _SETTINGS: Final = {
     "autoinstall_known_extensions": "false",
@@ -28,13 +27,9 @@ _SETTINGS: Final = {
 _LOCK: Final = "SET enable_external_access = false; SET lock_configuration = true"
 _DEFAULT_SCHEMA: Final = "main"
 _LATEST_NAME: Final = re.compile(rf'"{re.escape(LATEST)}"\."([^"]*)"')
-_LATEST_ROWS: Final = """
-    FROM ({rows}) AS "all rows" SEMI JOIN {places} AS newest
-        ON "all rows".kafka.partition = newest.p AND "all rows".kafka.offset = newest.o
-    WHERE NOT "all rows".kafka.tombstone
-    UNION ALL FROM ({rows}) WHERE kafka.key IS NULL AND NOT kafka.tombstone
-"""
-"""The newest record of each key. Records without a key are never superseded."""
+_SELECTED_ROWS: Final = (
+    'SELECT "all rows".* FROM {rows} AS "all rows" POSITIONAL JOIN {mask} AS "row mask" WHERE "row mask".selected'
+)
 
 
 def locked_connection(memory_bytes: int) -> duckdb.DuckDBPyConnection:
@@ -51,30 +46,29 @@ def open_connection(memory_bytes: int) -> duckdb.DuckDBPyConnection:
     return connection
 
 
-def rows_of(table: str, files: Sequence[str]) -> str:
-    """Returns the query for the rows of a table in memory, and those of Parquet files."""
-    paths = ", ".join(map(quoted_text, files))
-    in_files = f" UNION ALL BY NAME FROM read_parquet([{paths}], union_by_name = true)" if files else ""
-    return f"FROM {quoted_name(table)}{in_files}"
-
-
 class LockedDatabase:
     def __init__(self, memory_bytes: int) -> None:
         self._connection = open_connection(memory_bytes)
         self._files: list[str] = []
+        self._registered = 0
 
-    def add(self, names: Sequence[TableName], files: Sequence[str], rows: pa.Table, newest: pa.Table | None) -> None:
-        """Adds a table with the rows of Parquet files, and others. `newest`: `NewestRecords.places`, if a name needs
-        them. Raises `duckdb.Error`."""
-        records, places = (f"{kind} {'.'.join(names[0])}" for kind in ("records", "newest"))
-        self._connection.register(records, rows)
-        if newest is not None:
-            self._connection.register(places, newest)
-        content = rows_of(records, files)
+    def add(
+        self, names: Sequence[TableName], files: Sequence[str], rows: pa.Table, newest: NewestRecords | None
+    ) -> None:
+        """Adds a table with the rows of Parquet files, and others. `latest()` needs `newest`. Raises `duckdb.Error`."""
+        sources = [self._register(rows)]
+        if files:
+            sources.append(f"read_parquet([{', '.join(map(quoted_text, files))}], union_by_name = true)")
+        all_rows = [f"FROM {source}" for source in sources]
+        masks = () if newest is None else (newest.in_memory, newest.in_files)
+        latest_rows = [
+            _SELECTED_ROWS.format(rows=source, mask=self._register(pa.table({"selected": mask})))
+            for source, mask in zip(sources, masks, strict=False)
+        ]
         self._files += files
         for name in {tuple(map(str.casefold, name)): name for name in names}.values():  # DuckDB ignores case
             self._create_place(name)
-            view = _LATEST_ROWS.format(rows=content, places=quoted_name(places)) if name[0] == LATEST else content
+            view = " UNION ALL BY NAME ".join(latest_rows if name[0] == LATEST else all_rows)
             self._connection.execute(f"CREATE VIEW {'.'.join(map(quoted_name, name))} AS {view}")
 
     def run(self, query: str, *, seconds: float, rows: int, max_bytes: int) -> Result:
@@ -91,6 +85,13 @@ class LockedDatabase:
 
     def close(self) -> None:
         self._connection.close()
+
+    def _register(self, rows: pa.Table) -> str:
+        """Returns a quoted name for rows in memory. It has a space, which no topic's name can."""
+        self._registered += 1
+        name = f"records {self._registered}"
+        self._connection.register(name, rows)
+        return quoted_name(name)
 
     def _create_place(self, name: TableName) -> None:
         """Creates a name's database and schema: DuckDB reads `a.b.c` as table `c` in schema `b` of database `a`."""

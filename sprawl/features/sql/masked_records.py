@@ -74,7 +74,7 @@ class MaskedRecords:
             if self._keeps_keys and visible.key is not record.key:
                 named = [value for name, value in headers_of(record) if name == RecordPart.KEY.header and value]
                 key = bytes(record.key or b"")
-                keys.append({"p": take.partition, "o": record.offset, "k": key, "h": named[-1] if named else b""})
+                keys.append({"p": take.partition, "o": record.offset, "k": key, "h": named[-1] if named else None})
             records.append(detached(visible))
         if keys:
             self.hidden_keys.append(pa.RecordBatch.from_pylist(keys, HIDDEN_KEYS))

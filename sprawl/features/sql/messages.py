@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, get_args
 
-from sprawl.features.tables.conversion import BeginTable
+from sprawl.features.tables.conversion import BeginTable, TruncateEvent
 from sprawl_protocol.primitives import Buffer
 
 LATEST: Final = "latest()"
@@ -63,6 +63,9 @@ class OpenTopic:
     keys: Sequence[str] = ()
     """As in `TableUse`."""
     topic: str = ""
+    truncation: TruncateEvent | None = None
+    spill_directory: str | None = None
+    """Directory for unnamed temporary files. The system's default is often in memory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +76,9 @@ class FindOrigins:
 @dataclass(frozen=True, slots=True)
 class FinishTopic:
     """Ends the current topic's records. The response is `RowFacts`, or `MaskNeeds` if a key's schema is missing."""
+
+    overlaps_files: bool = False
+    """Some records may also be in the files."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +105,8 @@ class RowFacts:
     """Records in `latest()` that have no key."""
     key_problem: str = ""
     """Reason why `latest()` may count one key as several."""
+    has_connect_types: bool = False
+    """Values have Connect's envelope or logical types, which were not interpreted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +143,22 @@ class MaskFacts:
 class AddFile:
     """Gives a Parquet file from a bucket to the topic that was opened last, the newest file first."""
 
+    content: Buffer
+    spills: bool = False
+    """Stores the file on disk instead of in memory."""
+
+
+@dataclass(frozen=True, slots=True)
+class FileSkipped:
+    """The response to `AddFile` if the disk has too little free space."""
+
+
+@dataclass(frozen=True, slots=True)
+class AddDeletes:
+    """Gives a position delete file to the topic that was opened last, after its data files."""
+
+    paths: Sequence[str]
+    """The table's own paths of those files, the oldest first."""
     content: Buffer
 
 
@@ -193,8 +217,14 @@ class QueryRefused:
 
 QueryMessage = (
     ParseQuery | ParsedQuery | OpenTopic | AddFile | MaskTopic | MaskNeeds | MaskFacts | ForTopic | TopicSize
-) | (FindOrigins | FinishTopic | RowFacts | RunQuery | QueryRows | Done | QueryRefused)
-_BODIES: Final = {"AddFile": "content", "ForTopic": "message", "TopicSize": "answer", "QueryRows": "rows"}
+) | (AddDeletes | FileSkipped | FindOrigins | FinishTopic | RowFacts | RunQuery | QueryRows | Done | QueryRefused)
+_BODIES: Final = {
+    "AddDeletes": "content",
+    "AddFile": "content",
+    "ForTopic": "message",
+    "TopicSize": "answer",
+    "QueryRows": "rows",
+}
 _KINDS: Final[dict[str, Any]] = {kind.__name__: kind for kind in get_args(QueryMessage)}
 
 
@@ -215,6 +245,7 @@ def unpack(data: bytes) -> QueryMessage:
         fields["tables"] = [TableUse(**{**use, "name": tuple(use["name"])}) for use in fields["tables"]]
     if kind == "OpenTopic":
         fields["table"] = BeginTable(**fields["table"])
+        fields["truncation"] = fields["truncation"] and TruncateEvent(*fields["truncation"])
     message: QueryMessage = _KINDS[kind](**fields)
     return message
 

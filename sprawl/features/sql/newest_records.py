@@ -1,117 +1,190 @@
 """Finds the latest record of each key for `latest()`.
 
-Keys are compared by decoded value, across schema versions and even if they are masked for the query's user. This
-therefore runs before the query, in a database that the query cannot access.
+Keys are compared by identity, even if they are masked for the query's user. This therefore runs before the query, which
+only gets one bit for each row. Keys that do not fit into memory are divided by hash among temporary files, and each
+file is resolved separately.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import suppress
+import math
+import shutil
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass
+from tempfile import TemporaryFile
 from typing import Final
 
 import duckdb
+import numpy as np
 import pyarrow as pa
+from numpy.typing import NDArray
+from pyarrow import compute, ipc
 
-from sprawl.base.schemas.compiled import SchemaCodec
-from sprawl.base.schemas.errors import SchemaError
-from sprawl.base.schemas.framing import Framed, RecordPart, SchemaId, unframe
-from sprawl.broker.reading.key_identities import KeyIdentities
-from sprawl.broker.reading.loaded_codecs import LoadedCodecs, is_undecided
-from sprawl.features.sql.locked_database import open_connection, rows_of
+from sprawl.broker.reading.loaded_codecs import LoadedCodecs
+from sprawl.features.tables.conversion import TruncateEvent
+from sprawl.features.tables.converter.change_events import last_truncation, truncated_rows
+from sprawl.features.tables.converter.key_columns import (
+    ColumnIdentities,
+    RowMask,
+    as_mask,
+    key_columns,
+    key_versions,
+    overwritten_rows,
+    schema_headers,
+    superseded_rows,
+)
+from sprawl.features.tables.table_columns import KAFKA
 
 HIDDEN_KEYS: Final = pa.schema([("p", pa.int32()), ("o", pa.int64()), ("k", pa.binary()), ("h", pa.binary())])
-"""Partition, offset, key, and the header that names the key's schema, which may be empty."""
-_IDENTITIES: Final = pa.schema([("k", pa.binary()), ("h", pa.binary()), ("identity", pa.binary())])
-_KEYS: Final = """
-    CREATE VIEW keys AS SELECT *, CASE
-        WHEN h <> '' THEN h
-        WHEN k < '\\x01'::BLOB AND octet_length(k) > 5 THEN k[1:5]
-        WHEN k >= '\\x01'::BLOB AND k < '\\x02'::BLOB AND octet_length(k) > 17 THEN k[1:17]
-        ELSE ''::BLOB END AS naming
-    FROM (
-        SELECT r.p, r.o, r.t, coalesce(hidden.k, r.k) AS k, coalesce(hidden.h, r.h, ''::BLOB) AS h FROM (
-            SELECT kafka.partition AS p, kafka.offset AS o, kafka.timestamp AS t, kafka.key AS k, [
-                header['value'] FOR header IN kafka.headers IF header['name'] = '{header}' AND header['value'] <> ''
-            ][-1] AS h FROM ({rows})
-        ) AS r LEFT JOIN hidden USING (p, o)
-    )
-"""
-"""`naming` has the bytes that name the key's schema, as `sprawl/base/schemas/framing.py` describes them."""
-_NEWEST: Final = """
-    SELECT arg_max(p, (t, p, o)) AS p, arg_max(o, (t, p, o)) AS o FROM (
-        SELECT coalesce(identity, k) AS key, p, max(o) AS o, arg_max(t, o) AS t
-        FROM keys LEFT JOIN identities USING (k, h) WHERE k IS NOT NULL GROUP BY ALL
-    ) GROUP BY key
-"""
-"""The rule of `broker/reading/key_order.py`."""
-_AS_WRITTEN: Final = (
-    "SET disabled_optimizers = 'join_order,build_side_probe_side'; SET preserve_insertion_order = false"
-)
-"""DuckDB does not know the sizes of Arrow's tables, and would keep all records in memory to join them with no rows."""
-_ROWS_AT_ONCE: Final = 10_000
+"""Partition, offset, key, and the header that names the key's schema, which may be null."""
+_BYTES_PER_ROW: Final = 200
+_KEY_COPIES: Final = 3
+"""With `_BYTES_PER_ROW`, the memory that `superseded_rows` needs."""
+_MAX_TEMPORARY_FILES: Final = 256
+_MAX_SKEW: Final = 1.3
+_DISK_SHARE: Final = 0.25
+
+
+class NoTemporarySpace(Exception):
+    """The keys fit neither into memory nor into temporary files."""
 
 
 @dataclass(frozen=True, slots=True)
 class NewestRecords:
-    places: pa.Table
-    """Partition `p` and offset `o` of each key's newest record."""
+    in_files: pa.BooleanArray
+    """True for each row of the files that belongs to the result."""
+    in_memory: pa.BooleanArray
     without_key: int
     problem: str
     """Reason why one key may count as several."""
 
 
+@dataclass(frozen=True, slots=True)
+class UpsertState:
+    """The deletes that an upsert table has already applied."""
+
+    deleted: RowMask
+    """Covers the rows of all files."""
+    truncation: TruncateEvent | None
+
+
 class KeyVersions:
     def __init__(self, files: Sequence[str], rows: pa.Table, hidden: pa.Table, memory_bytes: int) -> None:
-        """Loads the records' keys into DuckDB. `hidden` has the columns of `HIDDEN_KEYS`. Raises `duckdb.Error`."""
-        self._connection = open_connection(memory_bytes)
-        self._connection.execute(_AS_WRITTEN)
-        self._connection.register("records", rows)
-        self._connection.register("hidden", hidden)
-        self._connection.execute(_KEYS.format(rows=rows_of("records", files), header=RecordPart.KEY.header))
-        namings = self._connection.execute("SELECT DISTINCT naming FROM keys WHERE k IS NOT NULL ORDER BY 1").fetchall()
-        self._namings: list[bytes] = [naming for (naming,) in namings if naming] if len(namings) > 1 else []
-        """Empty if all keys are of one kind, so that their bytes tell them apart."""
+        """Collects the schemas of all keys. `hidden` has the columns of `HIDDEN_KEYS`."""
+        self._files = files
+        self._kafka = rows[KAFKA]
+        self._hidden = _by_row(hidden, self._kafka) if hidden.num_rows else None
+        self._identities = ColumnIdentities()
+        self._rows = 0
+        needed_bytes = 0
+        for _, keys, headers in self._batches():
+            self._identities.observe(keys, headers)
+            self._rows += len(keys)
+            needed_bytes += _BYTES_PER_ROW * len(keys) + _KEY_COPIES * keys.nbytes
+        self._parts = min(math.ceil(needed_bytes / memory_bytes), _MAX_TEMPORARY_FILES)
 
-    def newest(self, codecs: LoadedCodecs) -> NewestRecords:
-        """Finds the latest record of each key. Raises `SchemaNeeded`, `duckdb.Error`."""
-        known: dict[SchemaId, SchemaCodec] = {}
-        namings = []
-        problem = ""
-        for naming in self._namings:
-            try:
-                schema = _framed(b"", naming).schema
-                known[schema] = codecs.codec(RecordPart.KEY, schema)
-                namings.append(naming)
-            except SchemaError as failure:
-                problem = str(failure) if is_undecided(failure) else problem
-        identities = KeyIdentities(known)
-        if identities.has_unmatched_fields:
-            problem = "some versions of the key schema lack fields that have no default"
-        self._connection.register("identities", self._identities(identities, namings))
-        places = self._connection.sql(_NEWEST).to_arrow_table()
-        [(without_key,)] = self._connection.execute("SELECT count(*) FROM keys WHERE k IS NULL").fetchall()
-        return NewestRecords(places, without_key, problem)
+    def newest(self, codecs: LoadedCodecs, upserts: UpsertState | None, directory: str) -> NewestRecords:
+        """Selects the current records, and all without a key. Raises `SchemaNeeded`, `NoTemporarySpace`."""
+        self._identities.resolve(codecs)
+        file_rows = self._rows - len(self._kafka)
+        is_current = np.ones(self._rows, np.bool_)
+        truncation = None
+        if upserts is not None:
+            is_current[:file_rows] = ~upserts.deleted
+            truncation = upserts.truncation
+            for kafka in self._kafka.chunks:
+                truncation = last_truncation(kafka, truncation)
 
-    def _identities(self, identities: KeyIdentities, namings: Sequence[bytes]) -> pa.Table:
-        batches = []
-        if namings:
-            keys: duckdb.DuckDBPyConnection = self._connection.execute(
-                "SELECT DISTINCT k, h FROM keys WHERE k IS NOT NULL AND list_contains($1, naming)", [namings]
-            )
-            while some := keys.fetchmany(_ROWS_AT_ONCE):
-                rows = []
-                for key, header in some:
-                    with suppress(SchemaError):  # the key only begins like one with a schema
-                        rows.append({"k": key, "h": header, "identity": identities.of(_framed(key, header))})
-                batches.append(pa.RecordBatch.from_pylist(rows, _IDENTITIES))
-        return pa.Table.from_batches(batches, _IDENTITIES)
+        without_key = 0
 
-    def close(self) -> None:
-        self._connection.close()
+        def versions() -> Iterator[pa.RecordBatch]:
+            nonlocal without_key
+            first = 0
+            for kafka, keys, headers in self._batches():
+                is_live = is_current[first : first + len(kafka)]
+                is_tombstone = as_mask(kafka.field("tombstone"))
+                is_live &= ~is_tombstone
+                if truncation is not None:
+                    is_live &= ~truncated_rows(kafka, truncation)
+                has_key = as_mask(keys.is_valid())
+                without_key += int(np.count_nonzero(is_live & ~has_key))
+                batch = key_versions(kafka, self._identities.of(keys, headers), first)
+                yield batch.filter(has_key & (is_live | is_tombstone))
+                first += len(kafka)
+
+        for rows in _superseded(versions(), self._parts, directory):
+            is_current[rows] = False
+        bits = pa.array(is_current)
+        return NewestRecords(bits[:file_rows], bits[file_rows:], without_key, self._identities.problem)
+
+    def _batches(self) -> Iterator[tuple[pa.StructArray, pa.Array, pa.Array]]:
+        """Yields the column `kafka` of the files and then of the records, with the real keys and their headers."""
+        for path in self._files:
+            for kafka in key_columns(path):
+                yield kafka, kafka.field("key"), schema_headers(kafka)
+        first = 0
+        for kafka in self._kafka.chunks:
+            keys = kafka.field("key")
+            headers = schema_headers(kafka)
+            if self._hidden is not None:
+                hidden = self._hidden.slice(first, len(kafka))
+                keys = compute.coalesce(hidden["k"].combine_chunks(), keys)
+                headers = compute.coalesce(hidden["h"].combine_chunks(), headers)
+            yield kafka, keys, headers
+            first += len(kafka)
 
 
-def _framed(key: bytes, header: bytes) -> Framed:
-    """Splits a key into its schema ID and its payload. Raises `NotFramed`."""
-    return unframe(RecordPart.KEY, key, [(RecordPart.KEY.header, header)])
+def record_ids(partitions: pa.Array, offsets: pa.Array) -> pa.Array:
+    return compute.binary_join_element_wise(partitions.cast(pa.string()), offsets.cast(pa.string()), "@")
+
+
+def record_ids_of(kafka: pa.Array) -> pa.Array:
+    return record_ids(compute.struct_field(kafka, "partition"), compute.struct_field(kafka, "offset"))
+
+
+def _by_row(hidden: pa.Table, kafka: pa.ChunkedArray) -> pa.Table:
+    return hidden.take(compute.index_in(record_ids_of(kafka), record_ids(hidden["p"], hidden["o"])))
+
+
+def spill_limit(directory: str) -> int:
+    """Returns the bytes that temporary files may take, so that the logs keep most of the free space."""
+    return int(shutil.disk_usage(directory).free * _DISK_SHARE)
+
+
+def _superseded(batches: Iterable[pa.RecordBatch], parts: int, directory: str) -> Iterator[NDArray[np.int64]]:
+    """Yields the numbers of all superseded rows, one part of the keys at a time. Raises `NoTemporarySpace`."""
+    if parts <= 1:
+        if in_memory := list(batches):
+            yield superseded_rows(pa.Table.from_batches(in_memory))
+        return
+
+    options = ipc.IpcWriteOptions(compression="lz4", use_threads=False)
+    try:
+        with ExitStack() as stack:
+            hasher = stack.enter_context(duckdb.connect(config={"threads": 1, "enable_external_access": False}))
+            files = [stack.enter_context(TemporaryFile(dir=directory)) for _ in range(parts)]
+            writers: list[ipc.RecordBatchStreamWriter] = []
+            max_bytes = spill_limit(directory)
+            for batch in batches:
+                if sum(file.tell() for file in files) > max_bytes:
+                    raise NoTemporarySpace(f"they exceed {max_bytes >> 20:,} MB, a quarter of its free space")
+                writers = writers or [ipc.new_stream(file, batch.schema, options=options) for file in files]
+                hashes = hasher.from_arrow(pa.table(batch)).project("hash(identity) AS h").fetchnumpy()["h"]
+                targets = (hashes % parts).astype(np.uint8)
+                if np.bincount(targets, minlength=1).max() > _MAX_SKEW * len(batch) / parts:  # a hot key
+                    overwritten = overwritten_rows(batch)
+                    yield overwritten
+                    is_kept = ~np.isin(batch["row"], overwritten)
+                    batch = batch.filter(is_kept)
+                    targets = targets[is_kept]
+                remaining = batch.take(np.argsort(targets, kind="stable"))
+                for writer, count in zip(writers, np.bincount(targets, minlength=parts), strict=True):
+                    writer.write_batch(remaining.slice(0, count))
+                    remaining = remaining.slice(count)
+            for writer, file in zip(writers, files, strict=True):
+                writer.close()
+                file.seek(0)
+                yield superseded_rows(ipc.open_stream(file, options=ipc.IpcReadOptions(use_threads=False)).read_all())
+    except OSError as problem:
+        raise NoTemporarySpace(str(problem)) from None

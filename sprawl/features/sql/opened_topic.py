@@ -8,27 +8,38 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from tempfile import TemporaryFile, gettempdir
 from typing import BinaryIO, Final
 
+import numpy as np
 import pyarrow as pa
 from pyarrow import compute, parquet
 
-from sprawl.base.schemas.compiled import SchemaCodec, compiled
-from sprawl.base.schemas.errors import RegistryError, SchemaError, UnknownSchema
-from sprawl.base.schemas.registry import Schema
+from sprawl.base.schemas.connect import has_debezium_types
 from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.broker.reading.budget import LARGEST_RECORD
 from sprawl.broker.reading.loaded_codecs import LoadedCodecs
 from sprawl.broker.reading.subjects import origins_of, schema_id_of
 from sprawl.features.sql.locked_database import LockedDatabase
 from sprawl.features.sql.masked_records import MaskedRecords
-from sprawl.features.sql.messages import MaskFacts, MaskTopic, OpenTopic, RowFacts, has_latest
-from sprawl.features.sql.newest_records import HIDDEN_KEYS, KeyVersions
+from sprawl.features.sql.messages import AddDeletes, MaskFacts, MaskTopic, OpenTopic, RowFacts, has_latest
+from sprawl.features.sql.newest_records import (
+    HIDDEN_KEYS,
+    KeyVersions,
+    NewestRecords,
+    NoTemporarySpace,
+    UpsertState,
+    record_ids_of,
+    spill_limit,
+)
 from sprawl.features.tables import conversion
 from sprawl.features.tables.converter.arrays import projected
 from sprawl.features.tables.converter.converter import Converter
+from sprawl.features.tables.converter.key_columns import RowMask, as_mask, key_columns
+from sprawl.features.tables.converter.key_scans import codec_of
 from sprawl.features.tables.converter.parquet_files import CollectedRows
-from sprawl.features.tables.converter.schema import split_fields, value_type
+from sprawl.features.tables.converter.position_deletes import mark_deleted
+from sprawl.features.tables.converter.schema import split_fields, type_at, value_type
 from sprawl.features.tables.table_columns import KAFKA, REST, TableSchema, has_renewed, readers_of
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import Record
@@ -57,15 +68,20 @@ class OpenedTopic:
         self._codecs = LoadedCodecs(opened.topic)
         self._paths = list(opened.files)
         """The table's files, the oldest first."""
-        self._memory_files: list[BinaryIO] = []
+        self._open_files: list[BinaryIO] = []
         self._mask: MaskedRecords | None = None
+        self._spill_directory = opened.spill_directory or gettempdir()
         self._records = 0
         self._rows: pa.Table | None = None
         """All records, once the topic is finished."""
         self._facts: RowFacts | None = None
         self._keys: KeyVersions | None = None
         """Exists while `finish` waits for the schemas of keys."""
-        self._newest: pa.Table | None = None
+        self._newest: NewestRecords | None = None
+        self._upserts = opened.table.mode == conversion.TableMode.UPSERT
+        self._deleted: dict[str, RowMask] = {}
+        """The deleted rows of an upsert table's files, the oldest file first."""
+        self._has_debezium_types = False
 
     @property
     def size(self) -> int:
@@ -86,10 +102,12 @@ class OpenedTopic:
             self._mask.learn(dict(facts.may_alter))
         if facts.schema:
             known = conversion.KnownSchema(**facts.schema)
-            self._codecs.add(TopicPart(*facts.place), schema_id_of(known.name), _codec_of(known))
+            self._codecs.add(TopicPart(*facts.place), schema_id_of(known.name), codec_of(known))
 
     def answer(self, message: conversion.Message) -> conversion.Message:
         """Passes a message to the converter, after masking its records. Raises `SchemaNeeded`, `OriginNeeded`."""
+        if isinstance(message, conversion.KnownSchema) and message.kind == "AVRO":
+            self._has_debezium_types |= has_debezium_types(message.text)
         if not isinstance(message, conversion.TakeRecords):
             return self._converter.answer(message)
         masked = message if self._mask is None else self._mask.masked(message)
@@ -103,6 +121,23 @@ class OpenedTopic:
         """Adds a file, which must be older than those added before."""
         self._paths.insert(0, self._in_memory(content))
 
+    def spill_file(self, content: Buffer) -> bool:
+        """Like `add_file`, but on disk. Returns False if there is no room. Raises `NoTemporarySpace`."""
+        try:
+            if len(content) + sum(file.tell() for file in self._open_files) > spill_limit(self._spill_directory):
+                return False
+            self._paths.insert(0, self._keep(TemporaryFile(dir=self._spill_directory), content))  # noqa: SIM115
+        except OSError as problem:
+            raise NoTemporarySpace(str(problem)) from None
+        return True
+
+    def add_deletes(self, request: AddDeletes) -> None:
+        self._deleted = self._deleted or dict(zip(request.paths, self._empty_masks(), strict=True))
+        mark_deleted(self._deleted, request.content)
+
+    def _empty_masks(self) -> list[RowMask]:
+        return [np.zeros(parquet.read_metadata(path).num_rows, np.bool_) for path in self._paths]
+
     def origins(self) -> list[str]:
         """Returns the topics that dead letters in the files were copied from."""
         origins: set[str] = set()
@@ -114,19 +149,40 @@ class OpenedTopic:
                     origins.update(origins_of(Record(0, 0, None, None, [(name, topic) for topic in topics])))
         return sorted(origins)
 
-    def finish(self) -> RowFacts:
-        """Ends the records. Raises `SchemaNeeded`, `duckdb.Error`."""
-        facts = self._facts = self._facts or self._finish_rows()
+    def finish(self, *, overlaps_files: bool) -> RowFacts:
+        """Ends the records. Raises `SchemaNeeded`, `NoTemporarySpace`."""
+        if self._facts is None:
+            self._facts = self._finish_rows()
+            if overlaps_files:
+                self._drop_records_in_files()
+        facts = self._facts
         if not has_latest(self._opened.names):
             return facts
         if self._keys is None:
             hidden = pa.Table.from_batches([] if self._mask is None else self._mask.hidden_keys, HIDDEN_KEYS)
             self._keys = KeyVersions(self._paths, self._rows, hidden, self._database_bytes)
-        newest = self._keys.newest(self._codecs)
-        self._keys.close()
+        upserts = None
+        if self._upserts:
+            masks = list(self._deleted.values()) or self._empty_masks()
+            masks = masks[len(masks) - len(self._paths) :]  # `_renew_files` may have left out the oldest files
+            upserts = UpsertState(np.concatenate([np.zeros(0, np.bool_), *masks]), self._opened.truncation)
+        newest = self._newest = self._keys.newest(self._codecs, upserts, self._spill_directory)
         self._keys = None
-        self._newest = newest.places
         return replace(facts, without_key=newest.without_key, key_problem=newest.problem)
+
+    def _drop_records_in_files(self) -> None:
+        assert self._rows is not None, "the records are converted"
+        records = record_ids_of(self._rows[KAFKA])
+        is_new = np.ones(len(records), np.bool_)
+        for path in self._paths:
+            in_file = pa.chunked_array(map(record_ids_of, key_columns(path)), pa.string())
+            is_new &= ~as_mask(compute.is_in(records, in_file))
+        self._rows = self._rows.filter(is_new)
+
+    def _has_unread_connect_types(self, schema: TableSchema) -> bool:
+        columns = value_type(schema)
+        has_envelope = all(type_at(columns, path) is not None for path in (["payload"], ["schema", "optional"]))
+        return (has_envelope or self._has_debezium_types) and not (self._upserts or self._opened.table.connect_types)
 
     def _finish_rows(self) -> RowFacts:
         """Decides the columns from all values, and returns the count of everything that does not fit them."""
@@ -147,6 +203,7 @@ class OpenedTopic:
             other_units={path: count for path, column, count in doubts if not pa.types.is_string(column)},
             split=list(split_fields(value_type(schema))) if self._has_schemas(schema) else [],
             left_out=left_out,
+            has_connect_types=self._has_unread_connect_types(schema),
         )
 
     def add_columns(self, sample: OpenedTopic) -> None:
@@ -159,9 +216,7 @@ class OpenedTopic:
         database.add(self._opened.names, self._paths, self._rows, self._newest)
 
     def close(self) -> None:
-        if self._keys is not None:
-            self._keys.close()
-        for file in self._memory_files:
+        for file in self._open_files:
             file.close()
 
     def _has_schemas(self, schema: TableSchema) -> bool:
@@ -217,18 +272,14 @@ class OpenedTopic:
                     yield from batch.columns
 
     def _in_memory(self, content: Buffer) -> str:
-        """Keeps a file in memory, and returns the path by which DuckDB finds it."""
-        file = os.fdopen(os.memfd_create("table"), "wb")
-        self._memory_files.append(file)
+        return self._keep(os.fdopen(os.memfd_create("table"), "wb"), content)
+
+    def _keep(self, file: BinaryIO, content: Buffer) -> str:
+        """Fills an unnamed file, which stays open until `close`, and returns the path by which DuckDB finds it."""
+        self._open_files.append(file)
         file.write(content)
         file.flush()
         return f"/dev/fd/{file.fileno()}"
-
-
-def _codec_of(known: conversion.KnownSchema) -> SchemaCodec | SchemaError:
-    if known.kind:
-        return compiled(Schema(known.kind, known.text, (), None), known.references)
-    return (UnknownSchema if known.is_unknown else RegistryError)(known.problem)
 
 
 def _with_columns(rows: pa.Table, columns: pa.StructType) -> pa.Table:

@@ -12,8 +12,10 @@ from sprawl.broker.reading.topic_mask import OriginNeeded
 from sprawl.features.sql.locked_database import LockedDatabase, locked_connection, refusal_of
 from sprawl.features.sql.memory_share import memory_share, record_bytes
 from sprawl.features.sql.messages import (
+    AddDeletes,
     AddFile,
     Done,
+    FileSkipped,
     FindOrigins,
     FinishTopic,
     ForTopic,
@@ -32,6 +34,7 @@ from sprawl.features.sql.messages import (
     pack,
     unpack,
 )
+from sprawl.features.sql.newest_records import NoTemporarySpace
 from sprawl.features.sql.opened_topic import OpenedTopic
 from sprawl.features.sql.statement import Statements
 from sprawl.features.tables import conversion
@@ -64,6 +67,9 @@ class QueryProcess:
             return b"".join(pack(MaskNeeds(sorted(needed.origins))))
         except (duckdb.Error, MemoryError) as problem:
             refusal = refusal_of(problem, seconds, self._memory_bytes)
+        except NoTemporarySpace as problem:
+            reason = f"latest() cannot store temporary files on the broker's disk: {problem}. Free some space."
+            refusal = QueryRefused(reason, is_limit=True)
         except Exception as bug:
             log.exception("query failed")
             refusal = QueryRefused(f"The query failed because of a bug; see the broker's log: {bug!r}")
@@ -81,8 +87,12 @@ class QueryProcess:
                     self._topics.pop().close()
                 self._topics.append(OpenedTopic(request, self._record_bytes, self._database_bytes))
                 self._is_sample = not request.names
+            case AddFile(spills=True):
+                return Done() if self._topics[-1].spill_file(request.content) else FileSkipped()
             case AddFile():
                 self._topics[-1].add_file(request.content)
+            case AddDeletes():
+                self._topics[-1].add_deletes(request)
             case FindOrigins():
                 return MaskNeeds(self._topics[-1].origins())
             case MaskTopic():
@@ -94,15 +104,15 @@ class QueryProcess:
                 size = sum(topic.size for topic in self._topics)
                 return TopicSize(size, self._record_bytes, b"".join(conversion.pack(answer)))
             case FinishTopic():
-                return self._finish_topic()
+                return self._finish_topic(request)
             case RunQuery():
                 return self._run(request)
             case _:
                 raise ValueError("the query process received an unexpected message")
         return Done()
 
-    def _finish_topic(self) -> RowFacts:
-        facts = self._topics[-1].finish()
+    def _finish_topic(self, request: FinishTopic) -> RowFacts:
+        facts = self._topics[-1].finish(overlaps_files=request.overlaps_files)
         if self._is_sample:
             sample = self._topics.pop()
             self._topics[-1].add_columns(sample)

@@ -74,6 +74,7 @@ def sql_topic(report: QueriedTopic) -> SqlTopic:
         may_lack_fields=report.rows.has_hidden_fields,
         invalid=report.rows.invalid,
         may_be_outdated=report.may_be_outdated,
+        partial=report.is_partial,
         without_fields=report.rows.without_fields,
         warnings=report.warnings(),
         rest=[RestField(name, count) for name, count in report.rows.rest.items()],

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from sprawl.base.config.topics import TopicConfig
 from sprawl.base.runtime import Runtime
 from sprawl.base.schemas.compiled import CompiledSchemas
 from sprawl.base.security.access import Requester
@@ -25,6 +26,7 @@ from sprawl.features.sql.topic_access import TopicAccess
 from sprawl.features.sql.topic_names import asks_for_topics, list_of_topics, why_ambiguous, with_topics
 from sprawl.features.sql.topic_reading import QuerySources, TopicReading, WantedRecords
 from sprawl.features.sql.topic_report import QueriedTopic
+from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.writer.node_requests import NodeRequests
 
 if TYPE_CHECKING:
@@ -55,9 +57,11 @@ class SqlService:
         budget: LongRequestBudget,
         schemas: Callable[[], CompiledSchemas],
         tables: Callable[[], Awaitable[NodeTables | None]],
+        spill_directory: str | None = None,
     ) -> None:
         """Sets up the query processes. `tables` returns None on a broker without tables."""
         self._tables = tables
+        self._spill_directory = spill_directory
         self._cluster = cluster
         self._runtime = runtime
         self._schemas = schemas
@@ -87,7 +91,14 @@ class SqlService:
             schemas = self._schemas()
             file_bytes = record_bytes(self._processes.memory_bytes)
             sources = QuerySources(
-                self._cluster, self._runtime.clock, schemas, await self._tables(), max_records, file_bytes, quota
+                self._cluster,
+                self._runtime.clock,
+                schemas,
+                await self._tables(),
+                max_records,
+                file_bytes,
+                quota,
+                self._spill_directory,
             )
             rows, topics = await run_query(query, sources, process, access, max_rows)
         if quota is not None:
@@ -120,10 +131,11 @@ async def run_query(
     settings = {topic: access.settings(topic) for topic in uses}
     reports = []
     is_bounded = False
-    for topic, (first, *others) in uses.items():
-        names = [use.name for use in uses[topic]]
+    for topic, together in _read_together(uses, settings):
+        first, *others = together
+        names = [use.name for use in together]
         wanted = WantedRecords(names) if others else WantedRecords(names, first.since_ms, first.keys)
-        is_latest = all(use.is_latest for use in uses[topic])
+        is_latest = all(use.is_latest for use in together)
         limit = sources.max_records or (_ANY_NUMBER if is_latest else _RECORDS)  # an old record may be a key's newest
         report = await TopicReading(sources, process, access, topic, settings[topic], limit).read(wanted)
         is_joined = len(uses) > 1 and not any(use.is_latest for use in uses[topic])
@@ -131,7 +143,7 @@ async def run_query(
         reports.append(report)
         if wanted.since_ms is not None or wanted.keys:
             is_bounded = True
-            if samples:
+            if samples and not (is_latest and settings[topic].sprawl_table_mode == TableMode.UPSERT):
                 sample = TopicReading(sources, process, access, topic, settings[topic], min(limit, _SAMPLE_RECORDS))
                 await sample.read(WantedRecords())
     try:
@@ -143,9 +155,22 @@ async def run_query(
         raise QueryError(_explained(problem, reports, access), is_limit=problem.is_limit) from None
 
 
+def _read_together(
+    uses: Mapping[str, list[TableUse]], settings: Mapping[str, TopicConfig]
+) -> Iterator[tuple[str, list[TableUse]]]:
+    """Groups the uses that need the same rows. An upsert table serves only `latest()`, because it has no history."""
+    for topic, of_topic in uses.items():
+        groups = [of_topic]
+        if settings[topic].sprawl_table_mode == TableMode.UPSERT:
+            groups = [[use for use in of_topic if use.is_latest is wanted] for wanted in (True, False)]
+        yield from ((topic, group) for group in groups if group)
+
+
 def _explained(problem: QueryError, reports: Sequence[QueriedTopic], access: TopicAccess) -> str:
     """Extends an error, because a column may be missing only because its records were not read."""
     notes = [
-        report.summary() for report in reports if problem.is_unknown_name and (report.warnings() or report.is_empty)
+        report.summary()
+        for report in reports
+        if problem.is_unknown_name and (report.warnings() or report.is_empty or report.rows.has_connect_types)
     ]
     return "\n".join([with_topics(str(problem), access.similar), *notes])

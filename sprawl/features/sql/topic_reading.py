@@ -1,7 +1,8 @@
 """Supplies the rows of one topic to a query process.
 
 If the topic has an Iceberg table, most rows are in files that DuckDB reads itself. Newer records, and those of other
-topics, are read from the log, newest first, up to a limit that the response reports.
+topics, are read from the log, newest first, up to a limit that the response reports. So are records that
+retention has removed from the table, but not from the log.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sprawl.base.config.tables import column_types
@@ -21,10 +23,12 @@ from sprawl.base.schemas.framing import RecordPart, unframe
 from sprawl.base.schemas.topic_subjects import TopicPart
 from sprawl.broker.reading.quota import ReadQuota
 from sprawl.broker.reading.topic_mask import TopicMask
-from sprawl.features.sql.conversation import Conversation
+from sprawl.features.sql.conversation import MESSAGE_SECONDS, Conversation
 from sprawl.features.sql.messages import (
+    AddDeletes,
     AddFile,
     Done,
+    FileSkipped,
     FindOrigins,
     FinishTopic,
     ForTopic,
@@ -52,7 +56,7 @@ from sprawl.features.tables.conversion import (
     pack,
     unpack,
 )
-from sprawl.features.tables.query_source import table_content
+from sprawl.features.tables.query_source import TableContent, table_content
 from sprawl.features.tables.table_columns import NEW_TABLE, TIMESTAMP_ID
 from sprawl.features.tables.writer.known_schemas import SchemaVersions, known_schema
 from sprawl.features.tables.writer.node_requests import NodeRequests
@@ -74,6 +78,9 @@ _MIN_PART: Final = 0.05
 """Minimum remaining fraction of the limit that justifies another timestamp search."""
 _SECONDS: Final = 15.0
 """Time after which a query stops reading older records. The first records are read even on a busy host."""
+_FINISH_SECONDS: Final = 180.0
+"""Includes the comparison of all keys for `latest()`."""
+_DOWNLOAD_SECONDS: Final = 30.0
 _HIDDEN_FIELDS: Final = "its files contain fields that are masked for you"
 
 
@@ -90,6 +97,7 @@ class QuerySources:
     max_file_bytes: int
     """Limit of the files that are read from a bucket."""
     quota: ReadQuota | None = None
+    spill_directory: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +136,8 @@ class TopicReading:
         self._telling_schemas = asyncio.Lock()
         self._report = QueriedTopic(topic)
         self._invalid_in_table = 0
+        self._expired: Mapping[int, int] = {}
+        """The offsets before which the table may lack rows."""
         self._bytes = 0
         self._max_bytes = 0
         self._schema: int | None = None
@@ -139,23 +149,32 @@ class TopicReading:
         Raises `QueryError`, `ApiError`, `RegistryError`.
         """
         records = self._records
-        if wanted.keys and has_latest(wanted.names) and await self._have_schemas(wanted.keys):
-            wanted = replace(wanted, keys=())  # the newest record of a key may have other bytes
+        upserts = self._config.sprawl_table_mode == TableMode.UPSERT
+        if wanted.keys and has_latest(wanted.names) and (upserts or await self._have_schemas(wanted.keys)):
+            wanted = replace(wanted, keys=())  # a record with other key bytes may supersede these
         await records.open(await self._open(self._config, wanted), wanted.since_ms)
-        if wanted.keys:
-            await self._read_keys(wanted.keys)
-        else:
-            await self._read_newest()
-        rows = await self._say(FinishTopic(), needs_schemas=False)
+        read_records = partial(self._read_keys, wanted.keys) if wanted.keys else self._read_newest
+        await read_records()
+        unread = records.left
+        since_ms = records.since_ms if unread else wanted.since_ms
+
+        records.continue_before(self._expired)
+        overlaps_files = records.left > 0 and not unread
+        if overlaps_files:
+            await read_records()
+            since_ms = None if records.left else since_ms
+        rows = await self._say(FinishTopic(overlaps_files), needs_schemas=False, seconds=_FINISH_SECONDS)
         assert isinstance(rows, RowFacts), "the process answers the end of a topic"
         report = self._report
         report.rows = replace(rows, invalid=rows.invalid + self._invalid_in_table)
-        report.table_rows = None if report.table_rows is None else report.table_rows - rows.left_out
+        report.table_rows = None if report.table_rows is None else max(report.table_rows - rows.left_out, 0)
         report.is_latest = has_latest(wanted.names)
         report.is_by_key = bool(wanted.keys)
         report.has_key_schema = await self._misses_encoded_keys(wanted.keys)
-        report.left_out += records.left + rows.left_out
-        report.since_ms = records.since_ms if records.left else wanted.since_ms
+        report.left_out += unread + records.left + rows.left_out
+        report.since_ms = since_ms
+        report.has_deleted_records = records.has_deleted_records
+        report.missed_changes = report.missed_changes + records.missed_offsets if upserts else 0
         report.held_back = records.held_back
         report.missing_partitions = sorted(records.missing)
         report.registry_problem = self._versions.problem
@@ -205,10 +224,18 @@ class TopicReading:
         """Returns the offsets at which the files of the topic's table end."""
         may_alter = bool(self._masks) and self._access.may_alter(self._topic)
         is_hidden = self._hides_fields(self._topic)
-        has_table = config.sprawl_table_mode != "off"
-        mode = config.sprawl_table_mode if has_table and not is_hidden else TableMode.AUTO  # hidden values are JSON
-        begin = BeginTable(NEW_TABLE.columns, NEW_TABLE.last_id, mode, True, column_types(config.sprawl_table_columns))
-        opened = OpenTopic(wanted.names, begin, keys=wanted.keys, topic=self._topic)
+        upserts = config.sprawl_table_mode == TableMode.UPSERT
+        has_table = has_latest(wanted.names) if upserts else config.sprawl_table_mode != "off"
+        mode = (
+            config.sprawl_table_mode if has_table and (upserts or not is_hidden) else TableMode.AUTO
+        )  # masks give JSON
+        types = column_types(config.sprawl_table_columns)
+        begin = BeginTable(
+            NEW_TABLE.columns, NEW_TABLE.last_id, mode, True, types, connect_types=config.sprawl_table_connect_types
+        )
+        opened = OpenTopic(
+            wanted.names, begin, keys=wanted.keys, topic=self._topic, spill_directory=self._sources.spill_directory
+        )
         positions = None
         if has_table and is_hidden:
             self._report.unread_table = _HIDDEN_FIELDS
@@ -233,6 +260,9 @@ class TopicReading:
         content = None if table is None else await table_content(table)
         if table is None or content is None:
             return None
+        if content.layout not in (None, config.table_layout):
+            self._report.unread_table = "the table was written with other settings: see the broker's log"
+            return None
         since_us = 0 if since_ms is None else since_ms * 1000
         files = [file for file in content.files if file.upper.get(TIMESTAMP_ID, since_us) >= since_us]
         paths = [file.path.removeprefix(_FILE) for file in files if file.path.startswith(_FILE)]
@@ -245,32 +275,41 @@ class TopicReading:
             rest=content.rest,
             kinds=content.kinds,
         )
-        await self._process.ask(replace(opened, table=begin, files=paths), Done)
-        loaded = files if paths else await self._load(table, files)
+        await self._process.ask(replace(opened, table=begin, files=paths, truncation=content.truncation), Done)
+        loaded = files if paths else await self._load(table, files, may_spill=has_latest(opened.names))
         if self._masks and await self._has_hidden_dead_letters():
             self._report.unread_table = _HIDDEN_FIELDS
             return None
+        for file in content.deletes:
+            await self._process.ask(AddDeletes([data.path for data in loaded], await table.rows.read(file)), Done)
+        self._expired = _expired_offsets(content, config)
         for schema in await self._versions.of_table(content.columns):
             await self._tell(schema)
         self._report.table_rows = sum(file.rows for file in loaded)
         self._report.left_out = sum(file.rows for file in files) - self._report.table_rows
+        if not self._report.left_out:
+            self._report.table_rows -= sum(file.rows for file in content.deletes)
+        self._report.missed_changes = content.missed_offsets
         self._report.drops_invalid = config.sprawl_table_invalid_record_action == "drop"
         self._invalid_in_table = sum(
             file.rows for file in content.invalid if file.upper.get(TIMESTAMP_ID, since_us) >= since_us
         )
         return content.positions
 
-    async def _load(self, table: TopicTable, files: Sequence[DataFile]) -> list[DataFile]:
-        """Gives the process the newest files of a bucket, as many as fit in memory, and returns them."""
+    async def _load(self, table: TopicTable, files: Sequence[DataFile], *, may_spill: bool) -> list[DataFile]:
+        """Gives the process the newest files of a bucket, as many as fit, and returns them, the oldest first."""
+        deadline = self._clock.monotonic() + _DOWNLOAD_SECONDS
         loaded = []
         size = 0
         for file in reversed(files):
             size += file.size
-            if size > self._sources.max_file_bytes:
+            spills = size > self._sources.max_file_bytes
+            if spills and (not may_spill or self._clock.monotonic() > deadline):
                 break
-            await self._process.ask(AddFile(await table.rows.read(file)), Done)
+            if isinstance(await self._process.say(AddFile(await table.rows.read(file), spills)), FileSkipped):
+                break
             loaded.append(file)
-        return loaded
+        return loaded[::-1]
 
     async def _has_hidden_dead_letters(self) -> bool:
         origins = await self._process.ask(FindOrigins(), MaskNeeds)
@@ -315,12 +354,14 @@ class TopicReading:
         self._max_bytes = answer.maximum
         return unpack(bytes(answer.answer))
 
-    async def _say(self, message: QueryMessage, *, needs_schemas: bool = True) -> QueryMessage:
+    async def _say(
+        self, message: QueryMessage, *, needs_schemas: bool = True, seconds: float = MESSAGE_SECONDS
+    ) -> QueryMessage:
         """Resends the message until the process has all permissions and schemas that it asks for.
 
         Raises `RegistryError` if it `needs_schemas`.
         """
-        while isinstance(answer := await self._process.say(message), MaskNeeds):
+        while isinstance(answer := await self._process.say(message, seconds), MaskNeeds):
             origin, part, name = answer.schema
             facts = MaskFacts({topic: self._access.may_alter(topic) for topic in answer.topics})
             if name:
@@ -333,3 +374,12 @@ class TopicReading:
                 facts = MaskFacts(place=(origin, part), schema=asdict(schema))
             await self._process.ask(facts, Done)
         return answer
+
+
+def _expired_offsets(content: TableContent, config: TopicConfig) -> Mapping[int, int]:
+    """Returns the offsets before which the log must complete the table."""
+    if content.expired is None:
+        return content.positions if config.compacts and config.sprawl_table_retention_ms != -1 else {}
+    if content.expired and (content.was_erased or config.sprawl_table_erase_lag_ms >= 0):
+        return content.positions  # only the log has the tombstones of its older records
+    return content.expired

@@ -66,6 +66,12 @@ class TopicRecords:
         self.partitions = 0
         self.held_back = 0
         """Number of offsets past the last stable offset, which no query reads."""
+        self.has_deleted_records = False
+        """Some partition no longer starts at offset 0."""
+        self.missed_offsets = 0
+        """Number of offsets between the end of the table and the start of the log."""
+        self._covered: dict[int, range] = {}
+        """The offsets that were skipped, because the table has reached them."""
 
     async def open(self, known: Mapping[int, int], since_ms: int | None = None) -> None:
         """Finds the partitions and their ends. Records before the offsets in `known`, or before a time, are not needed.
@@ -99,7 +105,18 @@ class TopicRecords:
                 later = end if times.get(partition, 0) < 0 else times.get(partition, 0)
                 self._starts[partition] = min(max(starts[partition].offset, known.get(partition, 0), later), end)
                 self._begins[partition] = end
+                self._covered[partition] = range(max(starts[partition].offset, later), self._starts[partition])
+                self.missed_offsets += max(starts[partition].offset - known.get(partition, end), 0)
+                self.has_deleted_records |= starts[partition].offset > 0
                 self.held_back += max(written[partition] - end, 0)
+
+    def continue_before(self, ends: Mapping[int, int]) -> None:
+        """Abandons the unread records, and turns to the skipped ones that precede `ends`."""
+        self._since_ms = self._now_ms
+        for partition in self._begins:
+            covered = self._covered[partition]
+            self._begins[partition] = min(ends.get(partition, 0), covered.stop)
+            self._starts[partition] = min(covered.start, self._begins[partition])
 
     @property
     def left(self) -> int:

@@ -10,6 +10,10 @@ from typing import Final
 from sprawl.features.sql.messages import RowFacts
 
 _NAMED_FIELDS: Final = 5
+_CONNECT_ADVICE: Final = (
+    "The values have Kafka Connect's format: to read their decimals, dates and times, set "
+    "sprawl.table.connect.types=true on the topic."
+)
 
 
 @dataclass(slots=True)
@@ -32,6 +36,10 @@ class QueriedTopic:
     """Number of offsets past the last stable offset."""
     unread_table: str = ""
     """Reason why the topic's table was not read, which may have rows that the topic has lost."""
+    has_deleted_records: bool = False
+    """The log no longer has its first records."""
+    missed_changes: int = 0
+    """Number of offsets that were deleted from the log before an upsert table had applied them."""
     drops_invalid: bool = False
     """Its table keeps no trace of records that cannot be read."""
     registry_problem: str = ""
@@ -50,8 +58,16 @@ class QueriedTopic:
     def may_be_outdated(self) -> bool:
         return self.is_latest and self.rows.invalid > 0
 
+    @property
+    def is_partial(self) -> bool:
+        """Returns True if partitions are missing, or `latest()` may differ from the current records."""
+        lacks_rows = self.left_out or self.missed_changes or (self.unread_table and self.has_deleted_records)
+        is_inexact = self.is_latest and (lacks_rows or self.rows.key_problem)
+        return bool(self.missing_partitions or self.may_be_outdated or is_inexact)
+
     def summary(self) -> str:
-        return f"{self.name}: {'; '.join([self._extent(), *self.warnings()])}."
+        advice = f" {_CONNECT_ADVICE}" if self.rows.has_connect_types else ""
+        return f"{self.name}: {'; '.join([self._extent(), *self.warnings()])}.{advice}"
 
     def warnings(self) -> list[str]:
         """Returns the reasons why the result may not cover all records."""
@@ -78,6 +94,11 @@ class QueriedTopic:
             yield f"partitions {partitions} are missing, because their leaders do not respond"
         if self.left_out:
             yield f"{_counted(self.left_out, 'older one')} {'was' if self.left_out == 1 else 'were'} left out"
+        if self.missed_changes:
+            yield (
+                f"up to {_counted(self.missed_changes, 'change')} left the topic before reaching its table: take a "
+                "snapshot into a new topic"
+            )
         if self.held_back:
             yield f"up to {_counted(self.held_back, 'newer record')} after an open transaction cannot be read yet"
         if self.has_key_schema:

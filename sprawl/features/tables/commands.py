@@ -31,7 +31,8 @@ def table_run(
         str,
         Option(
             "--mode",
-            help="Format of the values: auto, json, value_schema_id_prefix, value_schema_latest or key_value.",
+            help="Format of the values: auto, json, value_schema_id_prefix, value_schema_latest or key_value. "
+            "upsert keeps only the current row of each key.",
             metavar="MODE",
         ),
     ] = "auto",
@@ -39,6 +40,9 @@ def table_run(
         str,
         Option("--columns", help="Types of JSON fields: `amount double, created timestamptz`.", metavar="TYPES"),
     ] = "",
+    connect_types: Annotated[
+        bool, Option("--connect-types", help="Read the JSON envelope and the logical types of Kafka Connect.")
+    ] = False,
     lag: Annotated[
         float,
         Option(
@@ -100,6 +104,8 @@ def table_run(
 
     if mode not in list(TableMode):
         fail(f"{mode}: the mode must be {', '.join(TableMode)}.", USAGE)
+    if mode == TableMode.UPSERT and retention is not None:
+        fail("--retention would delete current rows from an upsert table: omit it.", USAGE)
     if problem := column_problem(columns):
         fail(f"--columns: {problem}.", USAGE)
     logging.basicConfig(format="%(message)s")
@@ -115,6 +121,7 @@ def table_run(
         drops_invalid=drop_invalid,
         deletes_lost=drop_lost,
         erase_lag_seconds=erase_lag,
+        connect_types=connect_types,
     )
     done = run(
         target(bootstrap, timeout),

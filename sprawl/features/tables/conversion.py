@@ -10,7 +10,7 @@ import enum
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
-from typing import Any, Final, get_args
+from typing import Any, Final, NamedTuple, Protocol, TypeVar, get_args
 
 from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import LARGEST_RECORD
@@ -33,6 +33,16 @@ class TableMode(enum.StrEnum):
     """Values name no schema, and have the newest one of the topic's subject."""
     KEY_VALUE = "key_value"
     """All values are bytes in `kafka.value`."""
+    UPSERT = "upsert"
+    """As `AUTO`, but only the current row of each key is visible, and change events are reduced to their new row."""
+
+
+class TruncateEvent(NamedTuple):
+    """A truncate event, which deletes all earlier rows of an upsert table."""
+
+    captured_us: int
+    partition: int
+    offset: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +61,8 @@ class BeginTable:
     """Number of their values that do not fit their columns, by field."""
     kinds: str = ""
     """The table's stored `FieldKinds`."""
+    connect_types: bool = False
+    """Reads Connect's envelope and logical types, which `TableMode.UPSERT` always does."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -259,6 +271,105 @@ class FileContent:
     """Empty if the file was stored."""
 
 
+@dataclass(frozen=True, slots=True)
+class FindKeyRanges:
+    """Requests the `KeyRanges` of the Parquet file that ends with this footer."""
+
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class KeyRanges:
+    ranges: Sequence[tuple[int, int]]
+    """Start and end of the bytes that hold the rows' keys and positions in the topic."""
+
+
+class KeyScan(enum.StrEnum):
+    SCHEMAS = "schemas"
+    """Collects the keys' schema IDs for `ResolveKeys`."""
+    CHANGES = "changes"
+    """Collects the keys that a new file changes."""
+    VERSIONS = "versions"
+    """Collects the rows of the changed keys."""
+    ENDS = "ends"
+    """Requests `PartitionEnds`."""
+
+
+@dataclass(frozen=True, slots=True)
+class ScanKeys:
+    purpose: KeyScan
+    path: str
+    ranges: Sequence[tuple[int, int]]
+    """The parts of the file that `content` has. The last one includes the footer."""
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionEnds:
+    ends: Sequence[tuple[int, int]]
+    """Partitions, which may repeat, and the offsets after their last rows."""
+
+
+@dataclass(frozen=True, slots=True)
+class ResolveKeys:
+    """Prepares the comparison of keys. Repeat it with each schema that the response lists as missing."""
+
+    schema: KnownSchema | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class BeginDeletes:
+    """Starts a change of an upsert table, which `FinishDeletes` ends."""
+
+    files: Mapping[str, int]
+    """Number of rows by path, including new files."""
+    truncation: TruncateEvent | None
+
+
+@dataclass(frozen=True, slots=True)
+class LoadDeletes:
+    """Applies one of the table's position delete files."""
+
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class CompactFile:
+    """Like `MergeFile`, but leaves out deleted rows."""
+
+    columns: Sequence[Column]
+    last_id: int
+    ends: Sequence[tuple[int, int]]
+    settled: Sequence[tuple[int, int]]
+    """Partitions, and the offsets before which their tombstones are no longer needed."""
+    path: str
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class MoveDeletes:
+    """Transfers deletes to the file at `path`."""
+
+    source: str | None
+    """A file with the same rows in the same order; None for the result of `CompactFile`."""
+    path: str
+
+
+@dataclass(frozen=True, slots=True)
+class FinishDeletes:
+    """Requests the `DeleteCounts`, whose file the writer may then read."""
+
+    only_new: bool
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteCounts:
+    deleted: Mapping[str, int]
+    """Number of deleted rows, by data file."""
+    truncation: TruncateEvent | None
+    files: Sequence[DataFile] = ()
+
+
 Message = (
     BeginTable
     | KnownSchema
@@ -280,6 +391,17 @@ Message = (
     | Files
     | ReadFile
     | FileContent
+    | FindKeyRanges
+    | KeyRanges
+    | ScanKeys
+    | PartitionEnds
+    | ResolveKeys
+    | BeginDeletes
+    | LoadDeletes
+    | CompactFile
+    | MoveDeletes
+    | FinishDeletes
+    | DeleteCounts
 )
 _BODIES: Final = {
     "TakeRecords": "batches",
@@ -290,8 +412,17 @@ _BODIES: Final = {
     "LearnRest": "content",
     "RenewFile": "content",
     "FileContent": "content",
+    "FindKeyRanges": "content",
+    "ScanKeys": "content",
+    "LoadDeletes": "content",
+    "CompactFile": "content",
 }
 _KINDS: Final[dict[str, Any]] = {each.__name__: each for each in get_args(Message)}
+M = TypeVar("M", bound=Message)
+
+
+class AskConverter(Protocol):
+    async def __call__(self, message: Message, answer: type[M]) -> M: ...
 
 
 def pack(message: Message) -> tuple[bytes, Buffer]:
@@ -310,6 +441,12 @@ def unpack(data: bytes) -> Message:
         fields[_BODIES[kind]] = body
     if kind == "Files":
         fields["rows"], fields["invalid"] = data_files(fields["rows"]), data_files(fields["invalid"])
+    if kind == "DeleteCounts":
+        fields["files"] = data_files(fields["files"])
+    if kind == "ResolveKeys" and fields["schema"]:
+        fields["schema"] = KnownSchema(**fields["schema"])
+    if fields.get("truncation"):
+        fields["truncation"] = TruncateEvent(*fields["truncation"])
     message: Message = _KINDS[kind](**fields)
     return message
 

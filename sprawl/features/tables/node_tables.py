@@ -36,7 +36,7 @@ from sprawl.features.tables.iceberg.topic_table import Lake, TopicTable
 from sprawl.features.tables.table_deletions import TableDeletions
 from sprawl.features.tables.writer.converter_process import ConverterProcess
 from sprawl.features.tables.writer.node_requests import GROUP, NodeRequests, topics_with_tables
-from sprawl.features.tables.writer.table_writer import TableWriter, WriterProgress, WriterSettings
+from sprawl.features.tables.writer.table_writer import LayoutConflict, TableWriter, WriterProgress, WriterSettings
 from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Response
@@ -230,7 +230,7 @@ class NodeTables:
                 self.writers[wanted.topic] = writer
                 self._mark_begun()
                 await writer.run()
-            except (LostRecords, StoreError) as problem:
+            except (LostRecords, LayoutConflict, StoreError) as problem:
                 reason = f"{problem}{_HOW_TO_GO_ON if isinstance(problem, LostRecords) else ''}"
                 log.error("table of %s: %s; retrying in %d s", wanted.topic, reason, _AGAIN_AFTER)
                 self._record_event("table", wanted.topic, reason)
@@ -269,5 +269,6 @@ def _wanted(topic: TopicImage, config: TopicConfig) -> _WantedTable:
         wait_ms=0,
         erase_lag_seconds=None if erase_lag < 0 else erase_lag / 1000,
         strategy=config.value_strategy,
+        connect_types=config.sprawl_table_connect_types,
     )
     return _WantedTable(topic.name, topic.id, settings, config.sprawl_table_delete)

@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from sprawl.features.tables.conversion import DataFile
+from sprawl.base.config.tables import TableLayout
+from sprawl.features.tables.conversion import DataFile, TruncateEvent
 from sprawl.features.tables.table_columns import Column
 
 if TYPE_CHECKING:
@@ -30,6 +31,14 @@ class TableContent:
     """The stored `FieldKinds`."""
     invalid: Sequence[DataFile]
     """The files of the table of invalid records."""
+    layout: TableLayout | None
+    deletes: Sequence[DataFile]
+    """The position delete files of an upsert table."""
+    truncation: TruncateEvent | None
+    expired: Mapping[int, int] | None
+    """As in `TableVersion`."""
+    was_erased: bool
+    missed_offsets: int
 
 
 async def table_content(table: TopicTable) -> TableContent | None:
@@ -46,4 +55,18 @@ async def table_content(table: TopicTable) -> TableContent | None:
     schema = version.table_schema
     positions = {partition: position.offset for partition, position in version.positions.items()}
     invalid_files = [entry.file for entry in entries]
-    return TableContent(schema.columns, schema.last_id, files, positions, version.rest, version.kinds, invalid_files)
+    return TableContent(
+        schema.columns,
+        schema.last_id,
+        files,
+        positions,
+        version.rest,
+        version.kinds,
+        invalid_files,
+        layout=version.layout,
+        deletes=[entry.file for entry in await table.rows.delete_entries(version)],
+        truncation=version.truncation,
+        expired=version.expired,
+        was_erased=version.sweeps > 0,
+        missed_offsets=version.missed_offsets,
+    )

@@ -33,7 +33,7 @@ class TableRoutes(HttpRoutes):
         return TableOfTopic(
             mode=config.sprawl_table_mode,
             location=table.rows.location,
-            rows=int(version.summary.get("total-records", 0)),
+            rows=version.live_rows,
             files=int(version.summary.get("total-data-files", 0)),
             query=f"SELECT kafka.offset, * EXCLUDE (kafka) FROM iceberg_scan('{quoted}') "  # noqa: S608 - to copy
             "ORDER BY kafka.timestamp DESC LIMIT 20;",

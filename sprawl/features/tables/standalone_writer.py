@@ -25,7 +25,7 @@ from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.iceberg.table_store import TableStore, location, open_table_store
 from sprawl.features.tables.iceberg.topic_table import Lake
 from sprawl.features.tables.writer.converter_process import ConverterProcess
-from sprawl.features.tables.writer.table_writer import TableWriter, WriterProgress, WriterSettings
+from sprawl.features.tables.writer.table_writer import LayoutConflict, TableWriter, WriterProgress, WriterSettings
 from sprawl.features.tables.writer.topic_reader import LostRecords, TopicReader
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Request, Response
@@ -103,7 +103,7 @@ async def write_table(
             await converter.stop()
     except ApiError as problem:
         raise ClusterRefusedError.of(topic, problem.code, problem.message) from None
-    except BadUrl as problem:
+    except (BadUrl, LayoutConflict) as problem:
         raise ClusterRefusedError(str(problem), USAGE) from None
     except StoreError as problem:
         raise ClusterRefusedError(str(problem), exit_code_of(problem)) from None

@@ -14,6 +14,10 @@ KAFKA: Final = "kafka"
 REST: Final = "rest"
 SCHEMA: Final = "schema"
 """Field of `kafka` that names the schema of a record's value. A table gets it with the first such record."""
+EMBEDDED: Final = "connect"
+"""Stands in `kafka.schema` for a schema that Connect's JSON converter has embedded in the value."""
+CAPTURED: Final = "captured"
+"""Field of `kafka` in an upsert table, with the time at which the connector read the change."""
 _READERS: Final = "id of the value's schema. The rows of each schema are as this version reads them: "
 Column = Mapping[str, Any]
 """A field: id, name, required and type."""
@@ -55,6 +59,8 @@ _KAFKA_COLUMN: Final = _column(
 NEW_TABLE: Final = TableSchema((_KAFKA_COLUMN,), 11)
 INVALID_RECORDS: Final = TableSchema((_KAFKA_COLUMN, _column(12, "reason", "string")), 12)
 """Their values are in `kafka.value`."""
+NO_KEY: Final = "it has no key, which an upsert table requires: add a primary key, or set message.key.columns"
+"""A stored reason, by which erasure distinguishes a missing key from an unreadable one."""
 
 
 def readers_of(columns: Sequence[Column]) -> dict[str, str]:
@@ -78,6 +84,15 @@ def with_readers(schema: TableSchema, readers: Mapping[str, str], *, renew: bool
     fields = [field for field in kafka["type"]["fields"] if field is not present]
     kafka = {**kafka, "type": {"type": "struct", "fields": [*fields, column]}}
     return TableSchema((kafka, *others), max(schema.last_id, number))
+
+
+def with_capture_time(schema: TableSchema) -> TableSchema:
+    kafka, *others = schema.columns
+    fields = kafka["type"]["fields"]
+    if any(field["name"] == CAPTURED for field in fields):
+        return schema
+    column = _column(schema.last_id + 1, CAPTURED, "timestamptz")
+    return TableSchema(({**kafka, "type": {"type": "struct", "fields": [*fields, column]}}, *others), column["id"])
 
 
 def _schema_column(columns: Sequence[Column]) -> Column | None:

@@ -90,7 +90,7 @@ async def answer(
     tables = cast(Any, SimpleNamespace(table=table))
     sources = QuerySources(cast(Any, topic), runtime.clock, registry, tables, records, file_bytes)
     try:
-        rows, [report] = await run_query(query, sources, Conversation(WorkerHere(), 1 << 30), author, 1000)
+        rows, [report, *_] = await run_query(query, sources, Conversation(WorkerHere(), 1 << 30), author, 1000)
     finally:
         runtime.close()
     return json.loads(bytes(rows.rows)), report

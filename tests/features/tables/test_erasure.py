@@ -105,6 +105,20 @@ def test_deleted_row_of_a_former_partition_never_returns_although_it_is_read_lat
     tell(story)
 
 
+def test_tombstone_outlives_an_older_row_in_an_open_transaction():
+    async def story(world):
+        world.topic.partitions[1].append([b'{"n": 0}'], producer=7, key=b"ada")
+        world.send(b"ada", None, timestamp=2000)
+        writing = asyncio.ensure_future(world.write())
+        await asyncio.sleep(30)
+        world.topic.partitions[1].finish(7, commit=True)
+        await asyncio.sleep(62)
+        assert world.in_files() == []
+        writing.cancel()
+
+    tell(story)
+
+
 def test_table_keeps_rows_and_snapshots_until_the_setting_and_a_tombstone_meet():
     async def story(world):
         for _ in range(2):

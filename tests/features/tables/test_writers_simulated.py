@@ -30,8 +30,8 @@ def test_each_committed_record_is_in_the_table_once(seed: int) -> None:
     [
         Mutant(
             "rows are committed after others have been",
-            "sprawl.features.tables.iceberg.topic_table:TopicTable.change",
-            ".positions == change.start",
+            "sprawl.features.tables.iceberg.lake_table:TableChange.applies_to",
+            ".positions == self.start",
             ".positions is not None",
         ),
         Mutant(

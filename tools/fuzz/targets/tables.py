@@ -6,11 +6,17 @@ import json
 from random import Random
 from typing import Any, Final
 
+import pyarrow as pa
+
+from sprawl.base.schemas.connect import read_envelope
 from sprawl.base.schemas.errors import SchemaError
+from sprawl.broker.reading.key_identities import schemaless_identity
 from sprawl.features.tables.conversion import KnownSchema, TableMode
+from sprawl.features.tables.converter.key_columns import ColumnIdentities
 from sprawl.features.tables.converter.record_columns import RecordColumns
 from sprawl.features.tables.converter.values import FEW_VALUES, ValueColumns
 from sprawl.features.tables.table_columns import NEW_TABLE
+from tools.cdc.model import EventFormat, SourceTable
 from tools.fuzz.verdicts import FuzzTarget
 
 _USUAL: Final = b'{"id":1,"name":"Ada","amount":1.5,"on":true,"tags":["a"],"who":{"age":3},"none":null}'
@@ -66,7 +72,23 @@ def _avro_sample(rng: Random) -> bytes:
     return bytes((rng.randrange(128), 4, 1, rng.randrange(256), 20, rng.randrange(128), 2, 2, 2, 120, 0))
 
 
+def _read_connect_json(data: bytes) -> None:
+    """As a key, the data must have the same identity alone and in a column."""
+    identities = ColumnIdentities().of(pa.array([data]), pa.nulls(1, pa.binary()))
+    assert identities.to_pylist() == [schemaless_identity(data)]
+    envelope = read_envelope(data)
+    if envelope is None:
+        raise SchemaError("it is not an envelope")
+    envelope.type.decode(envelope.payload)
+
+
+def _connect_sample(rng: Random) -> bytes:
+    [record] = SourceTable(rng, EventFormat.JSON).change()
+    return rng.choice([record.key, record.value]) or b""
+
+
 TARGETS: Final = (
+    FuzzTarget("connect-json", _read_connect_json, (SchemaError,), _connect_sample),
     FuzzTarget("table-json-values", _read_json, (SchemaError,), _json_sample),
     FuzzTarget("table-avro-values", _read_avro, (SchemaError,), _avro_sample),
 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from sprawl.base.config.tables import TABLE_MODE, can_write_tables
+from sprawl.base.config.tables import CONNECT_TYPES, TABLE_MODE, TableLayout, can_write_tables
 from sprawl.base.runtime.installation import is_installing
 from sprawl.cluster.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation, needs
 from sprawl.cluster.metadata.capabilities import Capability
@@ -13,6 +13,7 @@ from sprawl.cluster.metadata.kept_settings import kept_settings
 from sprawl.extras import install_advice, why_unavailable
 
 _ERASE_LAG: Final = "sprawl.table.erase.lag.ms"
+_RETENTION: Final = "sprawl.table.retention.ms"
 
 
 def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
@@ -24,6 +25,13 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
             f"{_ERASE_LAG} needs cleanup.policy=compact, because only compacted topics have tombstones. "
             "For other topics, set sprawl.table.retention.ms.",
         )
+    if CONNECT_TYPES in topic.own:
+        yield from needs(topic, CONNECT_TYPES, Capability.TABLE_LAYOUTS)
+    if topic.config.table_layout is TableLayout.CURRENT_ROWS:
+        yield from needs(topic, TABLE_MODE, Capability.TABLE_LAYOUTS)
+        if topic.config.sprawl_table_retention_ms != -1:
+            message = f"{_RETENTION} would delete current rows from an upsert table: set it to -1."
+            yield RuleViolation(_RETENTION, message, adjustment={_RETENTION: None})
     if topic.own.has_table and (problem := _why_no_table(topic)):
         yield RuleViolation(TABLE_MODE, f"{TABLE_MODE}={topic.config.sprawl_table_mode}: {problem}")
 
@@ -48,3 +56,12 @@ def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iter
         mode = after.config.sprawl_table_mode
         message = f"The topic's table is not restored: set {TABLE_MODE}={mode} to write its records to a new table."
         yield RuleViolation("table was deleted", message, adjustment={TABLE_MODE: None})
+    if before is not None and before.own.has_table and after.own.has_table and not by.is_repair:
+        present, wanted = before.config.table_layout, after.config.table_layout
+        if present is not wanted:
+            yield RuleViolation(
+                "table layout",
+                f"The topic's table has {present.description}, and cannot change to {wanted.description}. To rebuild "
+                f"it from the topic, set {TABLE_MODE}=off, remove the table's folders in `topics` and `invalid`, and "
+                "then apply the new settings.",
+            )

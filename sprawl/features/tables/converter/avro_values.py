@@ -20,6 +20,13 @@ import pyarrow as pa
 from sprawl.base.schemas.avro import AvroCodec
 from sprawl.base.schemas.avro_schema import full_name
 from sprawl.base.schemas.avro_text import text_for
+from sprawl.base.schemas.connect import (
+    VARIABLE_DECIMAL,
+    ZONED_TIMESTAMP,
+    ConnectType,
+    with_logical_types,
+    with_variable_decimals,
+)
 from sprawl.base.schemas.decimal_bytes import show_decimal
 from sprawl.base.schemas.errors import SchemaError
 from sprawl.base.schemas.framing import Framed
@@ -126,6 +133,30 @@ class AvroValues:
         return Resolution(reader.column, target, *_PROMOTIONS[source, target])
 
 
+class ConnectAvroValues(AvroValues):
+    """Also reads the logical types that only `connect.name` identifies."""
+
+    def __init__(self, text: str, references: Sequence[str]) -> None:
+        super().__init__(with_logical_types(text), list(map(with_logical_types, references)))
+        self._has_variable_decimals = any(VARIABLE_DECIMAL in schema for schema in (text, *references))
+
+    def read(self, framed: Framed) -> tuple[dict[str, Any], str]:
+        value, message = super().read(framed)
+        if self._has_variable_decimals:
+            value = {name: with_variable_decimals(part) for name, part in value.items()}
+        return value, message
+
+
+def connect_column(kind: ConnectType) -> pa.DataType:
+    """Returns the column for a type of Connect's JSON, which is the same as in Avro."""
+    if kind.scalar:
+        return _scalar_column(kind.scalar)
+    if kind.item is None:
+        return pa.struct([(name, connect_column(field)) for name, field in kind.fields.items()])
+    item = connect_column(kind.item)
+    return pa.list_(item) if kind.kind == "array" else pa.map_(pa.string(), item)
+
+
 def _float32(number: Any) -> float:
     return float(struct.unpack("<f", struct.pack("<f", float(number)))[0])
 
@@ -229,7 +260,7 @@ class _AvroTypes:
         aliases = schema.get("aliases", ())
         if schema["type"] == "enum":
             self._named[full] = ValueType(pa.string(), full, aliases, schema)
-        elif schema["type"] == "fixed":
+        elif schema["type"] == "fixed" or schema.get("logicalType") == VARIABLE_DECIMAL:
             self._named[full] = ValueType(self._logical(schema), full, aliases, schema)
         else:
             self._open.add(full)
@@ -258,26 +289,38 @@ class _AvroTypes:
         return UnionType(column, branches=branches) if others else None
 
     def _logical(self, schema: Mapping[str, Any]) -> pa.DataType:
-        kind, logical = schema["type"], schema.get("logicalType", "")
-        name, _, unit = logical.rpartition("-")
-        if logical == "decimal" and kind in ("bytes", "fixed"):
-            digits, scale = int(schema.get("precision", 0)), int(schema.get("scale", 0))
-            is_valid = digits > 0 and 0 <= scale <= digits
-            self.is_plain = self.is_plain and is_valid
-            if is_valid and digits <= _MAX_DIGITS:
-                return pa.decimal128(digits, scale)
-            return pa.decimal128(_MAX_DIGITS, min(max(scale, 0), _MAX_DIGITS_BEHIND_POINT))
-        if logical == "uuid" and (kind == "string" or schema.get("size") == 16):
-            return pa.uuid()
-        if logical == "date" and kind == "int":
-            return pa.date32()
-        if kind in ("int", "long") and name in ("time", *_MOMENTS) and unit in ("millis", "micros", "nanos"):
-            self.is_plain = self.is_plain and unit != "nanos"
-            return pa.string() if name == "time" or unit == "nanos" else _MOMENTS[name]
-        if kind == "fixed":
-            self.is_plain = self.is_plain and logical != "duration"
-            return pa.string() if logical == "duration" else pa.binary(schema["size"])
-        return _PRIMITIVES[kind]
+        logical = schema.get("logicalType", "")
+        if logical == "duration" or logical.endswith("-nanos") or (logical == "decimal" and not _is_decimal(schema)):
+            self.is_plain = False
+        return _scalar_column(schema)
+
+
+def _is_decimal(schema: Mapping[str, Any]) -> bool:
+    digits = int(schema.get("precision", 0))
+    return digits > 0 and 0 <= int(schema.get("scale", 0)) <= digits
+
+
+def _scalar_column(schema: Mapping[str, Any]) -> pa.DataType:
+    kind, logical = schema["type"], schema.get("logicalType", "")
+    name, _, unit = logical.rpartition("-")
+    if logical == "decimal" and kind in ("bytes", "fixed"):
+        digits, scale = int(schema.get("precision", 0)), int(schema.get("scale", 0))
+        if _is_decimal(schema) and digits <= _MAX_DIGITS:
+            return pa.decimal128(digits, scale)
+        return pa.decimal128(_MAX_DIGITS, min(max(scale, 0), _MAX_DIGITS_BEHIND_POINT))
+    if logical == VARIABLE_DECIMAL:
+        return pa.decimal128(_MAX_DIGITS, _MAX_DIGITS_BEHIND_POINT)
+    if logical == ZONED_TIMESTAMP:
+        return _MOMENTS["timestamp"]
+    if logical == "uuid" and (kind == "string" or schema.get("size") == 16):
+        return pa.uuid()
+    if logical == "date" and kind == "int":
+        return pa.date32()
+    if kind in ("int", "long") and name in ("time", *_MOMENTS) and unit in ("millis", "micros", "nanos"):
+        return pa.string() if name == "time" or unit == "nanos" else _MOMENTS[name]
+    if kind == "fixed":
+        return pa.string() if logical == "duration" else pa.binary(schema["size"])
+    return _PRIMITIVES[kind]
 
 
 def _branch(schema: Any, space: str) -> str:

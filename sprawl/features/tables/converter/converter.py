@@ -18,9 +18,11 @@ from sprawl.broker.reading.batches import StoredBatches
 from sprawl.broker.reading.budget import ReadBudget
 from sprawl.features.tables.conversion import (
     BeginTable,
+    CompactFile,
     EraseRows,
     FileContent,
     Files,
+    FinishDeletes,
     FinishFiles,
     FinishMerge,
     ForgetTombstones,
@@ -41,8 +43,10 @@ from sprawl.features.tables.conversion import (
     pack,
     unpack,
 )
+from sprawl.features.tables.converter.change_events import ChangeEvent, RowOperation
 from sprawl.features.tables.converter.field_kinds import FieldKinds
 from sprawl.features.tables.converter.fitting import paths_of
+from sprawl.features.tables.converter.key_scans import KeyScans
 from sprawl.features.tables.converter.parquet_files import CollectedRows, FileWriter, WrittenFile
 from sprawl.features.tables.converter.record_columns import RecordColumns, committed_records
 from sprawl.features.tables.converter.refitting import Refitter, decimals_needed, ids_of_file, rest_of, rows_of_file
@@ -59,6 +63,7 @@ from sprawl.features.tables.converter.time_units import Path, TimeUnits
 from sprawl.features.tables.converter.tombstones import MarkedTombstones
 from sprawl.features.tables.converter.values import ConvertedValues, ValueColumns
 from sprawl.features.tables.table_columns import (
+    CAPTURED,
     INVALID_RECORDS,
     KAFKA,
     SCHEMA,
@@ -66,6 +71,7 @@ from sprawl.features.tables.table_columns import (
     column_ids,
     has_renewed,
     readers_of,
+    with_capture_time,
 )
 from sprawl.storage.files.batches_in_file import BatchesInFile
 from sprawl_protocol.batches import headers
@@ -78,6 +84,9 @@ _WAITING_BYTES: Final = 16 * 1024 * 1024
 _FULL_BYTES: Final = 128 * 1024 * 1024
 """Size of a topic's records, or of all topics' rows in memory, at which files are written. With 180 MB of rows, the
 process needs 700 MB."""
+_UPSERT_ROWS: Final = 500_000
+_UPSERT_BYTES: Final = 64 * 1024 * 1024
+"""Limits on the rows of an upsert. Their records may be much larger, and each commit costs a scan of all keys."""
 _MICROSECONDS: Final = 1000
 _LATEST_MS: Final = (1 << 63) // _MICROSECONDS
 """The latest timestamp that a table can store."""
@@ -112,7 +121,7 @@ class Converters:
         """Returns True if the topic has enough records, or more than its share of a full memory."""
         held = [size for other in self._topics.values() if (size := other.held)]
         is_crowded = sum(held) >= _FULL_BYTES and converter.held * len(held) >= sum(held)
-        return converter.size >= _FULL_BYTES or is_crowded
+        return converter.is_full or is_crowded
 
 
 class Converter:
@@ -132,21 +141,30 @@ class Converter:
         self._largest = largest
         types = {column_name(name): parse_type(kind) for name, kind in begin.types.items()}
         begun = TableSchema(tuple(begin.columns), begin.last_id)
-        self._schema = with_types(begun, types)
+        self._upserts = begin.mode == TableMode.UPSERT
+        self._schema = with_types(with_capture_time(begun) if self._upserts else begun, types)
         if has_renewed(begun, self._schema):  # some values may not fit the chosen types
             self._schema = with_rest(self._schema)
         self._types = types
-        self._values = ValueColumns(TableMode(begin.mode), types, begin.kinds, has_registry=begin.has_registry)
+        self._values = ValueColumns(
+            TableMode(begin.mode),
+            types,
+            begin.kinds,
+            has_registry=begin.has_registry,
+            connect_types=begin.connect_types,
+        )
         if begin.rows and not readers_of(begun.columns):  # releases that record schemas also store counts
             self.kinds.add_uncounted(begun, begin.rows, begin.rest)
         self._has_new_schemas = True
         self._files, self._invalid, self._merged = FileWriter(), FileWriter(), FileWriter()
         self._rows = rows or self._files
         self._merge_schema = self._schema
-        self._tombstones = MarkedTombstones()
+        self._scans = KeyScans()
+        self._tombstones = MarkedTombstones(self._scans.identities)
         self._rest: Counter[str] = Counter()
         """Values in `rest` since the last `FinishFiles`, by field."""
         self._table_rows = begin.rows
+        self._finished_rows = begin.rows
         self._settled_rows = begin.rows
         """Number of rows when the columns last got the types that all values demand."""
         self._merged_rest: Counter[str] = Counter()
@@ -168,6 +186,12 @@ class Converter:
     def held(self) -> int:
         """Returns the memory that the records need until the next `FinishFiles`."""
         return sum(records.size for records in self._waiting.values()) + self._rows.size + self._invalid.size
+
+    @property
+    def is_full(self) -> bool:
+        if self._upserts:
+            return self._table_rows - self._finished_rows >= _UPSERT_ROWS or self.held >= _UPSERT_BYTES
+        return self.size >= _FULL_BYTES
 
     def answer(self, request: Message) -> Message:
         if isinstance(request, ReadFile):
@@ -192,7 +216,7 @@ class Converter:
             case MarkOlderRows():
                 return SeenFile(is_current=not self._tombstones.mark_older_rows(request.content))
             case ForgetTombstones():
-                self._tombstones = MarkedTombstones()
+                self._tombstones = MarkedTombstones(self._scans.identities)
                 return TakenRecords(0, -1, 0)
             case EraseRows():
                 return self._erase(request)
@@ -206,7 +230,11 @@ class Converter:
             case FinishMerge():
                 merged = self._merged.finish(self._merge_schema)
                 return self._described(self._merge_schema, merged, [], self._merged_rest)
-        raise ValueError("no message for a converter")
+            case CompactFile():
+                return self._compact(request)
+            case FinishDeletes():
+                return self._finish_deletes(request)
+        return self._scans.answer(request)
 
     def know(self, schema: KnownSchema) -> None:
         self._values.schemas.know(schema)
@@ -335,7 +363,8 @@ class Converter:
             partition, records, {**converted.plain, **{at: records.values[at] for at in converted.invalid}}
         )
         columns = dict(zip(converted.rows.type.names, converted.rows.flatten(), strict=True))
-        valid = _with_columns(_with_writers(kafka, converted.writers), columns)
+        changes = _with_events(kafka, converted.events) if self._upserts else kafka
+        valid = _with_columns(_with_writers(changes, converted.writers), columns)
         if converted.invalid:
             wrong = sorted(converted.invalid)
             reasons = pa.array([converted.invalid[at] for at in wrong], pa.string())
@@ -398,6 +427,7 @@ class Converter:
     def _finish(self) -> Files:
         schema = self.settled_schema()
         self.size = 0
+        self._finished_rows = self._table_rows
         invalid = self._invalid.finish(INVALID_RECORDS)
         return self._described(schema, self._files.finish(schema), invalid, self._rest)
 
@@ -415,6 +445,18 @@ class Converter:
             if len(rows):
                 self._merged.add(rows, self._merge_schema)
         return TakenRecords(0, -1, 0)
+
+    def _compact(self, request: CompactFile) -> TakenRecords:
+        self._merge_schema = TableSchema(tuple(request.columns), request.last_id)
+        for rows in self._scans.deletes.compact(request):
+            self._merged.add(rows, self._merge_schema)
+        return TakenRecords(0, -1, 0)
+
+    def _finish_deletes(self, request: FinishDeletes) -> Message:
+        self._finished = self._scans.deletes.finish(only_new=request.only_new)
+        counts = self._scans.deletes.counts()
+        self._scans.forget_deletes()
+        return replace(counts, files=[file.description for file in self._finished])
 
     def _erase(self, request: EraseRows) -> SeenFile:
         if not self._tombstones.erase_rows_of(request.content):
@@ -467,6 +509,24 @@ def _kafka_column(partition: int, records: RecordColumns, values: dict[int, byte
     arrays = {name: pa.array(item, _KAFKA_TYPE.field(name).type) for name, item in columns.items()}
     arrays["headers"] = _headers(records)
     return pa.StructArray.from_arrays([arrays[item.name] for item in _KAFKA_TYPE], fields=list(_KAFKA_TYPE))
+
+
+def _with_events(kafka: pa.StructArray, events: Mapping[int, ChangeEvent]) -> pa.StructArray:
+    """Adds the capture times. A delete becomes a tombstone, and a truncate event a tombstone without a key."""
+    times: list[int | None] = [None] * len(kafka)
+    deletes = np.zeros(len(kafka), np.bool_)
+    truncates = deletes.copy()
+    for at, event in events.items():
+        times[at] = event.captured_us
+        deletes[at] = event.operation is not RowOperation.UPSERT
+        truncates[at] = event.operation is RowOperation.TRUNCATE
+    columns = dict(zip(kafka.type.names, kafka.flatten(), strict=True))
+    columns["tombstone"] = compute.or_(columns["tombstone"], deletes)
+    columns["key"] = compute.if_else(truncates, None, columns["key"])
+    captured = pa.array(times, columns["timestamp"].type)
+    return pa.StructArray.from_arrays(
+        [*columns.values(), captured], fields=[*kafka.type, pa.field(CAPTURED, captured.type)]
+    )
 
 
 def _with_writers(kafka: pa.StructArray, writers: Mapping[int, str]) -> pa.StructArray:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl.broker.reading.batches import BatchPiece, StoredBatches, damaged
+from sprawl.broker.reading.key_identities import JsonSpellings, read_json_key
 from sprawl.broker.reading.left_out import LeftOut
 from sprawl_protocol.batches import BatchHeader, headers
 from sprawl_protocol.contents_in_columns import Column, UnusualError, column_of, read_piece
@@ -64,8 +65,8 @@ class RecordColumns:
             ),
         )
 
-    def with_keys(self, keys: Collection[bytes]) -> RecordColumns:
-        kept = [at for at, key in enumerate(self.keys) if key in keys]
+    def with_keys(self, keys: Collection[bytes], spellings: JsonSpellings | None) -> RecordColumns:
+        kept = [at for at, key in enumerate(self.keys) if key in keys or (spellings and key and spellings.has_key(key))]
         return RecordColumns(
             [self.offsets[at] for at in kept],
             [self.timestamps[at] for at in kept],
@@ -87,22 +88,24 @@ class RecordColumns:
 def committed_records(
     batches: StoredBatches, committed: ReadCommitted, keys: Collection[bytes] = ()
 ) -> Iterator[RecordColumns]:
-    """Yields the records, some thousand at a time. With `keys`, only those with these keys.
+    """Yields the records, some thousand at a time. With `keys`, only those with these keys, in any JSON spelling.
 
     Raises `ProtocolError` for broken headers.
     """
     records = RecordColumns()
     following = batches.start
+    objects = [value for key in keys for value in read_json_key(key)[1]]
+    spellings = JsonSpellings(objects) if objects else None
     for piece in batches.pieces(committed):
         if piece.next_offset <= following:  # the rest of a damaged batch
             continue
         left_out = piece if isinstance(piece, LeftOut) else None
-        if isinstance(piece, BatchPiece) and (not keys or piece.may_have(keys)):
+        if isinstance(piece, BatchPiece) and (not keys or spellings or piece.may_have(keys)):
             following = max(following, piece.header.base_offset)
             try:
                 for some in _columns(piece, following, batches.end):
                     following = some.offsets[-1] + 1
-                    records.extend(some.with_keys(keys) if keys else some)
+                    records.extend(some.with_keys(keys, spellings) if keys else some)
                     if records.is_full:
                         yield records
                         records = RecordColumns()

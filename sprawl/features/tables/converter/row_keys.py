@@ -12,7 +12,7 @@ from pyarrow import parquet
 from sprawl.base.schemas.framing import RecordPart
 from sprawl.broker.reading.subjects import ORIGIN_HEADERS
 from sprawl.features.tables.conversion import RowKeys
-from sprawl.features.tables.table_columns import INVALID_RECORDS, KAFKA
+from sprawl.features.tables.table_columns import INVALID_RECORDS, KAFKA, NO_KEY
 from sprawl_protocol.records import Record, build_batch
 
 _COLUMNS: Final = [f"{KAFKA}.{name}" for name in ("partition", "key", "headers", "tombstone")]
@@ -31,13 +31,16 @@ class RowKeyReader:
 
 
 def _keys_of(file: parquet.ParquetFile) -> RowKeys:
+    if KAFKA not in file.schema_arrow.names:  # position deletes
+        return RowKeys({}, "")
     batches: dict[int, bytearray] = defaultdict(bytearray)
     has_invalid_records = file.schema_arrow.names == [column["name"] for column in INVALID_RECORDS.columns]
     problem = ""
-    for rows in file.iter_batches(_ROWS_AT_ONCE, columns=_COLUMNS):
+    for rows in file.iter_batches(_ROWS_AT_ONCE, columns=[*_COLUMNS, "reason"]):
         by_partition: dict[int, list[Record]] = defaultdict(list)
-        for row in rows.column(KAFKA).to_pylist():
-            if row["key"] is None and has_invalid_records:
+        reasons = rows.column("reason").to_pylist() if has_invalid_records else [None] * len(rows)
+        for row, reason in zip(rows.column(KAFKA).to_pylist(), reasons, strict=True):
+            if row["key"] is None and has_invalid_records and reason != NO_KEY:
                 problem = "it has invalid records whose keys are unknown"
             elif not row["tombstone"]:
                 headers = [(header["name"], header["value"]) for header in row["headers"] or ()]

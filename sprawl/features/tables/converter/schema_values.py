@@ -10,18 +10,21 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 from uuid import UUID
+from weakref import WeakKeyDictionary
 
 import pyarrow as pa
 
+from sprawl.base.schemas.connect import ConnectEnvelope, ConnectType
 from sprawl.base.schemas.errors import NotFramed, SchemaError, UnknownSchema
 from sprawl.base.schemas.framing import Framed, RecordPart, SchemaId, unframe
 from sprawl.features.tables.conversion import KnownSchema
-from sprawl.features.tables.converter.avro_values import AvroValues
+from sprawl.features.tables.converter.avro_values import AvroValues, ConnectAvroValues, connect_column
+from sprawl.features.tables.converter.change_events import AFTER, ChangeEvent, event_of, row_of, row_type
 from sprawl.features.tables.converter.fitting import Fitter, typed_fitter
 from sprawl.features.tables.converter.json_schema_values import JsonSchemaValues
 from sprawl.features.tables.converter.protobuf_values import ProtobufValues
 from sprawl.features.tables.converter.record_columns import RecordColumns
-from sprawl.features.tables.converter.resolution import Resolution, Resolver
+from sprawl.features.tables.converter.resolution import WHOLE, Resolution, Resolver
 from sprawl.features.tables.converter.schema import (
     NO_TYPES,
     chosen_type,
@@ -36,7 +39,7 @@ from sprawl.features.tables.converter.schema import (
     with_joined_numbers,
     without_columns,
 )
-from sprawl.features.tables.table_columns import TableSchema, readers_of, with_readers
+from sprawl.features.tables.table_columns import EMBEDDED, TableSchema, readers_of, with_readers
 
 _MARKS: Final = (b"\0", b"\1")
 """First byte of values that name their schema."""
@@ -63,8 +66,14 @@ class SchemaView:
 
 
 class SchemaValues:
-    def __init__(self, types: Mapping[str, pa.DataType] = NO_TYPES) -> None:
-        """Takes the configured column types, by field path."""
+    def __init__(
+        self, types: Mapping[str, pa.DataType] = NO_TYPES, *, connect_types: bool = False, upserts: bool = False
+    ) -> None:
+        """Takes the configured column types, by field path. With `upserts`, change events become their new rows."""
+        self._avro = ConnectAvroValues if connect_types else AvroValues
+        self._upserts = upserts
+        self._embedded: WeakKeyDictionary[ConnectType, SchemaView] = WeakKeyDictionary()
+        self._embedded_by_shape: dict[pa.StructType, SchemaView] = {}
         self._types = types
         self._readers: dict[SchemaId, SchemaReader | SchemaError] = {}
         self._newest: dict[str, str] = {}
@@ -77,7 +86,7 @@ class SchemaValues:
     def know(self, schema: KnownSchema) -> None:
         number = _schema_id(schema.name)
         if isinstance(self._readers.get(number, SchemaError()), SchemaError):
-            self._readers[number] = _reader(schema)
+            self._readers[number] = _reader(schema, self._avro)
             self._views.clear()
         if schema.newest:
             self._newest[schema.name] = schema.newest
@@ -87,7 +96,7 @@ class SchemaValues:
         framed = (framed_value(records, at, schema) for at in range(len(records)))
         return set(map(str, {value.schema for value in framed if value is not None} - self._readers.keys()))
 
-    def read(self, framed: Framed) -> tuple[dict[str, Any], SchemaView]:
+    def read(self, framed: Framed) -> tuple[dict[str, Any], SchemaView, ChangeEvent | None]:
         """Returns a value as the newest version sees it. Raises `SchemaError`."""
         reader = self._readers[framed.schema]
         if isinstance(reader, SchemaError):
@@ -96,7 +105,28 @@ class SchemaValues:
         name = str(framed.schema)
         view = self.view(f"{name}#{message}" if message else name, self._newest.get(name, name))
         assert view is not None, "the schema has read the value"
-        return view.resolution.forward(value), view
+        if self._upserts:
+            return view.resolution.forward(row_of(value)), view, event_of(value)
+        return view.resolution.forward(value), view, None
+
+    def read_embedded(self, envelope: ConnectEnvelope) -> tuple[dict[str, Any], SchemaView, ChangeEvent | None]:
+        """Returns a value of Connect's JSON. Its schema has no versions, so that its row never changes.
+
+        Raises `SchemaError`.
+        """
+        kind, value = envelope
+        if kind.fields and not isinstance(value, dict):
+            raise SchemaError("the payload is not an object")
+        event = event_of(value) if self._upserts and kind.fields else None
+        if event and row_of(value) is not value and AFTER in kind.fields:
+            kind = kind.fields[AFTER]
+            value = value[AFTER]
+        if kind not in self._embedded:
+            shape = connect_column(kind) if kind.fields else pa.struct([(WHOLE, connect_column(kind))])
+            view = SchemaView(EMBEDDED, EMBEDDED, Resolution(shape), shape, is_json=False)
+            self._embedded[kind] = self._embedded_by_shape.setdefault(shape, view)
+        value = kind.decode(value)
+        return value if kind.fields else {WHOLE: value}, self._embedded[kind], event
 
     def view(self, writer: str, reader: str) -> SchemaView | None:
         """Returns a view, or None if the writer's schema is unknown.
@@ -110,7 +140,7 @@ class SchemaValues:
     def views(self, schema: TableSchema) -> Iterator[SchemaView]:
         """Yields the views in which the table has its rows."""
         for writer, reader in readers_of(schema.columns).items():
-            if view := self.view(writer, reader):
+            if writer != EMBEDDED and (view := self.view(writer, reader)):
                 yield view
 
     def settled(self, schema: TableSchema) -> TableSchema:
@@ -184,6 +214,9 @@ class SchemaValues:
             return None
         is_json = isinstance(source, JsonSchemaValues)
         wanted = target.type_of(message) if isinstance(target, type(source)) else None
+        if self._upserts:
+            written = row_type(written)
+            wanted = wanted and row_type(wanted)
         if wanted is not None and (resolution := Resolver(source.resolve_scalars).resolve(written, wanted)):
             return SchemaView(writer, reader, resolution, wanted.column, is_json)
         return SchemaView(writer, reader, Resolution(written.column), written.column, is_json)
@@ -218,11 +251,11 @@ def _schema_id(name: str) -> SchemaId:
     return int(name) if name.isdecimal() else UUID(name)
 
 
-def _reader(schema: KnownSchema) -> SchemaReader | SchemaError:
+def _reader(schema: KnownSchema, avro: type[AvroValues]) -> SchemaReader | SchemaError:
     try:
         match schema.kind:
             case "AVRO":
-                return AvroValues(schema.text, list(schema.references.values()))
+                return avro(schema.text, list(schema.references.values()))
             case "PROTOBUF":
                 return ProtobufValues(schema.text, schema.references)
             case "JSON":

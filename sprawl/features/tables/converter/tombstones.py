@@ -1,7 +1,8 @@
 """Finds the tombstones in a table's files, and the rows that they erase.
 
 A tombstone erases its key's older rows in all partitions, by the rule in `broker/reading/key_order.py`. Otherwise a row
-in the key's former partition would become current again once the tombstone is removed.
+in the key's former partition would become current again once the tombstone is removed. For the same reason, keys are
+compared by identity, not by their bytes.
 """
 
 from __future__ import annotations
@@ -10,21 +11,21 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 import pyarrow as pa
-from pyarrow import parquet
 
 from sprawl.base.runtime import Buffer
 from sprawl.broker.reading.key_order import KeyRank
 from sprawl.features.tables.conversion import TombstoneCounts
+from sprawl.features.tables.converter.key_columns import ColumnIdentities, key_columns
 from sprawl.features.tables.table_columns import KAFKA
 
-_COLUMNS: Final = [f"{KAFKA}.{name}" for name in ("partition", "offset", "key", "timestamp", "tombstone")]
 _FULL_BYTES: Final = 128 * 1024 * 1024
 _BYTES_PER_KEY: Final = 400
 """Memory of an entry, besides the bytes of its key."""
 
 
 class MarkedTombstones:
-    def __init__(self) -> None:
+    def __init__(self, keys: ColumnIdentities) -> None:
+        self._keys = keys
         self._offsets: dict[tuple[int, bytes | None], int] = {}
         """Offset of the last erased row, by partition and key."""
         self._ranks: dict[bytes | None, KeyRank] = {}
@@ -38,8 +39,8 @@ class MarkedTombstones:
     def observe(self, content: Buffer, ends: Sequence[int]) -> TombstoneCounts:
         """Marks the tombstones of a Parquet file that lie before the `ends` of their partitions."""
         recorded = later = 0
-        for kafka in _kafka_columns(content):
-            for rank, key, offset in _ranked(kafka.filter(kafka.field("tombstone"))):
+        for kafka in key_columns(content):
+            for rank, key, offset in self._ranked(kafka.filter(kafka.field("tombstone"))):
                 if key is None:
                     continue
                 if rank.partition >= len(ends) or offset >= ends[rank.partition]:
@@ -54,9 +55,9 @@ class MarkedTombstones:
     def mark_older_rows(self, content: Buffer) -> bool:
         """Extends the tombstones to other partitions. Returns True if the file has rows of their keys."""
         has_keys = False
-        for kafka in _kafka_columns(content):
-            is_marked = pa.array([key in self._ranks for key in kafka.field("key").to_pylist()], pa.bool_())
-            for rank, key, offset in _ranked(kafka.filter(is_marked)):
+        for kafka in key_columns(content):
+            is_marked = pa.array([key in self._ranks for key in self._keys.of_rows(kafka).to_pylist()], pa.bool_())
+            for rank, key, offset in self._ranked(kafka.filter(is_marked)):
                 has_keys = True
                 if rank.partition != self._ranks[key].partition and rank < self._ranks[key]:
                     self._erase_up_to(rank.partition, key, offset)
@@ -67,25 +68,19 @@ class MarkedTombstones:
 
     def erase_rows_of(self, content: Buffer) -> bool:
         """Returns True if a Parquet file has rows that must be erased."""
-        return not all(all(self._stay(kafka)) for kafka in _kafka_columns(content))
+        return not all(all(self._stay(kafka)) for kafka in key_columns(content))
 
     def kept(self, rows: pa.StructArray) -> pa.StructArray:
         return rows.filter(pa.array(self._stay(rows.field(KAFKA)), pa.bool_()))
 
     def _stay(self, kafka: pa.StructArray) -> list[bool]:
-        return [offset > self._offsets.get((partition, key), -1) for partition, key, offset in _places(kafka)]
+        return [offset > self._offsets.get((partition, key), -1) for partition, key, offset in self._places(kafka)]
 
+    def _places(self, kafka: pa.StructArray) -> Iterator[tuple[int, bytes | None, int]]:
+        columns = (kafka.field("partition"), self._keys.of_rows(kafka), kafka.field("offset"))
+        return zip(*(column.to_pylist() for column in columns), strict=True)
 
-def _kafka_columns(content: Buffer) -> Iterator[pa.StructArray]:
-    for batch in parquet.ParquetFile(pa.BufferReader(content)).iter_batches(columns=_COLUMNS):
-        yield batch.column(KAFKA)
-
-
-def _places(kafka: pa.StructArray) -> Iterator[tuple[int, bytes | None, int]]:
-    return zip(*(kafka.field(name).to_pylist() for name in ("partition", "key", "offset")), strict=True)
-
-
-def _ranked(kafka: pa.StructArray) -> Iterator[tuple[KeyRank, bytes | None, int]]:
-    times = kafka.field("timestamp").cast(pa.int64()).fill_null(-1).to_pylist()
-    for time, (partition, key, offset) in zip(times, _places(kafka), strict=True):
-        yield KeyRank(time, partition), key, offset
+    def _ranked(self, kafka: pa.StructArray) -> Iterator[tuple[KeyRank, bytes | None, int]]:
+        times = kafka.field("timestamp").cast(pa.int64()).fill_null(-1).to_pylist()
+        for time, (partition, key, offset) in zip(times, self._places(kafka), strict=True):
+            yield KeyRank(time, partition), key, offset

@@ -10,10 +10,12 @@ from typing import Any, Final
 
 import pyarrow as pa
 
+from sprawl.base.schemas.connect import read_envelope
 from sprawl.base.schemas.errors import SchemaError, UnknownSchema
 from sprawl.base.schemas.exact_json import exact_number
 from sprawl.features.tables.conversion import TableMode
 from sprawl.features.tables.converter.arrays import from_rows
+from sprawl.features.tables.converter.change_events import EVENT_FIELDS, ChangeEvent, RowOperation, event_of, row_of
 from sprawl.features.tables.converter.commonest_fields import with_commonest_fields
 from sprawl.features.tables.converter.field_kinds import FieldKinds
 from sprawl.features.tables.converter.fitting import NOTHING, as_text, content_of, fitter, has_content, paths_of
@@ -30,7 +32,7 @@ from sprawl.features.tables.converter.schema import (
 )
 from sprawl.features.tables.converter.schema_values import SchemaValues, SchemaView, framed_value
 from sprawl.features.tables.converter.time_units import TimeUnits
-from sprawl.features.tables.table_columns import REST, TableSchema, has_renewed
+from sprawl.features.tables.table_columns import EMBEDDED, NO_KEY, REST, TableSchema, has_renewed
 
 FEW_VALUES: Final = 50
 """This many values are faster to parse one by one, because each Arrow call has 0.7 ms of overhead."""
@@ -38,6 +40,7 @@ _RARE_FIELDS: Final = 10_000
 """Further fields that are counted within one call, before the rarest are forgotten."""
 _SEARCHED: Final = 500
 """Below this count, all values are parsed one by one if any of them is irregular."""
+_INFERRING_MODES: Final = (TableMode.AUTO, TableMode.UPSERT)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +60,8 @@ class ConvertedValues:
     """Names of the values' schemas, by index."""
     documents: Sequence[dict[str, Any] | pa.StructArray] = ()
     """The values in JSON, whose kinds are counted: single ones, and those that were read together."""
+    events: Mapping[int, ChangeEvent] = field(default_factory=dict)
+    """The change events of an upsert table, by index."""
 
     def followed_by(self, other: ConvertedValues) -> ConvertedValues:
         """Concatenates two results, which must have the same schema."""
@@ -70,12 +75,19 @@ class ConvertedValues:
             Counter(self.rest) + Counter(other.rest),
             {**self.writers, **{before + at: name for at, name in other.writers.items()}},
             [*self.documents, *other.documents],
+            {**self.events, **{before + at: event for at, event in other.events.items()}},
         )
 
 
 class ValueColumns:
     def __init__(
-        self, mode: TableMode, types: Mapping[str, pa.DataType] = NO_TYPES, kinds: str = "", *, has_registry: bool
+        self,
+        mode: TableMode,
+        types: Mapping[str, pa.DataType] = NO_TYPES,
+        kinds: str = "",
+        *,
+        has_registry: bool,
+        connect_types: bool = False,
     ) -> None:
         """Takes the configured column `types` by field path, and the table's stored `FieldKinds`."""
         self.kinds = FieldKinds(kinds)
@@ -84,7 +96,10 @@ class ValueColumns:
         """False if values have no schemas."""
         self.schema: int | None = None
         """Id of the schema that all values have; None if each names its own."""
-        self.schemas = SchemaValues(types)
+        self._upserts = mode is TableMode.UPSERT
+        self._reads_json = mode in (*_INFERRING_MODES, TableMode.JSON)
+        self._reads_envelopes = self._upserts or (connect_types and self._reads_json)
+        self.schemas = SchemaValues(types, connect_types=connect_types or self._upserts, upserts=self._upserts)
         self._mode = mode
         self._json = JsonColumns(types)
         self._few_are_unusual = False
@@ -139,7 +154,12 @@ class ValueColumns:
     def _together(self, records: RecordColumns, schema: TableSchema) -> ConvertedValues | None:
         """Parses all values in bulk, or returns None if any of them is irregular."""
         values = records.values
-        if self._mode in (TableMode.AUTO, TableMode.JSON) and len(values) > FEW_VALUES:
+        names = {column["name"] for column in schema.columns}
+        if self._upserts and (names & EVENT_FIELDS or None in records.keys):
+            return None
+        if self._reads_envelopes and {"schema", "payload"} <= names:
+            return None
+        if self._reads_json and len(values) > FEW_VALUES:
             tombstones = values.count(None)
             texts = [b"null" if value is None else value for value in values] if tombstones else values
             rows = self._json.read(texts, schema)  # type: ignore[arg-type]
@@ -153,23 +173,24 @@ class ValueColumns:
         typed: dict[int, tuple[dict[str, Any], SchemaView]] = {}
         plain: dict[int, bytes] = {}
         invalid: dict[int, str] = {}
+        events: dict[int, ChangeEvent] = {}
         for at, value in enumerate(records.values):
-            if value is None:
+            try:
+                document, view, event = self._read(records, at)
+            except SchemaError as problem:
+                invalid[at] = str(problem)
                 continue
-            framed = framed_value(records, at, self.schema) if self.has_registry else None
-            if framed is not None:
-                try:
-                    typed[at] = self.schemas.read(framed)
-                    schema = self.schemas.extend(schema, typed[at][1])
-                except SchemaError as problem:
-                    if isinstance(problem, UnknownSchema) and self._mode is TableMode.AUTO:
-                        plain[at] = value
-                        continue
-                    invalid[at] = f"schema {framed.schema}: {problem}"
+            operation = RowOperation.UPSERT
+            if event is not None:
+                events[at] = event
+                operation = event.operation
+            if self._upserts and records.keys[at] is None and operation is not RowOperation.TRUNCATE:
+                invalid[at] = NO_KEY
+            elif value is None or operation is not RowOperation.UPSERT:
                 continue
-            document, reason = self._document(value)
-            if reason:
-                invalid[at] = reason
+            elif view is not None:
+                typed[at] = document, view
+                schema = self.schemas.extend(schema, view)
             elif isinstance(document, dict):
                 objects[at] = document
             elif self._mode is TableMode.JSON:
@@ -189,11 +210,11 @@ class ValueColumns:
         rests = sum(REST in row for row in rows)
         if rests:
             schema = with_rest(schema)
-        unusual = rests + len(typed) + len(plain) + len(invalid)
+        unusual = rests + len(typed) + len(plain) + len(invalid) + len(events)
         writers = {at: view.writer for at, (_, view) in typed.items()}
         documents = [*objects.values(), *(fields for fields, view in typed.values() if view.is_json)]
         array = from_rows(rows, value_type(schema))
-        return ConvertedValues(schema, array, plain, invalid, unusual, counts, writers, documents)
+        return ConvertedValues(schema, array, plain, invalid, unusual, counts, writers, documents, events)
 
     def fit_typed(
         self, typed: Mapping[int, tuple[dict[str, Any], SchemaView]], schema: TableSchema
@@ -207,16 +228,40 @@ class ValueColumns:
             for fields, (at, (_, view)) in zip(values, typed.items(), strict=True)
         }
 
-    def _document(self, value: bytes) -> tuple[Any, str]:
-        """Returns the JSON of a value without a schema, or the reason why it is invalid."""
-        if self._mode is TableMode.VALUE_SCHEMA_ID_PREFIX:
-            return None, "it has no schema reference"
-        if self._mode is TableMode.KEY_VALUE:
-            return None, ""
+    def _read(self, records: RecordColumns, at: int) -> tuple[Any, SchemaView | None, ChangeEvent | None]:
+        """Decodes a value, which is None if it is only bytes. Raises `SchemaError` with the reason if it is invalid."""
+        value = records.values[at]
+        if value is None:
+            return None, None, None
+        framed = framed_value(records, at, self.schema) if self.has_registry else None
         try:
-            return json.loads(value, parse_float=exact_number), ""
+            if framed is not None:
+                return self.schemas.read(framed)
+            if self._reads_envelopes and (envelope := read_envelope(value)):
+                if self._upserts and envelope.payload is None:
+                    return None, None, ChangeEvent(RowOperation.DELETE, None)
+                return self.schemas.read_embedded(envelope)
+        except SchemaError as problem:
+            if isinstance(problem, UnknownSchema) and self._mode in _INFERRING_MODES:
+                return None, None, None
+            raise SchemaError(f"schema {EMBEDDED if framed is None else framed.schema}: {problem}") from None
+        document = self._document(value)
+        if self._upserts and isinstance(document, dict):
+            return row_of(document), None, event_of(document)
+        return document, None, None
+
+    def _document(self, value: bytes) -> Any:
+        """Returns the JSON of a value without a schema. Raises `SchemaError` if the mode does not allow the value."""
+        if self._mode is TableMode.VALUE_SCHEMA_ID_PREFIX:
+            raise SchemaError("it has no schema reference")
+        if self._mode is TableMode.KEY_VALUE:
+            return None
+        try:
+            return json.loads(value, parse_float=exact_number)
         except (ValueError, RecursionError) as problem:
-            return None, f"no JSON: {problem}" if self._mode is TableMode.JSON else ""
+            if self._mode is TableMode.JSON:
+                raise SchemaError(f"no JSON: {problem}") from None
+            return None
 
     def _add_objects(
         self,

@@ -22,8 +22,10 @@ from sprawl.base.objects.contract import Content, ListedObject
 from sprawl.base.objects.deletion import ConfirmHistory, delete_objects
 from sprawl.base.objects.errors import NotFound, PreconditionFailed, StoreError
 from sprawl.base.runtime import Buffer, Runtime
-from sprawl.features.tables.conversion import DataFile
+from sprawl.features.tables.conversion import DataFile, TruncateEvent
 from sprawl.features.tables.iceberg.manifests import (
+    DATA,
+    POSITION_DELETES,
     ManifestEntry,
     listed,
     read_manifest,
@@ -35,6 +37,7 @@ from sprawl.features.tables.iceberg.metadata_json import decoded, joined
 from sprawl.features.tables.iceberg.table_metadata import (
     OFFSETS,
     SNAPSHOT_AGE_MS,
+    TRUNCATION,
     Gap,
     Positions,
     TableSnapshot,
@@ -71,6 +74,17 @@ the next version never references deleted ones."""
 
 
 @dataclass(frozen=True, slots=True)
+class RowDeletes:
+    """All position delete files of an upsert table after a change."""
+
+    base_sequence: int
+    """The snapshot whose files they refer to. The change is invalid on top of any other."""
+    added: Sequence[DataFile]
+    kept: Sequence[ManifestEntry]
+    truncation: TruncateEvent | None
+
+
+@dataclass(frozen=True, slots=True)
 class TableChange:
     """Rows for a table, with the offsets that they begin and end at."""
 
@@ -88,6 +102,11 @@ class TableChange:
     """The stored `FieldKinds` of all rows; empty if they stay."""
     erases: bool = False
     """If set, all earlier snapshots expire, because none may reference the removed files any more."""
+    properties: Mapping[str, str] = field(default_factory=dict)
+    deletes: RowDeletes | None = None
+
+    def applies_to(self, base: TableVersion) -> bool:
+        return base.positions == self.start and (self.deletes is None or self.deletes.base_sequence == base.sequence)
 
 
 VerifyStore = Callable[[], Awaitable[None]]
@@ -167,6 +186,16 @@ class LakeTable:
         """Returns the content of a data file. Raises `StoreError`."""
         return await self._store.get(self._key(file.path))
 
+    async def read_range(self, file: DataFile, start: int, end: int) -> Content:
+        return await self._store.get(self._key(file.path), start, end - start)
+
+    async def delete_entries(self, version: TableVersion) -> list[ManifestEntry]:
+        """Returns the position delete files. Raises `StoreError`."""
+        if version.live_rows == version.rows:
+            return []
+        manifests = await self._manifests(version, POSITION_DELETES)
+        return [entry for manifest in manifests for entry in await self._entries(manifest)]
+
     async def files(self, version: TableVersion) -> list[ManifestEntry]:
         """Returns the data files in the order of their rows. Raises `StoreError`."""
         manifests = await self._manifests(version)
@@ -244,6 +273,7 @@ class LakeTable:
         return version if in_time and await self._add(version) else None
 
     async def _changed(self, base: TableVersion, change: TableChange) -> TableVersion:
+        assert change.deletes is not None or base.live_rows == base.rows, "deleted rows must not return"
         base = base.with_schema(change.schema)
         snapshot_id, sequence = int.from_bytes(self._runtime.token_bytes(8)) >> 2, base.sequence + 1
         place = max((entry.sequence for entry in change.removed), default=sequence)
@@ -269,6 +299,19 @@ class LakeTable:
             await self._put("metadata", name, await write_manifest([], snapshot_id, base.schema))
             path = await self._put(_DELETED, name, data)
             manifests.append(listed(path, len(data), change.removed, snapshot_id, sequence, deleted=True))
+        properties = dict(change.properties)
+        deletes = None
+        if change.deletes is not None:
+            deletes = [
+                *(ManifestEntry(file, snapshot_id, sequence) for file in change.deletes.added),
+                *change.deletes.kept,
+            ]
+            if change.deletes.truncation is not None:
+                properties[TRUNCATION] = json.dumps(change.deletes.truncation)
+        if deletes:
+            data = await write_manifest(deletes, snapshot_id, base.schema, content=POSITION_DELETES)
+            path = await self._put("metadata", f"{snapshot_id:x}-m2.avro", data)
+            manifests.append(listed(path, len(data), deletes, snapshot_id, sequence, content=POSITION_DELETES))
         data = await write_manifest_list(manifests, snapshot_id, sequence)
         path = await self._put("metadata", f"snap-{snapshot_id:x}.avro", data)
         added = sum(file.rows for file in change.files)
@@ -287,13 +330,17 @@ class LakeTable:
             rest=change.rest,
             kinds=change.kinds,
             erases=change.erases,
+            properties=properties,
+            delete_files=None if deletes is None else [entry.file.rows for entry in deletes],
         )
         return base.then(snapshot, self._runtime.clock.agreed_ms(), self.snapshot_age_ms)
 
-    async def _manifests(self, version: TableVersion) -> list[dict[str, Any]]:
+    async def _manifests(self, version: TableVersion, content: int = DATA) -> list[dict[str, Any]]:
         """Returns the manifests that have live files."""
         manifests = [] if version.snapshot is None else await self._listed_in(version.snapshot["manifest-list"])
-        return [manifest for manifest in manifests if not manifest["deleted_files_count"]]
+        return [
+            manifest for manifest in manifests if manifest["content"] == content and not manifest["deleted_files_count"]
+        ]
 
     async def _listed_in(self, path: str) -> list[dict[str, Any]]:
         return read_manifest_list(await self._get(path))
@@ -400,6 +447,8 @@ def _operation(change: TableChange) -> str:
     """
     if change.erases:
         return "overwrite"
+    if change.deletes is not None and (change.deletes.added or change.removed):
+        return "replace" if change.start == change.end else "overwrite"
     if not change.removed:
         return "append"
     if change.start != change.end:

@@ -21,6 +21,9 @@ from sprawl.features.tables.table_columns import PARTITION_ID
 ADDED: Final = 1
 EXISTING: Final = 0
 DELETED: Final = 2
+DATA: Final = 0
+POSITION_DELETES: Final = 1
+"""The content of a file, and of its manifest."""
 _TURN: Final = 32
 """Files per iteration of the event loop. A manifest with 1,000 takes 10 ms to read and 23 ms to write."""
 
@@ -107,7 +110,12 @@ _LISTED: Final = fastavro.parse_schema(
 
 
 async def write_manifest(
-    entries: Iterable[ManifestEntry], snapshot_id: int, schema: Mapping[str, Any], *, deleted: bool = False
+    entries: Iterable[ManifestEntry],
+    snapshot_id: int,
+    schema: Mapping[str, Any],
+    *,
+    deleted: bool = False,
+    content: int = DATA,
 ) -> bytes:
     """Returns a manifest of the snapshot that adds it. `deleted`: the snapshot removes these files."""
     records = (
@@ -117,7 +125,7 @@ async def write_manifest(
             "sequence_number": entry.sequence,
             "file_sequence_number": entry.sequence,
             "data_file": {
-                "content": 0,
+                "content": content,
                 "file_path": entry.file.path,
                 "file_format": "PARQUET",
                 "partition": {},
@@ -135,7 +143,7 @@ async def write_manifest(
         "partition-spec": "[]",
         "partition-spec-id": "0",
         "format-version": "2",
-        "content": "data",
+        "content": "data" if content == DATA else "deletes",
     }
     return await _written(_ENTRY, records, described)
 
@@ -158,7 +166,14 @@ async def read_manifest(data: bytes) -> list[ManifestEntry]:
 
 
 def listed(
-    path: str, size: int, entries: Sequence[ManifestEntry], snapshot_id: int, sequence: int, *, deleted: bool = False
+    path: str,
+    size: int,
+    entries: Sequence[ManifestEntry],
+    snapshot_id: int,
+    sequence: int,
+    *,
+    deleted: bool = False,
+    content: int = DATA,
 ) -> dict[str, Any]:
     """Returns a manifest's entry for a manifest list."""
     gone = [entry.file.rows for entry in entries if deleted]
@@ -168,7 +183,7 @@ def listed(
         "manifest_path": path,
         "manifest_length": size,
         "partition_spec_id": 0,
-        "content": 0,
+        "content": content,
         "sequence_number": sequence,
         "min_sequence_number": min((entry.sequence for entry in entries), default=sequence),
         "added_snapshot_id": snapshot_id,

@@ -12,6 +12,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
+from sprawl.base.config.tables import TableLayout
+from sprawl.features.tables.conversion import TruncateEvent
 from sprawl.features.tables.table_columns import TableSchema
 
 OFFSETS: Final = "sprawl.offsets"
@@ -27,6 +29,15 @@ small, later files may have numbers in `rest`."""
 SWEEPS: Final = "sprawl.sweeps"
 """Property that counts the sweeps, which also delete recent files. A writer commits no file that it stored before the
 last one."""
+LAYOUT: Final = "sprawl.layout"
+"""Property with the `TableLayout`, which the first commit sets."""
+EXPIRED: Final = "sprawl.expired"
+"""Property with the offset after the last row that retention has removed, by partition."""
+TRUNCATION: Final = "sprawl.truncation"
+"""Property with the latest truncate event of an upsert table."""
+MISSED: Final = "sprawl.missed"
+"""Property with the total number of offsets in gaps, which outlives their snapshots."""
+_POSITION_DELETES: Final = "total-position-deletes"
 _COUNTED_FIELDS: Final = 100
 SNAPSHOT_AGE: Final = "history.expire.max-snapshot-age-ms"
 """Iceberg's property for the age at which snapshots expire."""
@@ -77,6 +88,9 @@ class TableSnapshot:
     """The stored `FieldKinds` of all rows; empty if they stay."""
     erases: bool = False
     """All earlier snapshots expire."""
+    properties: Mapping[str, str] = field(default_factory=dict)
+    delete_files: Sequence[int] | None = None
+    """Number of positions in each delete file of an upsert table."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +161,35 @@ class TableVersion:
         return int(self.summary.get("total-records", 0))
 
     @property
+    def live_rows(self) -> int:
+        return self.rows - int(self.summary.get(_POSITION_DELETES, 0))
+
+    @property
+    def has_deleted_rows(self) -> bool:
+        """Returns True if any snapshot has position deletes."""
+        return any(int(snapshot["summary"].get(_POSITION_DELETES, 0)) for snapshot in self.content["snapshots"])
+
+    @property
+    def layout(self) -> TableLayout | None:
+        """Returns None until the first commit."""
+        return None if self.snapshot is None else TableLayout(self.content["properties"].get(LAYOUT, "records"))
+
+    @property
+    def truncation(self) -> TruncateEvent | None:
+        stored = self.content["properties"].get(TRUNCATION)
+        return None if stored is None else TruncateEvent(*json.loads(stored))
+
+    @property
+    def expired(self) -> dict[int, int] | None:
+        """Returns the offsets before which retention has removed rows. Releases before 0.9.0 did not record them."""
+        stored = self.content["properties"].get(EXPIRED)
+        return None if stored is None else {int(partition): end for partition, end in json.loads(stored).items()}
+
+    @property
+    def missed_offsets(self) -> int:
+        return int(self.content["properties"].get(MISSED, 0))
+
+    @property
     def rest(self) -> Mapping[str, int]:
         """Returns the number of values that were written into `rest`, by field."""
         found: Mapping[str, int] = json.loads(self.content["properties"].get(REST_COUNTS, "{}"))
@@ -214,6 +257,7 @@ class TableVersion:
             for at, each in enumerate(snapshots[-_MAX_SNAPSHOTS:], max(0, len(snapshots) - _MAX_SNAPSHOTS))
             if at >= newest or each["timestamp-ms"] > now_ms - snapshot_age_ms
         ]
+        missed = self.missed_offsets + sum(gap.last + 1 - gap.first for gap in snapshot.gaps)
         used = {each["schema-id"] for each in kept}
         log = [{"snapshot-id": each["snapshot-id"], "timestamp-ms": each["timestamp-ms"]} for each in kept]
         return TableVersion(
@@ -222,8 +266,10 @@ class TableVersion:
                 **self.content,
                 "properties": {
                     **self.content["properties"],
+                    **snapshot.properties,
                     **self._counts(snapshot.rest),
                     **({KINDS: snapshot.kinds} if snapshot.kinds else {}),
+                    **({MISSED: str(missed)} if missed else {}),
                     SNAPSHOT_AGE: str(snapshot_age_ms),
                 },
                 "last-sequence-number": self.sequence + 1,
@@ -260,6 +306,10 @@ class TableVersion:
             "total-records": str(rows),
             OFFSETS: json.dumps(snapshot.positions),
         }
+        if snapshot.delete_files is not None:
+            found["total-delete-files"] = str(len(snapshot.delete_files))
+            found[_POSITION_DELETES] = str(sum(snapshot.delete_files))
+            found["total-equality-deletes"] = "0"
         if snapshot.invalid:
             found[INVALID] = json.dumps(snapshot.invalid)
         return {**found, GAPS: json.dumps(snapshot.gaps)} if snapshot.gaps else found

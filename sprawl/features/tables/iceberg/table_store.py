@@ -10,6 +10,7 @@ import posixpath
 import re
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
 
@@ -118,10 +119,15 @@ class TableDirectory:
             await self._runtime.in_thread(lambda: self._files.make_dirs(posixpath.dirname(path)))
         return path
 
-    async def get(self, key: str) -> Content:
+    async def get(self, key: str, start: int = 0, size: int | None = None) -> Content:
+        """Returns a file, or `size` bytes from `start`."""
+        path = f"{self._root}/{key}"
         with translated(self.url, key):
             try:
-                return await self._runtime.in_disk_thread(lambda: self._files.read_bytes(f"{self._root}/{key}"))
+                if size is None:
+                    return await self._runtime.in_disk_thread(lambda: self._files.read_bytes(path))
+                with closing(self._files.open(path)) as file:
+                    return await file.read(start, size)
             except FileNotFoundError:
                 raise NotFound(f"{key} in {self.url}") from None
 

@@ -54,7 +54,7 @@ class TopicTable:
     async def change(self, change: TableChange) -> TableVersion | None:
         """Returns the new version; None if another writer has changed the rows in question, or may have deleted the
         new files. Raises `StoreError`."""
-        while (base := await self.settled()).positions == change.start and await self._has(base, change.removed):
+        while change.applies_to(base := await self.settled()) and await self._has(base, change.removed):
             if base.sweeps != self._sweeps:
                 return None
             if (version := await self.rows.add(base, change)) is not None:

@@ -20,6 +20,8 @@ Ends = Mapping[int, int]
 
 _BETWEEN_QUERIES: Final = 5.0
 """Shortest time in seconds between two commits for queries."""
+_IDLE_SHARE: Final = 0.1
+"""Part of the target lag that may pass between two polls."""
 _NOWHERE: Final = Position(0, -1)
 """The beginning of a partition."""
 
@@ -65,6 +67,7 @@ class CommitSchedule(Generic[Q]):
 
     def __init__(self, lag_seconds: float) -> None:
         self._lag_seconds = lag_seconds
+        self._lead_seconds = 0.0
         self._queries: list[tuple[Ends, Q]] = []
         self._last_for_query = -math.inf
 
@@ -79,12 +82,16 @@ class CommitSchedule(Generic[Q]):
     def is_due(self, batch: UnwrittenBatch, now: float) -> bool:
         if not batch.has_news:
             return False
-        is_late = now >= batch.began + self._lag_seconds
+        is_late = now >= batch.began + self._lag_seconds - self._lead_seconds
         return is_late or batch.is_full or batch.is_suspect or self._is_wanted(batch.positions, now)
 
     def record_commit(self, batch: UnwrittenBatch, now: float) -> None:
         if self._is_wanted(batch.positions, now):
             self._last_for_query = now
+
+    def expect_duration(self, seconds: float) -> None:
+        """Starts slow commits early. A record that arrives during one commit also waits for the end of the next."""
+        self._lead_seconds = min(_IDLE_SHARE * self._lag_seconds + 3 * seconds, self._lag_seconds / 2)
 
     def answered(self, committed: Positions) -> list[Q]:
         """Returns the queries whose records are in the table, and forgets them."""

@@ -14,6 +14,7 @@ from typing import Final
 
 from sprawl.base.runtime import Clock
 from sprawl.features.tables.conversion import (
+    AskConverter,
     EraseRows,
     Files,
     FinishMerge,
@@ -27,7 +28,9 @@ from sprawl.features.tables.conversion import (
 from sprawl.features.tables.iceberg.lake_table import LakeTable, TableChange
 from sprawl.features.tables.iceberg.table_metadata import TableVersion
 from sprawl.features.tables.iceberg.topic_table import TopicTable
-from sprawl.features.tables.writer.table_files import AskConverter, TableFiles
+from sprawl.features.tables.writer.key_scanner import KeyScanner
+from sprawl.features.tables.writer.table_files import TableFiles
+from sprawl.features.tables.writer.upserts import TableUpserts
 
 log = logging.getLogger("sprawl.lake.erasure")
 
@@ -38,11 +41,15 @@ _RUNS_PER_LAG: Final = 3
 class TableErasure:
     """Erases rows from one table.
 
-    All methods raise `StoreError`, and `OSError` if the converter's process ended. They return None if another writer
-    committed first.
+    All methods raise `StoreError`, `RegistryError`, and `OSError` if the converter's process ended. They return None
+    if another writer committed first.
     """
 
-    def __init__(self, ask: AskConverter, clock: Clock, lag_seconds: float) -> None:
+    def __init__(
+        self, ask: AskConverter, clock: Clock, lag_seconds: float, keys: KeyScanner, upserts: TableUpserts | None
+    ) -> None:
+        self._keys = keys
+        self._upserts = upserts
         self._ask = ask
         self._files = TableFiles(ask)
         self._clock = clock
@@ -61,17 +68,47 @@ class TableErasure:
         began = self._clock.monotonic()
         if not await self._sweep(topic):
             return None
-        while True:
-            base = await topic.settled()
-            if not await self._mark_tombstones(topic.rows, base, ends):
-                break
-            self._needs_sweep = True
-            if not await self._erase(topic, base):
-                return None
+        if self._upserts is None:
+            is_erased = await self._erase_keys(topic, ends)
+        else:
+            is_erased = await self._erase_deleted_rows(self._upserts, topic, ends)
+        if not is_erased:
+            return None
         if is_last and not await self._sweep(topic):
             return None
         self.due_at = began + self._interval
         return await topic.settled()
+
+    async def _erase_keys(self, topic: TopicTable, ends: Sequence[int]) -> bool:
+        while True:
+            base = await topic.settled()
+            invalid = await self._prepare_keys(topic, base)
+            if not await self._mark_tombstones(topic.rows, base, ends):
+                return True
+            self._needs_sweep = True
+            if not await self._erase(topic, base, invalid):
+                return False
+
+    async def _erase_deleted_rows(self, upserts: TableUpserts, topic: TopicTable, ends: Sequence[int]) -> bool:
+        """Erases all deleted rows of an upsert table, because a truncate event leaves no tombstones."""
+        base = await topic.settled()
+        if not base.has_deleted_rows:
+            return True
+        self._needs_sweep = True
+        for entry in await topic.rows.files(base) if (await topic.newest_invalid()).rows else ():
+            invalid = await self._prepare_keys(topic, base)
+            counts = await self._ask(MarkTombstones(ends, await topic.rows.read(entry.file)), TombstoneCounts)
+            if counts.recorded and not await self._erase_invalid(topic, invalid):
+                return False
+            await self._ask(ForgetTombstones(), TakenRecords)
+        return await topic.change(await upserts.erasure(topic.rows, base, dict(enumerate(ends)))) is not None
+
+    async def _prepare_keys(self, topic: TopicTable, base: TableVersion) -> TableVersion:
+        """Lets the converter compare the keys of both tables. Returns the version of the invalid records."""
+        invalid = await topic.newest_invalid()
+        for table, version in ((topic.rows, base), (topic.invalid, invalid)):
+            await self._keys.prepare(table, [entry.file for entry in await table.files(version)])
+        return invalid
 
     async def _sweep(self, topic: TopicTable) -> bool:
         self._needs_sweep = self._needs_sweep and not await topic.sweep()
@@ -93,20 +130,21 @@ class TableErasure:
                     break
         return has_tombstones
 
-    async def _erase(self, topic: TopicTable, base: TableVersion) -> bool:
+    async def _erase(self, topic: TopicTable, base: TableVersion, invalid: TableVersion) -> bool:
         """Erases the marked rows, invalid records first, because the tombstones are removed with the other rows."""
-        invalid = await topic.newest_invalid()
         suspects = await self._with_marked_keys(topic.rows, base)
-        if invalid.snapshot is not None:
-            suspects |= await self._with_marked_keys(topic.invalid, invalid)
-            change = await self._without_erased(topic.invalid, invalid, suspects)
-            await topic.invalid.newest()  # a commit needs a version read within the last minutes
-            if await topic.invalid.add(invalid, change) is None:
-                return False
+        if invalid.snapshot is not None and not await self._erase_invalid(topic, invalid):
+            return False
         version = await topic.change(await self._without_erased(topic.rows, base, suspects))
         if version is not None:
             log.info("table at %s: %d rows erased by tombstones", topic.rows.location, base.rows - version.rows)
         return version is not None
+
+    async def _erase_invalid(self, topic: TopicTable, invalid: TableVersion) -> bool:
+        suspects = await self._with_marked_keys(topic.invalid, invalid)
+        change = await self._without_erased(topic.invalid, invalid, suspects)
+        await topic.invalid.newest()  # a commit needs a version read within the last minutes
+        return await topic.invalid.add(invalid, change) is not None
 
     async def _with_marked_keys(self, table: LakeTable, base: TableVersion) -> set[str]:
         """Shows all files to the converter before it erases a row. Returns the paths of those with marked keys."""

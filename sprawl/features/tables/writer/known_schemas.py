@@ -14,7 +14,7 @@ from sprawl.base.schemas.framing import RecordPart, SchemaId
 from sprawl.base.schemas.topic_subjects import TopicPart, has_context
 from sprawl.broker.reading.subjects import schema_id_of
 from sprawl.features.tables.conversion import KnownSchema
-from sprawl.features.tables.table_columns import Column, readers_of
+from sprawl.features.tables.table_columns import EMBEDDED, Column, readers_of
 
 
 class _Version(NamedTuple):
@@ -57,6 +57,7 @@ class SchemaVersions:
     async def of_table(self, columns: Sequence[Column]) -> list[KnownSchema]:
         """Returns the messages for all schemas that the rows of a table need. Raises `RegistryError`."""
         readers = readers_of(columns)
+        readers.pop(EMBEDDED, None)
         return await self.news([writer.partition("#")[0] for writer in readers], readers.values())
 
     async def _newest(self, names: Sequence[str]) -> dict[str, str]:

@@ -6,14 +6,17 @@ about twice, and a day of commits leaves a few dozen files.
 
 from __future__ import annotations
 
+import json
 import logging
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final
 
 from sprawl.base.runtime import Buffer
 from sprawl.features.tables.conversion import (
+    AskConverter,
     DataFile,
     FileContent,
     Files,
@@ -21,7 +24,6 @@ from sprawl.features.tables.conversion import (
     GetColumns,
     LearnRest,
     MergeFile,
-    Message,
     ReadFile,
     RenewFile,
     SeenFile,
@@ -30,21 +32,17 @@ from sprawl.features.tables.conversion import (
 )
 from sprawl.features.tables.iceberg.lake_table import LakeTable, TableChange
 from sprawl.features.tables.iceberg.manifests import ManifestEntry
-from sprawl.features.tables.iceberg.table_metadata import INVALID, Positions, TableVersion
+from sprawl.features.tables.iceberg.table_metadata import EXPIRED, Positions, TableVersion
 from sprawl.features.tables.iceberg.topic_table import TopicTable
 from sprawl.features.tables.table_columns import OFFSET_ID, PARTITION_ID, REST, TIMESTAMP_ID, TableSchema, has_renewed
+from sprawl.features.tables.writer.key_scanner import KeyScanner
 
 log = logging.getLogger("sprawl.lake.table_files")
-M = TypeVar("M", bound=Message)
 
 FILES_AT_ONCE: Final = 16
 _MAX_BYTES: Final = 32 * 1024 * 1024
 """Files of this size are not merged further, because the merging process holds them in memory."""
 _NO_ENDS: Final[Mapping[int, int]] = {}
-
-
-class AskConverter(Protocol):
-    async def __call__(self, message: Message, answer: type[M]) -> M: ...
 
 
 class TableFiles:
@@ -66,40 +64,37 @@ class TableFiles:
 
     async def merge(self, topic: TopicTable, base: TableVersion, at_once: int) -> TableVersion | None:
         """Returns a version with fewer files; None if there are few, or another writer committed first."""
-        if INVALID in base.summary:
-            await self._merge_invalid(topic, at_once)
         files = files_to_merge(await topic.rows.files(base), at_once)
         if not files:
             return None
         merged = await self._merged(topic.rows, base.table_schema, files)
         return await topic.change(_replacement(base, merged, files))
 
-    async def _merge_invalid(self, topic: TopicTable, at_once: int) -> None:
+    async def merge_invalid(self, topic: TopicTable, at_once: int) -> None:
         base = await topic.newest_invalid()
         if files := files_to_merge(await topic.invalid.files(base), at_once):
             merged = await self._merged(topic.invalid, base.table_schema, files)
             await topic.invalid.add(base, _replacement(base, merged, files))
 
-    async def renew(self, topic: TopicTable, base: TableVersion) -> TableVersion | None:
-        """Rewrites files whose column types have changed. Returns None if another writer committed first."""
+    async def renewal(self, topic: TopicTable, base: TableVersion) -> TableChange | None:
+        """Rewrites files whose column types have changed. Returns None if there are none."""
         unfitted = await self._learn_rest(topic.rows, base)
         while True:
             columns = await self._ask(GetColumns(), TableColumns)
             schema = TableSchema(tuple(columns.columns), columns.last_id)
             if not unfitted and not has_renewed(base.table_schema, schema):
-                return base
+                return None
             files = await topic.rows.files(base)
             if not files:
-                return base
+                return None
             log.info("table at %s: column types have changed; rewriting %d files", topic.rows.location, len(files))
             renewed = await self._renewed(topic.rows, base, files, unfitted)
             if renewed is not None:
                 removed, added, rest = renewed
                 kinds = (await self._ask(GetColumns(), TableColumns)).kinds  # with the units of the new files
-                change = TableChange(
+                return TableChange(
                     base.positions, base.positions, schema, added, removed=removed, rest=rest, kinds=kinds
                 )
-                return await topic.change(change)
 
     async def _learn_rest(self, table: LakeTable, base: TableVersion) -> Collection[str]:
         """Returns files by earlier versions of this program, which left numbers in `rest`."""
@@ -135,10 +130,18 @@ class TableFiles:
             added += await self.store(table, merged.rows)
         return removed, added, rest
 
-    async def remove_old(self, topic: TopicTable, base: TableVersion, before: int) -> TableVersion | None:
+    async def remove_old(
+        self, topic: TopicTable, base: TableVersion, before: int, keys: KeyScanner
+    ) -> TableVersion | None:
         """Removes files whose rows are all older than a time in microseconds. Returns None if there are none."""
         old = [entry for entry in await topic.rows.files(base) if entry.file.upper.get(TIMESTAMP_ID, before) < before]
-        return await topic.change(_replacement(base, [], old)) if old else None
+        if not old:
+            return None
+        expired = base.expired or {}
+        for entry in old:
+            for partition, end in await keys.partition_ends(topic.rows, entry.file):
+                expired[partition] = max(end, expired.get(partition, 0))
+        return await topic.change(replace(_replacement(base, [], old), properties={EXPIRED: json.dumps(expired)}))
 
     async def without_lost(self, table: LakeTable, base: TableVersion, positions: Positions) -> TableChange | None:
         """Returns the change that rewinds a table to earlier positions, or None if it is not past them."""

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
-from sprawl.base.config.tables import column_types
+from sprawl.base.config.tables import TableLayout, column_types
 from sprawl.base.config.validation import SubjectStrategy
 from sprawl.base.objects.errors import StoreError
 from sprawl.base.runtime import Buffer, Runtime
@@ -37,15 +37,25 @@ from sprawl.features.tables.conversion import (
     unpack,
 )
 from sprawl.features.tables.iceberg.lake_table import TableChange
-from sprawl.features.tables.iceberg.table_metadata import SNAPSHOT_AGE_MS, Gap, Position, TableVersion
+from sprawl.features.tables.iceberg.table_metadata import (
+    EXPIRED,
+    INVALID,
+    LAYOUT,
+    SNAPSHOT_AGE_MS,
+    Gap,
+    Position,
+    TableVersion,
+)
 from sprawl.features.tables.iceberg.topic_table import Lake, TopicTable
 from sprawl.features.tables.table_columns import TableSchema
 from sprawl.features.tables.writer.commit_schedule import CommitSchedule, UnwrittenBatch, has_reached
 from sprawl.features.tables.writer.erasure import TableErasure
 from sprawl.features.tables.writer.fatal_records import ConverterEndedError, FatalRecords
+from sprawl.features.tables.writer.key_scanner import KeyScanner
 from sprawl.features.tables.writer.known_schemas import SchemaVersions
 from sprawl.features.tables.writer.table_files import FILES_AT_ONCE, TableFiles
 from sprawl.features.tables.writer.topic_reader import Fetched, LostRecords, TopicReader
+from sprawl.features.tables.writer.upserts import TableUpserts
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger("sprawl.lake.table_writer")
@@ -66,6 +76,10 @@ _CLEAN_EVERY: Final = 3600.0
 _HOUR_MS: Final = 3_600_000
 _RECHECK_SECONDS: Final = 30.0
 """Seconds between checks for new partitions."""
+
+
+class LayoutConflict(Exception):
+    """The table was written with settings that give its rows another meaning."""
 
 
 class RecordConverter(Protocol):
@@ -106,6 +120,11 @@ class WriterSettings:
     """Time in which a tombstone in the table removes the rows of its key from all files; None: never."""
     strategy: SubjectStrategy = SubjectStrategy.TOPIC
     """Decides between subjects that have the same schema."""
+    connect_types: bool = False
+
+    @property
+    def layout(self) -> TableLayout:
+        return TableLayout.of(self.mode, connect_types=self.connect_types)
 
 
 @dataclass(slots=True)
@@ -149,8 +168,12 @@ class TableWriter:
         self._clean_at = runtime.clock.monotonic() + _CLEAN_EVERY
         self._backoff = Backoff(first=0.5, longest=30.0, healthy=60.0)
         self._files = TableFiles(self._ask)
+        self._keys = KeyScanner(self._ask, reader.topic, schemas)
+        self._upserts = TableUpserts(self._ask, self._keys) if settings.mode is TableMode.UPSERT else None
         erase_lag = settings.erase_lag_seconds
-        self._erasure = None if erase_lag is None else TableErasure(self._ask, runtime.clock, erase_lag)
+        self._erasure = (
+            None if erase_lag is None else TableErasure(self._ask, runtime.clock, erase_lag, self._keys, self._upserts)
+        )
         self._erase_ends: Mapping[int, int] | None = None
         """The ends of the partitions for which a due erasure waits."""
         self._schedule = CommitSchedule[asyncio.Future[None]](settings.lag_seconds)
@@ -182,10 +205,12 @@ class TableWriter:
         done, _ = await self._want_present_records()
         await done
 
-    async def _want_present_records(self) -> tuple[asyncio.Future[None], dict[int, int]]:
+    async def _want_present_records(
+        self, *, with_open_transactions: bool = False
+    ) -> tuple[asyncio.Future[None], dict[int, int]]:
         """Returns a future for the commit of the records that the topic has now, and their ends."""
         await self._reader.refresh()
-        ends = await self._reader.ends()
+        ends = await (self._reader.high_watermarks() if with_open_transactions else self._reader.ends())
         if ends.keys() - self._batch.positions.keys():
             self._next_check = -math.inf
         done = asyncio.get_running_loop().create_future()
@@ -196,7 +221,7 @@ class TableWriter:
     async def run(self, *, once: bool = False) -> None:
         """Writes until it is cancelled; with `once`, until the table has the records that there are now.
 
-        Raises `LostRecords`.
+        Raises `LostRecords`, `LayoutConflict`.
         """
         done = False
         while not done:
@@ -237,7 +262,9 @@ class TableWriter:
                     return False
                 self._schedule.record_commit(batch, now)
                 batch = self._batch = UnwrittenBatch(batch.positions, now)
-                base = await self._files.merge(topic, committed, self._settings.merged_files) or committed
+                base = await self._merge(topic, committed) or committed
+                if self._upserts is not None:
+                    self._schedule.expect_duration(self._clock.monotonic() - now)
                 if await self._has_found_fatal():
                     return False
             base = await self._erase(topic, base, now, is_last=all_read)
@@ -256,7 +283,7 @@ class TableWriter:
                     await self._show(batch.positions)
                 self._next_check = now + _RECHECK_SECONDS
                 if self._versions is not None and await self._tell_schemas(await self._versions.news()):
-                    base = await self._files.renew(topic, base)
+                    base = await self._renew(topic, base)
                     if base is None:
                         return False
             await self._read(batch)
@@ -264,11 +291,17 @@ class TableWriter:
     async def _begin(self, topic: TopicTable) -> TableVersion | None:
         """Returns the version from which to continue; None if the tables have changed meanwhile.
 
-        Raises `LostRecords`.
+        Raises `LostRecords`, `LayoutConflict`.
         """
         topic.rows.snapshot_age_ms = topic.invalid.snapshot_age_ms = self._settings.snapshot_age_ms
         invalid = await topic.newest_invalid()  # before the rows: it can be ahead of them only after lost records
         base = await topic.settled()
+        if base.layout is not None and base.layout is not self._settings.layout:
+            self._mark_waiting()
+            raise LayoutConflict(
+                f"the table has {base.layout.description}, and cannot change to {self._settings.layout.description}. "
+                f"Restore its settings, or rebuild it by removing {topic.rows.location} and {topic.invalid.location}"
+            )
         self._batch = UnwrittenBatch(await self._reader.starts(base.positions), self._clock.monotonic())
         if base.content["last-updated-ms"] // _HOUR_MS < self._clock.wall_ms() // _HOUR_MS:
             self._clean_at = -math.inf  # a command may exit within the hour, so the first one in each hour cleans up
@@ -283,8 +316,10 @@ class TableWriter:
             base.rows,
             base.rest,
             base.kinds,
+            self._settings.connect_types,
         )
         await self._ask(begin, TakenRecords)
+        self._keys.reset()
         if self._schemas is not None:
             self._versions = SchemaVersions(self._schemas, self._reader.topic, self._settings.strategy)
             await self._tell_schemas(await self._versions.of_table(schema.columns))
@@ -296,10 +331,29 @@ class TableWriter:
             self._lost = None
             return None
         await self._reader.check(base.positions)
-        renewed = await self._files.renew(topic, base)
+        renewed = await self._renew(topic, base)
         if renewed is not None:
             self._record_rest(renewed.rest)
         return renewed
+
+    async def _renew(self, topic: TopicTable, base: TableVersion) -> TableVersion | None:
+        """Gives all files the current column types. Returns None if another writer committed first."""
+        change = await self._files.renewal(topic, base)
+        if change is not None and self._upserts is not None:
+            change = await self._upserts.renewal(topic.rows, base, change)
+        return base if change is None else await topic.change(change)
+
+    async def _merge(self, topic: TopicTable, base: TableVersion) -> TableVersion | None:
+        """Returns a version with fewer files or deleted rows; None if nothing was changed."""
+        if INVALID in base.summary:
+            await self._files.merge_invalid(topic, self._settings.merged_files)
+        if self._upserts is None:
+            return await self._files.merge(topic, base, self._settings.merged_files)
+        if self._erasure is None:  # erasure needs the tombstones, and removes them itself
+            await self._reader.refresh()
+            self._upserts.settle(base, await self._reader.high_watermarks())
+        change = await self._upserts.compaction(topic.rows, base)
+        return None if change is None else await topic.change(change)
 
     async def _tell_schemas(self, schemas: Sequence[KnownSchema]) -> bool:
         """Sends new schemas to the converter, and returns True if there were any."""
@@ -389,7 +443,7 @@ class TableWriter:
 
     async def _commit(self, topic: TopicTable, base: TableVersion, batch: UnwrittenBatch) -> TableVersion | None:
         """Commits the buffered records. Returns None if another writer has changed the table."""
-        renewed = await self._files.renew(topic, base)
+        renewed = await self._renew(topic, base)
         if renewed is None:
             return None
         files = await self._ask(FinishFiles(), Files)
@@ -403,7 +457,10 @@ class TableWriter:
             gaps=batch.gaps,
             rest=files.rest,
             kinds=files.kinds,
+            properties={LAYOUT: self._settings.layout, EXPIRED: "{}"} if base.layout is None else {},
         )
+        if self._upserts is not None:
+            addition = await self._upserts.upsert(topic.rows, renewed, addition)
         version = await topic.change(addition)
         if version is not None:
             self.progress.rows += sum(file.rows for file in addition.files)
@@ -437,18 +494,30 @@ class TableWriter:
         if partition not in base.positions or position == base.positions[partition]:
             return  # they were not committed yet
         start = (await self._reader.starts({}))[partition].offset
-        if position is None or position.offset < start:
+        if position is None or position.offset < start or self._upserts is not None:
             position = Position(start, -1)  # rows of records that retention has deleted stay
-        change = await self._files.without_lost(topic.rows, base, {partition: position})
+        change = await self._without_lost(topic, base, lost, position)
         if change is None:
             return
-        kept = sum(file.rows for file in change.files)
-        if not self._settings.deletes_lost and kept < sum(file.file.rows for file in change.removed):
-            raise lost
         if await topic.change(change) is not None:
             reason = f"{lost}. The table has the records before offset {position.offset}, and resumes from that offset"
             log.warning("table of %s: %s", self._reader.topic, reason)
             self._record_event("table", self._reader.topic, reason)
+
+    async def _without_lost(
+        self, topic: TopicTable, base: TableVersion, lost: LostRecords, position: Position
+    ) -> TableChange | None:
+        partition = lost.split.partition
+        if self._upserts is not None:
+            if not self._settings.deletes_lost:
+                raise lost
+            return await self._upserts.rewind(topic.rows, base, await self._reader.starts({}))
+        change = await self._files.without_lost(topic.rows, base, {partition: position})
+        if change is not None and not self._settings.deletes_lost:
+            kept = sum(file.rows for file in change.files)
+            if kept < sum(entry.file.rows for entry in change.removed):
+                raise lost
+        return change
 
     async def _erase(self, topic: TopicTable, base: TableVersion, now: float, *, is_last: bool) -> TableVersion | None:
         """Erases rows if that is due, and before retention removes tombstones. Returns None as `_commit`."""
@@ -459,7 +528,7 @@ class TableWriter:
         if is_last:
             self._erase_ends = {partition: position.offset for partition, position in committed.items()}
         elif self._erase_ends is None:
-            _, self._erase_ends = await self._want_present_records()
+            _, self._erase_ends = await self._want_present_records(with_open_transactions=True)
         if not has_reached(committed, self._erase_ends):  # a row of another partition could outlive its tombstone
             return base
         ends = [end for _, end in sorted(self._erase_ends.items())]
@@ -471,7 +540,7 @@ class TableWriter:
         """Removes rows that are too old, and objects that no snapshot needs."""
         if self._settings.retention_ms >= 0:
             before = (self._clock.expiry_ms() - self._settings.retention_ms) * 1000
-            base = await self._files.remove_old(topic, base, before) or base
+            base = await self._files.remove_old(topic, base, before, self._keys) or base
         for table in (topic.rows, topic.invalid):
             if (newest := await table.newest()) is not None:
                 await table.clean(newest)
