@@ -97,6 +97,8 @@ class Replica(LogOwner):
 
         self.in_isr = False
         """True if the last image has this replica in the ISR."""
+        self.has_caught_up = False
+        """True on a follower outside the ISR whose latest fetch has reached the leader's high watermark."""
         self.lost = False
         """True if the controller has recorded this replica's data loss. Nothing relies on it, so it may be repaired."""
         self.offline = False
@@ -197,6 +199,7 @@ class Replica(LogOwner):
         """Follows another leader, or waits while there is none."""
         self._observe(image)
         self.in_isr = self._node_id in image.isr
+        self.has_caught_up = self.has_caught_up and not self.in_isr
         if (image.leader, image.leader_epoch) == (self.leader, self.leader_epoch) and self.insync is None:
             self.watchers.changed()
             return
@@ -568,6 +571,7 @@ class Replica(LogOwner):
 
     def adopt_leader_offsets(self, high_watermark: int, log_start_offset: int) -> None:
         """Adopts the leader's high watermark and log start offset."""
+        self.has_caught_up = not self.in_isr and self.log.log_end_offset >= high_watermark
         self._raise_high_watermark(min(high_watermark, self.log.log_end_offset))
         start = min(log_start_offset, self.high_watermark)
         if start > self.log.stored_start_offset:

@@ -1,8 +1,10 @@
 """Throttles the replication of out-of-sync replicas, to leave capacity for clients (KIP-73).
 
 The throttles take transferred bytes and `now`, and report whether a partition must wait. A transfer costs a pause of
-its own duration minus one second, so that a replica that has nearly caught up is no longer delayed and can join the
-ISR.
+its own duration minus one second.
+
+A replica that has caught up is not throttled, although it has yet to join the ISR. Commits and the handover of a
+reassignment already wait for it, so throttling it would pause producers.
 
 - On the follower, partitions in a topic's `follower.replication.throttled.replicas` share
   `follower.replication.throttled.rate` bytes/s. All others share `sprawl.rebuild.bytes.per.second`.
@@ -81,7 +83,7 @@ class ReplicationThrottle:
             budget.spend(size, self._now())
 
     def _budget_of(self, partition: Partition) -> _Budget | None:
-        if partition.replica.in_isr:
+        if partition.replica.in_isr or partition.replica.has_caught_up:
             return None
         is_listed = _is_listed(partition.config.follower_replication_throttled_replicas, partition, self._node_id)
         budget = self._listed if is_listed else self._rebuild
@@ -110,6 +112,9 @@ class LeaderThrottle:
     def _is_throttled(self, partition: Partition, follower: int) -> bool:
         insync = partition.replica.insync
         if insync is None or follower in insync.isr:
+            return False
+        state = insync.followers.get(follower)
+        if state is not None and (state.nearly_caught_up or state.end_offset >= partition.replica.high_watermark):
             return False
         throttled = partition.config.leader_replication_throttled_replicas
         return _is_listed(throttled, partition, self._node_id) and self._budget.limited

@@ -146,6 +146,10 @@ class Controller:
         """Elects leaders, and returns the results in request order."""
         return await self._after_handover(requests, elections.elect, only_drained=True)
 
+    async def move_leaders(self, requests: Sequence[Reassignment]) -> list[ApiError | None]:
+        """Reorders replicas and elects the first ones. A partition whose election fails keeps its order."""
+        return await self._after_handover(requests, elections.move_leader, only_drained=True)
+
     async def relieve_slow_disks(self) -> None:
         """Removes brokers that were demoted for a slow disk from leaderships and ISRs. Raises `ApiError`."""
 

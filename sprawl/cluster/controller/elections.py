@@ -19,6 +19,7 @@ from sprawl.cluster.controller.leadership import LeadershipRules, RulesOf, all_p
 from sprawl.cluster.controller.slow_disks import stepped_aside
 from sprawl.cluster.controller.wanted_replicas import wanted_of
 from sprawl.cluster.metadata.capabilities import Capability, supports
+from sprawl.cluster.metadata.delta import apply
 from sprawl.cluster.metadata.growth_minimum import copies_needed
 from sprawl.cluster.metadata.image import MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.cluster.metadata.pinned_topics import pin_records
@@ -175,6 +176,16 @@ def reassign(image: MetadataImage, request: Reassignment, rules_of: RulesOf) -> 
     if len(move.target) < len(before.original):  # otherwise healing would add the removed replicas again
         return [record, *pin, *(wanted.end() for wanted in wanted_of(image, topic.id))]
     return [record, *pin]
+
+
+def move_leader(image: MetadataImage, request: Reassignment, rules_of: RulesOf) -> list[MetadataRecord]:
+    """Reorders a partition's replicas and elects the first one, as a single change. Raises `ApiError`."""
+    records = reassign(image, request, rules_of)
+    reordered = apply(image, records, offset=image.offset + len(records)) if records else image
+    _, partition = find(reordered, request.topic, request.partition)
+    if partition.leader == partition.replicas[0]:
+        return records
+    return records + elect(reordered, Election(request.topic, request.partition, ElectionType.PREFERRED), rules_of)
 
 
 def under_way(image: MetadataImage) -> Iterator[tuple[TopicImage, PartitionImage]]:

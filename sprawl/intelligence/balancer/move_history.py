@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from sprawl.broker.events.event_log import EventLog
 from sprawl.cluster.controller.controller import Controller
-from sprawl.cluster.controller.elections import Election, ElectionType, Reassignment, find
+from sprawl.cluster.controller.elections import Reassignment, find
 from sprawl.cluster.metadata.image import MetadataImage, Move
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -201,10 +201,8 @@ async def make_move(controller: Controller, events: EventLog, image: MetadataIma
         raise ApiError(
             ErrorCode.BROKER_NOT_AVAILABLE, f"{move.subject} cannot move to broker {move.target}, which is not active"
         )
-    (refusal,) = await controller.reassign([Reassignment(move.topic, move.partition, move.after)])
-    if refusal is None and move.what is MoveKind.LEADER:
-        election = Election(move.topic, move.partition, ElectionType.PREFERRED)
-        (refusal,) = await controller.elect_leaders([election])
-    if refusal is not None and refusal.code is not ErrorCode.ELECTION_NOT_NEEDED:
+    execute = controller.move_leaders if move.what is MoveKind.LEADER else controller.reassign
+    (refusal,) = await execute([Reassignment(move.topic, move.partition, move.after)])
+    if refusal is not None:
         raise refusal
     events.record(MOVED, move.subject, move.reason, **move.event_fields())

@@ -26,7 +26,7 @@ class Copied:
     def __post_init__(self) -> None:
         given = {"follower.replication.throttled.replicas": self.replicas} if self.replicas else {}
         self.config = TopicConfig.of(given, BrokerConfig.of({}))
-        self.replica = SimpleNamespace(in_isr=self.in_isr)
+        self.replica = SimpleNamespace(in_isr=self.in_isr, has_caught_up=False)
 
 
 class World:
@@ -98,7 +98,7 @@ class Led:
     def __post_init__(self) -> None:
         given = {"leader.replication.throttled.replicas": self.replicas} if self.replicas else {}
         self.config = TopicConfig.of(given, BrokerConfig.of({}))
-        self.replica = SimpleNamespace(insync=InSync(1, (1, 2, 3), (1, 2), 0, 0.0))
+        self.replica = SimpleNamespace(insync=InSync(1, (1, 2, 3), (1, 2), 0, 0.0), high_watermark=100)
 
 
 class Giving:
