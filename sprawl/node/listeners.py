@@ -64,10 +64,10 @@ class Listeners:
         self._runtime = runtime
         self._dispatcher = dispatcher
         self._certificates = certificates
-        self._frames = frames
         self._listeners: list[KafkaListener] = []
         self._endpoints: list[ListenerEndpoint] = []
         """The endpoints of the open listeners."""
+        self.requests = RequestMemory(config.request_memory_bytes, frames.allocate)
         self.answers = ResponseMemory(config.answer_memory_bytes)
         self._admission_rules: AdmissionRules = Unlimited()
         self.admission = Admission(lambda: self._admission_rules)
@@ -82,7 +82,6 @@ class Listeners:
 
     async def open(self) -> None:
         """Opens all listeners. Raises `OSError` if a client listener cannot bind; call `close` for the others."""
-        memory = RequestMemory(self._config.request_memory_bytes, self._frames.allocate)
         ids = itertools.count(1)
         ports = [endpoint.port for endpoint in self._config.endpoints if endpoint.port]
 
@@ -95,7 +94,7 @@ class Listeners:
                 clock=self._runtime.clock,
                 dispatcher=self._dispatcher,
                 limits=_connection_limits(self._config, endpoint),
-                memory=memory,
+                memory=self.requests,
                 response_memory=self.answers,
                 ids=ids,
                 admission=self.admission,
@@ -139,11 +138,10 @@ class Listeners:
         for listener in self._listeners:
             await listener.end_revoked_sessions()
 
-    async def release_producers(self, forwarding_seconds: float) -> None:
-        """Disconnects the producers of a stopping broker so that they lose no records.
+    async def until_producers_have_left(self, forwarding_seconds: float) -> None:
+        """Gives producers with acks=0 a few seconds to find the new leaders.
 
-        A producer with acks=0 first gets a few seconds to find the new leaders. With `sprawl.routing=any` it never
-        leaves by itself, because all leaders have the same address.
+        With `sprawl.routing=any` they never leave by themselves, because all leaders have the same address.
         """
         direct = [listener for listener in self._listeners if listener.name not in self._config.any_node_listeners]
         loop = asyncio.get_running_loop()
@@ -153,6 +151,8 @@ class Listeners:
                 break
             await sleep(_ACTIVITY_POLL_SECONDS)
 
+    async def disconnect_producers(self) -> None:
+        """Disconnects the producers of a stopping broker between two requests, so that they lose no records."""
         await asyncio.gather(*(listener.disconnect_producers() for listener in self._listeners))
 
     def drain(self) -> None:

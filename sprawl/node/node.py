@@ -512,7 +512,11 @@ class BrokerNode:
             broker.active and broker.id != services.identity.node_id for broker in services.image().brokers.values()
         )
         if has_successors and not self._failure.done():
-            await self._listeners.release_producers(partitions.moves.handed_over.seconds)
+            await asyncio.gather(
+                services.former_coordinator.until_members_have_left(),
+                self._listeners.until_producers_have_left(partitions.moves.handed_over.seconds),
+            )
+            await self._listeners.disconnect_producers()
 
     async def _drain(self, logs: LogManager) -> None:
         self._listeners.drain()

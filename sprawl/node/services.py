@@ -16,6 +16,7 @@ from sprawl.broker.handlers.api import APIS as APIS  # complete here, because th
 from sprawl.broker.handlers.api import Api, Callers, audited
 from sprawl.broker.handlers.api_versions import ApiVersionsHandlers
 from sprawl.broker.handlers.cluster import QuorumHandlers
+from sprawl.broker.handlers.former_coordinator import FormerCoordinator
 from sprawl.broker.handlers.forwarder import EnvelopeHandlers, Forwarder
 from sprawl.broker.handlers.login import LoginHandlers
 from sprawl.broker.handlers.proven_answers import proven
@@ -92,6 +93,9 @@ class Services(NodeParts):
         transactions = self.transactions = TransactionsFeature(self, metadata, records)
         shares = self.shares = SharesFeature(self, metadata, records)
         groups = self.groups = GroupsFeature(self, metadata, records, transactions, shares)
+        self.former_coordinator = FormerCoordinator(
+            groups.service.topic, records.partitions.moves, self.forwarder(any_node=True)
+        )
         healing = HealingFeature(self, metadata)
         self.registry = RegistryFeature(self, metadata, tiers, records)
         monitoring = self.monitoring = MonitoringFeature(self, metadata, tiers, records, transactions)
@@ -162,6 +166,7 @@ class Services(NodeParts):
                     found.update(feature.any_node_routes(forwarder))
             else:
                 found.update(self.records.direct_routes(forwarder))
+                found.update(self.former_coordinator.wrap(found))
             return found
 
         all_are_any = all(endpoint.name in any_node_listeners for endpoint in self.config.endpoints)

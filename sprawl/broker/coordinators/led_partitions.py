@@ -135,6 +135,9 @@ class LedPartitions(Generic[ShardT]):
         partitions = self._partition_count()
         return None if partitions is None else partition_of(key, partitions)
 
+    def leads(self, key: str) -> bool:
+        return self.partition_of(key) in self._led
+
     def shard_of(self, key: str) -> ShardT:
         """Returns the shard that coordinates the key. Raises `ApiError`."""
         partition = self.partition_of(key)
