@@ -14,6 +14,7 @@ from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, Witness, in_sync, read
 from compat_tests.cluster.nodes import Cluster, Node
 from sprawl_protocol.records import crc32c, headers, records_of
+from tools.harness.coordinator_history import check_history, write_history
 from tools.harness.waiting import Deadline, until
 
 QUICK = {"default.replication.factor": "3", "min.insync.replicas": "2"}
@@ -75,6 +76,7 @@ def test_a_node_that_dies_or_hangs_under_load_costs_nothing(
 def test_a_group_goes_on_when_its_coordinator_dies(trio: Cluster, new_name: Callable[[], str], kind: str) -> None:
     topic, group = new_name(), new_name()
     create_topic(trio.bootstrap, topic, 4)
+    write_history(trio.bootstrap, [group])
     seen: dict[tuple[int, int], int] = {}
     owned: dict[str, list[list[int]]] = {"one": [], "two": []}
 
@@ -128,6 +130,7 @@ def test_a_group_goes_on_when_its_coordinator_dies(trio: Cluster, new_name: Call
         assert {each.partition: each.offset for each in kept} == ends, "what was committed was forgotten"
     finally:
         committed.close()
+    check_history(trio.bootstrap, group)
 
 
 def shares(owned: dict[str, list[list[int]]]) -> list[int]:

@@ -13,6 +13,7 @@ from sprawl import __version__
 from sprawl.admin.operations.listings import list_broker_versions
 from sprawl.admin.session import Target, run
 from tools.earlier_version import earlier_version
+from tools.harness.coordinator_history import check_history, write_history
 from tools.harness.waiting import until
 
 pytestmark = pytest.mark.needs("history")
@@ -66,6 +67,9 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Pa
     settings = {"default.replication.factor": "3", "min.insync.replicas": "2"}
     with Cluster(tmp_path / "cluster", settings, program=released) as cluster:
         create_topic(cluster.bootstrap, "orders", PARTITIONS)
+        has_history = commit == RELEASED[-1]
+        if has_history:
+            write_history(cluster.bootstrap)
         with (
             Witness(cluster.bootstrap, "orders", PARTITIONS) as witness,
             Load(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as load,
@@ -79,3 +83,5 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Pa
                 replace_nodes(cluster, load, released, version)
             load.flows()
         assert load.check(witness) > 100
+        if has_history:
+            check_history(cluster.bootstrap)
