@@ -5,6 +5,7 @@ Latency counts from the time at which a record was due, so a blocked producer do
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import math
 import random
@@ -16,6 +17,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Final
 
+from aiokafka import AIOKafkaProducer
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 _DUE_AT: Final = struct.Struct(">d")
@@ -41,7 +43,14 @@ class LatencyClients:
     """
 
     def __init__(
-        self, bootstrap: str, topics: Sequence[TopicWorkload], level: float, *, groups: int, single_consumer: bool
+        self,
+        bootstrap: str,
+        topics: Sequence[TopicWorkload],
+        level: float,
+        *,
+        groups: int,
+        single_consumer: bool,
+        uses_aiokafka: bool = False,
     ) -> None:
         self.level = level
         """Multiplies the rates of all topics, and may change at any time."""
@@ -62,7 +71,7 @@ class LatencyClients:
             for group in range(groups)
             for assignment in assignments
         ]
-        self._tasks.append(self._threads.submit(self._produce))
+        self._tasks.append(self._threads.submit(self._produce_with_aiokafka if uses_aiokafka else self._produce))
 
     @property
     def sent_records(self) -> int:
@@ -108,6 +117,25 @@ class LatencyClients:
                 producer.poll(0)
         for producer in producers:
             producer.purge()
+
+    def _produce_with_aiokafka(self) -> None:
+        async def produce_all() -> None:
+            await asyncio.gather(*map(self._aiokafka_producer, self._topics))
+
+        asyncio.run(produce_all())
+
+    async def _aiokafka_producer(self, traffic: TopicWorkload) -> None:
+        """Produces with aiokafka's defaults, which do not include idempotence."""
+        keys = itertools.cycle(zipf_keys(traffic.zipf_exponent))
+        arrivals = random.Random(traffic.topic)
+        bootstrap = self._settings["bootstrap.servers"]
+        async with AIOKafkaProducer(bootstrap_servers=bootstrap, client_id=f"{traffic.topic}-app") as producer:
+            due = time.time()
+            while (level := self.level) and not self._stopping.is_set():
+                self._sent.append((due, time.time() - due))
+                await producer.send(traffic.topic, _DUE_AT.pack(due).ljust(traffic.record_bytes), next(keys))
+                due += arrivals.expovariate(level * traffic.records_per_second)
+                await asyncio.sleep(due - time.time())
 
     def _consume(self, group: str, assignment: Sequence[tuple[str, int]]) -> None:
         # With the default wait of 500 ms, the empty fetches of 200 consumers would use half of a broker's share.

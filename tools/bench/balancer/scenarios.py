@@ -41,6 +41,7 @@ class BalancerScenario:
     zipf_exponent: float = 0.0
     shares_leader: bool = True
     single_consumer: bool = False
+    uses_aiokafka: bool = False
     recurs: bool = False
     min_load: float = 1.1
     """Load that the surge must cause on the busiest broker."""
@@ -65,6 +66,14 @@ class BalancerScenario:
 
 SCENARIOS: Final = {
     "shared": BalancerScenario("twelve busy topics share a leader", topics=12, groups=16, surge=2.3, window=(80, 120)),
+    "aiokafka": BalancerScenario(
+        "twelve busy topics share a leader; aiokafka producers",
+        topics=12,
+        groups=16,
+        surge=2.3,
+        window=(80, 120),
+        uses_aiokafka=True,
+    ),
     "zipf": BalancerScenario(
         "Zipf keys; six hot partitions share a leader",
         topics=6,

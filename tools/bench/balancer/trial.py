@@ -70,6 +70,7 @@ class ScenarioTrials:
                 1.0 if self._reference is None else _BASE_TRAFFIC * self._reference,
                 groups=scenario.groups,
                 single_consumer=scenario.single_consumer,
+                uses_aiokafka=scenario.uses_aiokafka,
             )
             with closing(clients):
                 time.sleep(_CONNECT_SECONDS / 2)
