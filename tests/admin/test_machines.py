@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
+from unittest.mock import AsyncMock
 from uuid import UUID
 
 import pytest
@@ -31,6 +32,7 @@ from sprawl.base.contract.diagnosis import (
     Subject,
     SubjectType,
 )
+from sprawl.base.contract.loads import ForwardedClient, ForwardedTraffic, LoadRow
 from sprawl.cluster.metadata.machines import BrokerMachine
 from sprawl.testing import Cluster
 from sprawl.testing.settings import members
@@ -228,6 +230,17 @@ def test_a_machine_is_drained_and_gets_its_replicas_back(cluster: Cluster, monke
     assert "machine m1 is empty" in output
     assert [broker for broker, count in replicas_by_broker(cluster).items() if not count] == [1, 4]
     assert "acks=all is rejected" in ask(cluster, *may_stop, code=UNHEALTHY)
+
+    client = ForwardedClient(client_id="checkout", host="10.0.0.5", batches_per_second=50)
+    forwarding = [LoadRow(1, forwarded=ForwardedTraffic(batches_per_second=50, clients=[client]))]
+    released = [LoadRow(1, forwarded=ForwardedTraffic(batches_per_second=0, clients=[]))]
+    assert "forwarded producers were not checked" in ask(cluster, "cluster", "doctor", "--machine", "m1", "--wait")
+    with monkeypatch.context() as patch:
+        patch.setattr(Session, "loads", AsyncMock(side_effect=[forwarding, forwarding, released]))
+        (result,) = json.loads(ask(cluster, "cluster", "doctor", "--machine", "m1", code=UNHEALTHY))
+        assert result["kind"] == "still-forwarding"
+        assert "'checkout' at 10.0.0.5" in ask(cluster, "broker", "drain", "1")
+        assert Session.loads.await_count == 3
 
     with monkeypatch.context() as patch:
         patch.setattr(Session, "http", deleted_topics)

@@ -6,12 +6,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any
+from unittest.mock import AsyncMock
 
 import numpy as np
 import pytest
 from msgspec import to_builtins
 
-from sprawl.base.contract.loads import NodeLoad
+from sprawl.base.contract.loads import ForwardedClient, ForwardedTraffic, NodeLoad
 from sprawl.base.security.access import ANONYMOUS
 from sprawl.cluster.calls.node_calls import CallUser
 from sprawl.cluster.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
@@ -218,6 +219,26 @@ async def begin_reports(one: Story) -> None:
     while len(one.controller.node.services.image().brokers) < 3:
         await asyncio.sleep(0.1)
     await one.controller.machine.run(monitor._topic.make())
+
+
+@pytest.mark.long
+def test_no_further_leader_leaves_a_broker_while_it_forwards_much_of_its_traffic() -> None:
+    async def story(one: Story) -> None:
+        client = ForwardedClient(client_id="checkout", host="10.0.0.5", batches_per_second=50)
+        load = NodeLoad(batches_per_second=100, forwarded=ForwardedTraffic(batches_per_second=50, clients=[client]))
+        one.cluster.members[1].node.services.metadata.calls._methods["load"] = AsyncMock(return_value=load)
+        await begin_reports(one)
+        await asyncio.sleep(2)
+
+        one.load = (0.1, 0.3)
+        await asyncio.sleep(15)
+        assert set(await one.leaders()) == {1}
+        assert "'checkout' at 10.0.0.5" in str(await one.order("state"))
+
+        load.forwarded = ForwardedTraffic(batches_per_second=0, clients=[])
+        await one.until_led_by(lambda found: found.count(1) == 2)
+
+    tell(story, sprawl_balancer_mode="auto")
 
 
 @pytest.mark.long

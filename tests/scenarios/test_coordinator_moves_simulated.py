@@ -2,10 +2,16 @@
 
 import asyncio
 
+import pytest
+
+from sprawl.base.wire.client import KafkaClient
 from sprawl.broker.coordinators.led_partitions import LOAD_HOLD_SECONDS
 from sprawl.broker.internal_topics.keyed_log import KeyedLog
 from sprawl_protocol.errors import ErrorCode
-from tests.scenarios.test_groups_failover_simulated import error_of, tell
+from sprawl_protocol.messages import ApiVersionsRequest, HeartbeatRequest
+from tests.scenarios.test_groups_failover_simulated import GROUP, OFFSETS, error_of, tell
+from tools.simulate.cluster import PORT
+from tools.simulate.pairs.stage import services_of
 
 
 def slow_loads(monkeypatch, seconds):
@@ -47,5 +53,69 @@ def test_long_load_holds_requests_only_at_its_start(monkeypatch):
             assert error_of(response) is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         assert scene.world.now - began < LOAD_HOLD_SECONDS + 0.1
         assert await scene.members[0].commit(7) is ErrorCode.NONE
+
+    tell(story)
+
+
+@pytest.mark.long
+def test_successor_loads_a_short_log_after_many_commits():
+    async def story(scene):
+        member = scene.members[0]
+        client = await member.links.to((await scene.coordinator()).name)
+        for offset in range(1200):
+            await client.request(member.commit_request(offset), 8)
+        await asyncio.sleep(3)
+
+        await successor_after_failover(scene)
+        partitions = services_of(await scene.coordinator()).records.partitions
+        logs = [partition.log for partition in partitions if partition.topic == OFFSETS]
+        assert sum(log.log_end_offset - log.log_start_offset for log in logs) < 500
+        assert await member.committed() == 1199
+
+    tell(story)
+
+
+async def connected_member(scene, broker, software):
+    """Returns a connection on which a member has sent a heartbeat, and that heartbeat."""
+    member = scene.members[0]
+    client = await KafkaClient(scene.world.driver.runtime).connect(broker.name, PORT)
+    handshake = ApiVersionsRequest(client_software_name=software, client_software_version="1")
+    await client.request(handshake, 3 if software else 0)
+    heartbeat = HeartbeatRequest(group_id=GROUP, generation_id=member.generation, member_id=member.member_id)
+    assert error_of(await client.request(heartbeat, 3)) is ErrorCode.NONE
+    return client, heartbeat
+
+
+def test_stopping_coordinator_forwards_commits_until_it_has_redirected_the_member():
+    async def story(scene):
+        member = scene.members[0]
+        former = await scene.coordinator()
+        client, heartbeat = await connected_member(scene, former, software="")
+        began = scene.world.now
+        stopping = asyncio.create_task(former.stop())
+
+        offset = 0
+        while scene.world.now < began + 2:
+            offset += 1
+            assert error_of(await client.request(member.commit_request(offset), 8)) is ErrorCode.NONE
+        stale = member.commit_request(0, member.generation - 1)
+        assert error_of(await client.request(stale, 8)) is ErrorCode.ILLEGAL_GENERATION
+        assert error_of(await client.request(heartbeat, 3)) is ErrorCode.NOT_COORDINATOR
+
+        await stopping
+        assert scene.world.now - began < 5
+        assert await member.committed() == offset
+
+    tell(story)
+
+
+@pytest.mark.parametrize(("software", "min_stop", "max_stop"), [("apache-kafka-java", 0, 2), ("sarama", 6, 9)])
+def test_stop_waits_a_bounded_time_and_only_for_members_that_need_a_redirect(software, min_stop, max_stop):
+    async def story(scene):
+        former = await scene.coordinator()
+        await connected_member(scene, former, software)
+        began = scene.world.now
+        await former.stop()
+        assert min_stop <= scene.world.now - began < max_stop
 
     tell(story)

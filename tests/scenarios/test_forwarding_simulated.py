@@ -15,6 +15,7 @@ from sprawl_protocol.messages import (
     AlterClientQuotasRequestEntryData,
     ApiVersionsRequest,
     CreateAclsRequest,
+    DeleteTopicsRequest,
     EntityData,
     OpData,
     PartitionProduceData,
@@ -215,6 +216,130 @@ def test_stop_waits_a_bounded_time_for_producers_with_acks_0(sending_seconds, mi
         assert [number for _, number in await read_numbers(topic.links, TOPIC)] == list(range(sent))
 
     run(scenario)
+
+
+def test_aiokafka_is_redirected_whatever_its_client_id():
+    async def scenario(topic):
+        client = await topic.connect()
+        await client.request(ApiVersionsRequest(), 0)
+        await topic.move(2)
+        await asyncio.sleep(0.1)
+        assert await error_of(client, version=8) == ErrorCode.NONE
+        assert await error_of(client, version=7) == REDIRECTED
+
+    run(scenario)
+
+
+def test_busy_producer_with_acks_0_is_disconnected_without_losing_the_requests_in_transit():
+    async def scenario(topic):
+        client = await topic.connect("librdkafka")
+        await topic.move(2)
+        await asyncio.sleep(7)
+        topic.world.links.default.latency = 0.02
+        sent = 0
+        while client.connected:
+            await client.send(request(sent, acks=0), 7)
+            sent += 1
+            assert sent < 1000, "the client was not disconnected"
+            await asyncio.sleep(0.002)
+
+        await asyncio.sleep(1)
+        assert [number for _, number in await read_numbers(topic.links, TOPIC)] == list(range(sent))
+
+    run(scenario)
+
+
+def test_client_that_returns_without_new_metadata_is_disconnected_only_once():
+    async def scenario(topic):
+        await topic.move(2)
+        clients = [await topic.connect()]
+        for _ in range(25):
+            assert await error_of(clients[-1]) == ErrorCode.NONE
+            await asyncio.sleep(1)
+            if not clients[-1].connected:
+                clients.append(await topic.connect())
+        assert len(clients) == 2
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("is_memory_scarce", [False, True])
+@pytest.mark.parametrize("is_relay_open", [False, True])
+def test_batch_waits_for_a_paused_leader_unless_others_need_the_memory(monkeypatch, is_relay_open, is_memory_scarce):
+    async def scenario(topic):
+        client = await topic.connect()
+        await topic.move(2)
+        if is_relay_open:
+            await error_of(client)
+
+        monkeypatch.setattr("sprawl.base.wire.memory.RequestMemory.contended", is_memory_scarce)
+        leader = topic.cluster.members[2].machine
+        leader.pause()
+        asyncio.get_running_loop().call_later(6, leader.resume)
+        assert (await error_of(client) != ErrorCode.NONE) == is_memory_scarce
+
+    run(scenario, **{"broker.session.timeout.ms": "9000"})
+
+
+def test_forwarding_ends_with_its_topic():
+    async def scenario(topic):
+        await topic.move(2)
+        java = await topic.connect("apache-kafka-java")
+        await java.request(DeleteTopicsRequest(topic_names=[TOPIC], timeout_ms=5000), 5)
+        await create(topic.links, partitions=2, replicas=3, min_isr=2)
+        await asyncio.sleep(1)
+        assert (await java.request(request(acks=1), 12)).throttle_time_ms == 0
+        await asyncio.sleep(1)
+        assert java.connected
+
+    run(scenario)
+
+
+def test_leader_move_that_cannot_drain_leaves_the_replica_order_unchanged():
+    async def scenario(topic):
+        member = next(member for member in topic.cluster.up if services_of(member).quorum.leading)
+        services = services_of(member)
+
+        async def move():
+            moving = services.metadata.controller.move_leaders([Reassignment(TOPIC, 0, [2, 1, 3])])
+            (error,) = await member.machine.run(moving)
+            partition = services.image().topics[TOPIC].partitions[0]
+            return error and error.code, partition.leader, partition.replicas
+
+        follower = topic.cluster.members[3].machine
+        follower.pause()
+        await error_of(await topic.connect(), acks=1)
+        assert await move() == (ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE, 1, (1, 2, 3))
+        follower.resume()
+        assert await move() == (None, 2, (2, 1, 3))
+
+    run(scenario, **{"broker.session.timeout.ms": "9000"})
+
+
+def test_throttled_reassignment_does_not_pause_producers():
+    async def scenario(topic):
+        member = next(member for member in topic.cluster.up if services_of(member).quorum.leading)
+        services = services_of(member)
+
+        async def reassign(replicas):
+            moves = [Reassignment(TOPIC, index, replicas) for index in (0, 1)]
+            assert await member.machine.run(services.metadata.controller.reassign(moves)) == [None, None]
+
+        await topic.move(1, partition=1)
+        await reassign([1, 2])
+        client = await topic.connect()
+        backlog = request(partitions=[1])
+        backlog.topic_data[0].partition_data[0].records = bytes(build_batch([Record(0, 0, None, bytes(900_000))]))
+        for _ in range(6):
+            await client.request(backlog, 7)
+
+        await reassign([2, 3])
+        while services.image().topics[TOPIC].partitions[0].leader == 1:
+            began = topic.world.now
+            assert await error_of(client) == ErrorCode.NONE
+            assert topic.world.now - began < 0.3
+
+    run(scenario, **{"sprawl.rebuild.bytes.per.second": "900000"})
 
 
 def test_failover_starts_no_forwarding():

@@ -21,6 +21,7 @@ from tools.simulate.operators.maintenance import MaintenanceStory
 from tools.simulate.operators.mistakes import MistakeStory
 from tools.simulate.operators.pauses import PauseStory
 from tools.simulate.operators.repairs import RepairStory
+from tools.simulate.stories.after_move import AfterMoveStory
 from tools.simulate.stories.damage import DamageStory
 from tools.simulate.stories.faults import DisklessStory, FaultsStory, FirewallsStory, LimpingStory, MachinesStory
 from tools.simulate.stories.flow import FlowStory
@@ -77,6 +78,7 @@ STORIES: Final[dict[str, type[Story]]] = {
         ScalingStory,
         FlowStory,
         HandoverStory,
+        AfterMoveStory,
         DamageStory,
     )
 }

@@ -10,7 +10,7 @@ from typing import Final
 
 from sprawl.base.wire.client import ClientError, KafkaClient
 from sprawl_protocol.errors import ErrorCode
-from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
+from sprawl_protocol.messages import ApiVersionsRequest, PartitionProduceData, ProduceRequest, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 from tools.simulate.clients import PAUSE
 from tools.simulate.cluster import PORT
@@ -30,13 +30,16 @@ class SendAttempt:
 class SingleAttemptProducer:
     """Writes consecutive numbers to partition 0, and looks up the leader only after an error or a disconnect."""
 
-    def __init__(self, stage: ClientStage, topic: str, *, acks: int, interval: float) -> None:
+    def __init__(self, stage: ClientStage, topic: str, *, acks: int, interval: float, software: str = "") -> None:
         self.topic = topic
         self.acks = acks
         self.interval = interval
         self.attempts: list[SendAttempt] = []
         """By the number that the record contains."""
         self.is_stopping = False
+        self.broker = ""
+        """The broker of the current connection."""
+        self._software = software
         self._runtime = stage.runtime
         self._links = stage.links()
         self._has_stale_leader = False
@@ -57,7 +60,13 @@ class SingleAttemptProducer:
             with suppress(ClientError, OSError, LookupError):
                 leader = (await self._links.leaders(self.topic))[0]
                 client = KafkaClient(self._runtime, timeout=_TIMEOUT_SECONDS, max_in_flight=10_000)
-                return await client.connect(leader, PORT)
+                await client.connect(leader, PORT)
+                if self._software:
+                    await client.request(
+                        ApiVersionsRequest(client_software_name=self._software, client_software_version="1")
+                    )
+                self.broker = leader
+                return client
             await asyncio.sleep(PAUSE)
 
     async def _send(self, client: KafkaClient) -> None:

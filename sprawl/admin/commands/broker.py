@@ -11,10 +11,18 @@ import click
 from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
-from sprawl.admin.operations.cluster.brokers import describe_broker, drain, last_copies, resume, unregister
+from sprawl.admin.operations.cluster.brokers import (
+    describe_broker,
+    drain,
+    last_copies,
+    resume,
+    unregister,
+    until_forwarding_ends,
+)
 from sprawl.admin.operations.cluster.loads import (
     client_name,
     costliest_clients,
+    forwarding_note,
     latency_caveat,
     list_loads,
     long_wait_note,
@@ -115,7 +123,7 @@ def broker_load(
                 click.echo(f"incomplete: broker {load.node} {load.unknown}", err=True)
             elif not clients and (caveat := latency_caveat(load)):
                 click.echo(f"broker {load.node} is overloaded: {caveat}", err=True)
-            if note := long_wait_note(load):
+            for note in filter(None, [long_wait_note(load), forwarding_note(load)]):
                 click.echo(f"broker {load.node}: {note}", err=True)
         return loads
 
@@ -189,6 +197,7 @@ def broker_drain(
         return
     try:
         _watched(where, chosen)
+        run(where, lambda session: _await_producers(session, chosen))
     except KeyboardInterrupt:
         click.echo(f"{chosen.name}: the drain continues; {chosen.how_to_cancel}")
         raise CommandExit(1) from None
@@ -270,6 +279,15 @@ async def _last_copies(session: Session, chosen: _ChosenBrokers) -> list[str]:
             f"{chosen.name}: could not check whether it holds the last copy of deleted topics: {problem}", err=True
         )
         return []
+
+
+async def _await_producers(session: Session, chosen: _ChosenBrokers) -> None:
+    try:
+        await until_forwarding_ends(session, chosen.brokers, lambda text: click.echo(text, err=True))
+    except ClusterRefusedError as problem:
+        if problem.retriable:
+            raise
+        click.echo(f"{chosen.name}: could not check whether producers still send to it: {problem}", err=True)
 
 
 def _watched(where: Target, chosen: _ChosenBrokers) -> None:

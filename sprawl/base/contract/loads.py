@@ -171,6 +171,30 @@ class WaitingRequest(Struct, kw_only=True):
         return f"{request}, from {client}, has waited {self.seconds:,.0f} s for {_WAIT_TEXTS[self.waits_for]}"
 
 
+class ForwardedClient(Struct, kw_only=True):
+    client_id: str
+    host: str
+    batches_per_second: float
+
+
+class ForwardedTraffic(Struct, kw_only=True):
+    """The producers that have sent to a former leader in the last ten seconds."""
+
+    batches_per_second: Annotated[float, "Sum of the producers' mean rates since their forwarding began."]
+    clients: Annotated[list[ForwardedClient], "The ten busiest producers, in order."]
+
+    @property
+    def client_names(self) -> str:
+        names = sorted(f"{client.client_id!r} at {client.host}" for client in self.clients[:3])
+        return ", ".join(names) + (" and others" if len(self.clients) > len(names) else "")
+
+    def __str__(self) -> str:
+        return f"forwards {self.batches_per_second:,.1f} batches/s to new leaders for {self.client_names}"
+
+
+FORWARDING_FIX: Final = "wait until these producers refresh their metadata (usually within 5 min), or restart them"
+
+
 class NodeLoad(Struct, kw_only=True):
     """A broker's load. None means unknown or, for a latency, that there was no such request."""
 
@@ -231,6 +255,10 @@ class NodeLoad(Struct, kw_only=True):
     oldest_request: Annotated[
         WaitingRequest | None,
         "The Kafka request that has waited longest. Null if none is waiting, or the broker is older than 0.8.0.",
+    ] = None
+    forwarded: Annotated[
+        ForwardedTraffic | None,
+        "Produce traffic that the broker forwards after leader moves. Null for brokers of version 0.8.0 or older.",
     ] = None
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, cast
 
 from sprawl.base.config.listeners import address
@@ -28,6 +29,7 @@ from sprawl.base.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ObsoleteVersionError, ProtocolError
 from sprawl_protocol.framing import FrameReader
+from sprawl_protocol.messages import ProduceRequest
 from sprawl_protocol.primitives import Buffer
 
 if TYPE_CHECKING:
@@ -251,6 +253,7 @@ class Connection(asyncio.BufferedProtocol):
         self.state.start_tls = self._start_tls
         self.state.supports_file_regions = self._enable_file_regions
         self.state.close_when_idle = self.close_when_idle
+        self.state.half_close = self.half_close
 
         peer = transport.get_extra_info("peername")
         if peer and self.client_host == "unknown":  # a PROXY header takes precedence
@@ -311,6 +314,7 @@ class Connection(asyncio.BufferedProtocol):
         self.state.start_tls = None
         self.state.supports_file_regions = None
         self.state.close_when_idle = None
+        self.state.half_close = None
         if self._idle_close is not None:
             self._idle_close.cancel()
             self._idle_close = None
@@ -428,6 +432,23 @@ class Connection(asyncio.BufferedProtocol):
             reset_connection(self._transport)
         else:
             self.close()
+
+    def half_close(self) -> None:
+        """Sends a FIN but keeps reading, so that an acks=0 producer reconnects without losing a request in transit.
+
+        Does nothing while the client expects a response, or if it also consumes from files on this connection.
+        """
+        transport = self._transport
+        if transport is None or self._sends_files or self.state.is_half_closed or transport.is_closing():
+            return
+        for pending in self._pipeline.in_flight:
+            if not isinstance(pending.request, ProduceRequest) or pending.request.acks != 0:
+                return
+
+        if not transport.get_write_buffer_size():
+            self.state.is_half_closed = True
+            with suppress(OSError):  # the client has reset the connection, which the next read reports
+                transport.write_eof()
 
     def end_if_revoked(self) -> None:
         client = None if self.state.login is None else self.state.login.client
@@ -575,7 +596,7 @@ class Connection(asyncio.BufferedProtocol):
         self._reader.max_frame = self._limits.max_frame
 
     def send(self, buffers: list[Buffer]) -> None:
-        if buffers and self._transport is not None:
+        if buffers and self._transport is not None and not self.state.is_half_closed:
             self._transport.writelines(buffers)
             if self._writing_paused:
                 self._unread_responses.add(buffers)

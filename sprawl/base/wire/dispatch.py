@@ -83,6 +83,11 @@ class ConnectionState:
     """A callback that returns True if responses may use zero-copy file regions, or None if they are unsupported."""
     close_when_idle: Callable[[], object] | None = None
     """Closes the connection between two requests (`idle_close.py`)."""
+    half_close: Callable[[], None] | None = None
+    """Signals the end of the connection to the client, but still processes the requests that it sends."""
+    is_half_closed: bool = False
+    handshake_version: int = -1
+    """The version of the latest ApiVersions request, or -1."""
     at_close: list[Callable[[], None]] | None = None
     """Callbacks to run when the connection closes."""
     mute_seconds: float = 0.0
@@ -100,7 +105,7 @@ class ConnectionState:
     uses_acks_zero: bool = False
     """True once the client has produced with acks=0."""
     waits_for_store: bool = False
-    """True if the latest produce request is committed by an object store or another cluster."""
+    """True if the latest produce request is committed by an object store, another cluster or a new leader."""
     leader_pacing_round: float = 0.0
     """The longest pacing round that other brokers have reported since the last response (`pacing.py`)."""
 
@@ -397,6 +402,7 @@ class Dispatcher:
             return _reject_oversized_string(bytes(frame[header.body :]), served, correlation_id, overflow)
 
         if api_key == _API_VERSIONS:
+            connection.handshake_version = header.api_version
             _observe_software(connection, cast("ApiVersionsRequest", request))
         if connection.relay_resolver is None:
             context = connection.of_request(header.api_version, header.client_id or "")

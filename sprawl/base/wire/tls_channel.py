@@ -80,6 +80,7 @@ class TlsChannel(asyncio.Protocol):
         self._next_write: asyncio.Handle | asyncio.Task[None] | None = None
         self._closing = False
         self._has_sent_shutdown = False
+        self._is_half_closed = False
         self._deadline: asyncio.TimerHandle | None = None
         """Ends a handshake or a shutdown that takes too long."""
         self._lost = False
@@ -135,7 +136,10 @@ class TlsChannel(asyncio.Protocol):
             self.eof_received()
         except ssl.SSLError as problem:
             log.debug("%s: TLS failed: %s", self._connection, problem)
-            self.abort()
+            if self._is_half_closed:
+                self.eof_received()  # OpenSSL responds to the FIN with an alert
+            else:
+                self.abort()
         self._send_outgoing()
 
     def _has_unread_bytes(self) -> bool:
@@ -245,6 +249,12 @@ class TlsChannel(asyncio.Protocol):
             self._paused = True
             self._connection.pause_writing()
 
+    def write_eof(self) -> None:
+        """Sends a FIN without `close_notify`, after which TLS 1.2 would discard the client's remaining requests."""
+        self._is_half_closed = True
+        if (transport := self._open_transport()) is not None:
+            transport.write_eof()
+
     def pause_reading(self) -> None:
         self._reading = False
         if not self._has_sent_shutdown and (transport := self._open_transport()) is not None:
@@ -338,7 +348,7 @@ class TlsChannel(asyncio.Protocol):
 
     def _send_outgoing(self) -> None:
         records = self._outgoing.read()
-        if records and (transport := self._open_transport()) is not None:
+        if records and not self._is_half_closed and (transport := self._open_transport()) is not None:
             transport.write(records)
 
     async def _load(self) -> None:

@@ -1,58 +1,116 @@
 """Handles Produce with direct routing, and forwards batches for partitions that this broker has handed over.
 
 An idempotent producer gets NOT_LEADER_OR_FOLLOWER, as from Kafka. For other producers, the batches that the handover
-has held are forwarded. A broker cannot see whether a client retries, so it rejects later batches only if the client is
-known to retry in order. It forwards the rest until the client refreshes its metadata, or until
-`sprawl.produce.forwarding.ms` has passed.
+has held are forwarded. Later ones are rejected or forwarded, as `forwarded_producers.py` decides, until the client
+refreshes its metadata or `sprawl.produce.forwarding.ms` has passed.
+
+A forwarded batch waits for its leader as long as the client itself would: until the leader changes, or the request
+times out. It counts as request memory meanwhile, and stops waiting once other requests need that memory.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
+from math import inf
 from typing import Final
 
 from sprawl.base.wire.dispatch import Later, Outcome, RequestContext, Settled
+from sprawl.base.wire.memory import RequestMemory
 from sprawl.base.wire.pacing import JAVA_SOFTWARE
+from sprawl.base.wire.peers import PeerConnections
+from sprawl.broker.any_node.forwarded_producers import ForwardedProducers, retries_in_order
 from sprawl.broker.any_node.produce import NO_RETRY_SECONDS, AnyNodeProduce, includes_any
-from sprawl.broker.handlers.forwarder import NOBODY
-from sprawl.broker.partitions.leader_moves import partition_key
-from sprawl.broker.routing.leader_hints import PRODUCE_HINTS_SINCE
+from sprawl.broker.any_node.relay import NodeRelays
+from sprawl.broker.handlers.forwarder import NOBODY, Forwarder
+from sprawl.broker.partitions.leader_moves import LeaderMoves, partition_key
+from sprawl.broker.routing.leader_hints import LeaderHints
+from sprawl_protocol.message import Request
 from sprawl_protocol.messages import ProduceRequest, ProduceResponse, TopicProduceData
 
-_RETRYING_SOFTWARE: Final = ("librdkafka", "confluent-kafka-", "sarama")
-"""Prefixes of the software names (KIP-511) of clients that retry in order, even without leader hints."""
 _RECONNECT_PAUSE_MS: Final = 100
-
-
-def _retries_in_order(context: RequestContext, request: ProduceRequest) -> bool:
-    """Returns True if a non-idempotent client follows NOT_LEADER_OR_FOLLOWER without losing or reordering records."""
-    if request.acks == 0:
-        return False
-    if context.software_name == JAVA_SOFTWARE:
-        return False  # it reverses the order of rejected batches, and `retries=0` also turns idempotence off
-    return context.api_version >= PRODUCE_HINTS_SINCE or context.software_name.startswith(_RETRYING_SOFTWARE)
+_BACKLOG_SECONDS: Final = 7.0
+"""Time after a move in which a half-close waits for earlier batches, which the client's next ones could overtake."""
+_PROMPT_RESPONSE_SECONDS: Final = 0.1
+"""After a slower response, too little of the client's pause is left for a disconnect."""
 
 
 class FormerLeaderProduce(AnyNodeProduce):
+    def __init__(
+        self,
+        own: Callable[[RequestContext, ProduceRequest, bool], Outcome],
+        forwarder: Forwarder,
+        peers: PeerConnections,
+        hints: LeaderHints,
+        moves: LeaderMoves,
+        memory: RequestMemory,
+        producers: ForwardedProducers,
+    ) -> None:
+        relays = NodeRelays(peers, forwarder, "relay-moved", self._keeps_waiting)
+        bulk_relays = NodeRelays(peers, forwarder, "relay-moved-bulk", self._keeps_waiting)
+        AnyNodeProduce.__init__(self, own, forwarder, relays, bulk_relays, hints, moves)
+        self._memory = memory
+        self._producers = producers
+
     def _route(self, context: RequestContext, request: ProduceRequest) -> Outcome:
-        if context.connection.is_idempotent and request.acks != 0:
+        connection = context.connection
+        if connection.is_half_closed and request.acks != 0:
+            return None  # the client cannot get a response, so its retry would duplicate the batches
+        if connection.is_idempotent and request.acks != 0:
             return self._own(context, request, False)
 
-        has_moved = includes_any(request, self._moves.handed_over)
+        has_moved = False
+        if self._moves.handed_over.added_at:
+            self._producers.record_request(context.connection_id, asyncio.get_running_loop().time())
+            has_moved = includes_any(request, self._moves.handed_over)
+
         if not self._needs_routing(context, request, has_moved):
             return self._own(context, request, False)
+        if has_moved and not connection.is_internal and not retries_in_order(context, request.acks):
+            return self._forward(context, request)
+        return super()._route(context, request)
+
+    def _forward(self, context: RequestContext, request: ProduceRequest) -> Outcome:
+        """Forwards a request, and disconnects its client if that safely makes it refresh its metadata."""
+        connection = context.connection
+        now = asyncio.get_running_loop().time()
+        move_times = self._move_times(request, now)
+        moved_at = min(move_times, default=now)
+        is_disconnect_due = self._producers.record_forwarding(context, request.acks, len(move_times), moved_at, now)
+        has_backlog = connection.routed_batches is not None and connection.routed_batches.unanswered_bytes > 0
 
         outcome = super()._route(context, request)
-        if has_moved and context.software_name == JAVA_SOFTWARE and isinstance(outcome, Later):
-            return outcome.through(partial(_prompt_metadata_refresh, context))
+        if not isinstance(outcome, Later):
+            return outcome
+        connection.waits_for_store = True  # a paused leader must not fill this broker's produce window
+
+        if request.acks == 0:
+            may_reorder = has_backlog and now < moved_at + _BACKLOG_SECONDS
+            if is_disconnect_due and not may_reorder and connection.half_close is not None:
+                connection.half_close()
+        elif context.software_name == JAVA_SOFTWARE:
+            outcome.through(partial(_pause_and_disconnect, context))
+        elif is_disconnect_due:
+            outcome.through(partial(_disconnect_if_prompt, context, now))
         return outcome
+
+    def _move_times(self, request: ProduceRequest, now: float) -> list[float]:
+        """Returns the time of the handover for each batch whose partition has moved."""
+        handed_over = self._moves.handed_over
+        times: list[float] = []
+        for topic in request.topic_data:
+            for data in topic.partition_data:
+                key = partition_key(topic.name, topic.topic_id, data.index)
+                if handed_over.contains(key, now):
+                    times.append(handed_over.added_at[key])
+        return times
 
     def _needs_routing(self, context: RequestContext, request: ProduceRequest, has_moved: bool) -> bool:
         if includes_any(request, self._moves.handing_over):
             return True
         if has_moved:
-            return not _retries_in_order(context, request)
+            return not retries_in_order(context, request.acks)
 
         producer = context.connection.routed_batches
         if producer is None or not producer.lines:
@@ -70,12 +128,29 @@ class FormerLeaderProduce(AnyNodeProduce):
                 brokers[position] = self._node_id
         return brokers
 
-    def _leader_wait_seconds(self, key: object, acks: int, now: float) -> float:
-        is_moving = self._moves.handed_over.contains(key, now) or self._moves.elected.contains(key, now)
+    def _leader_wait_seconds(self, key: object, node: int, acks: int, now: float) -> float:
+        has_moved = self._moves.handed_over.contains(key, now)
+        if has_moved and node != self._node_id and not self._memory.contended:
+            return inf
+        is_moving = has_moved or self._moves.elected.contains(key, now)
         return NO_RETRY_SECONDS if is_moving and self._moves.handed_over.seconds else 0.0
 
+    def _keeps_waiting(self, node: int, request: Request) -> bool:
+        """Returns True if a silent broker may still append the request."""
+        assert isinstance(request, ProduceRequest), "these relays carry only batches"
+        topic = request.topic_data[0]
+        is_leader = self._forwarder.leader_of(topic.name, topic.topic_id, topic.partition_data[0].index) == node
+        return is_leader and not self._memory.contended and not self._forwarder.isolation.is_isolated
 
-def _prompt_metadata_refresh(context: RequestContext, response: Settled) -> Settled:
+
+def _disconnect_if_prompt(context: RequestContext, arrival: float, response: Settled) -> Settled:
+    close_when_idle = context.connection.close_when_idle
+    if close_when_idle is not None and asyncio.get_running_loop().time() < arrival + _PROMPT_RESPONSE_SECONDS:
+        close_when_idle()
+    return response
+
+
+def _pause_and_disconnect(context: RequestContext, response: Settled) -> Settled:
     """Pauses a Java producer (KIP-219), and disconnects it during the pause, which makes it refresh its metadata."""
     close_when_idle = context.connection.close_when_idle
     if isinstance(response, ProduceResponse) and close_when_idle is not None:

@@ -201,8 +201,8 @@ class AnyNodeProduce:
         """Returns the broker that receives each partition's batches, or NOBODY."""
         return self._forwarder.leaders_of(topic.name, topic.topic_id, indexes)
 
-    def _leader_wait_seconds(self, key: object, acks: int, now: float) -> float:
-        """Returns how long the batches of a partition may wait for a leader."""
+    def _leader_wait_seconds(self, key: object, node: int, acks: int, now: float) -> float:
+        """Returns how long the batches of a partition may wait for a leader, after an attempt at `node`."""
         return LEADER_SECONDS if acks else NO_RETRY_SECONDS
 
     def handle(self, context: RequestContext, request: ProduceRequest) -> Outcome:
@@ -335,7 +335,7 @@ class AnyNodeProduce:
         if line.troubled_since == inf:
             line.troubled_since = answer.arrival
         line.follows_until = now + _FOLLOWING_SECONDS
-        seconds = self._leader_wait_seconds(line.key, answer.request.acks, now)
+        seconds = self._leader_wait_seconds(line.key, line.node, answer.request.acks, now)
         is_late = now + RETRY_PAUSE >= line.troubled_since + min(seconds, answer.seconds)
         return not (is_late or batch.answer.is_abandoned or self._forwarder.isolation.is_isolated)
 

@@ -88,7 +88,18 @@ class _RelayedRequest:
 class NodeRelays:
     """Maintains one relay per target broker."""
 
-    def __init__(self, peers: PeerConnections, forwarder: Forwarder, channel: str) -> None:
+    def __init__(
+        self,
+        peers: PeerConnections,
+        forwarder: Forwarder,
+        channel: str,
+        keeps_waiting: Callable[[int, Request], bool] | None = None,
+    ) -> None:
+        """Creates the relays of a channel.
+
+        While `keeps_waiting` is true for a silent broker and its oldest request, that request's own timeout applies.
+        """
+        self.keeps_waiting = keeps_waiting
         self.peers = peers
         self.channel = channel
         self.absent_until: dict[int, float] = {}
@@ -313,6 +324,13 @@ class _Relay:
             outcome = ConnectionLostError(f"broker {self._node} sent an unreadable response: {problem}")
         relayed.hand_over(outcome)
 
+    def _silence_limit(self) -> float:
+        oldest = next(iter(self._sent.values()))
+        keeps_waiting = self._relays.keeps_waiting
+        if not self._has_receipts or (keeps_waiting is not None and keeps_waiting(self._node, oldest.request)):
+            return oldest.seconds
+        return _SILENT_SECONDS
+
     def _watch(self, received_before: int, silence: float) -> None:
         """Closes the relay if no bytes arrive. It counts ticks, so that a local pause does not cause a timeout."""
         client = self.client
@@ -320,7 +338,7 @@ class _Relay:
         if client is None or not client.connected or not self._sent:
             return
         silence = silence + _TICK_SECONDS if client.received_bytes == received_before else 0.0
-        if silence >= (_SILENT_SECONDS if self._has_receipts else next(iter(self._sent.values())).seconds):
+        if silence >= self._silence_limit():
             self._relays.mark_absent(self._node)
             client.abort()
             return

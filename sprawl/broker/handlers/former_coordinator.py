@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from sprawl.base.wire.dispatch import Handler, Outcome, RequestContext, response_of
 from sprawl.broker.coordinators.topic import CoordinatorTopic
-from sprawl.broker.groups.settings import TOPIC
+from sprawl.broker.groups.records import TOPIC
 from sprawl.broker.handlers.forwarder import LEADER_SECONDS, RETRY_PAUSE, Forwarder
 from sprawl.broker.handlers.served_by import CoordinatorOfGroup
 from sprawl.broker.partitions.leader_moves import LeaderMoves

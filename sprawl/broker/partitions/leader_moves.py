@@ -76,6 +76,12 @@ class LeaderMoves:
             self.deferred_holds.discard(name, topic_id, index)
             self.handed_over.add(name, topic_id, index, now)
 
+    def topic_deleted(self, name: str, topic_id: UUID, partitions: int) -> None:
+        """Forgets a topic's moves, which would otherwise apply to a new topic of the same name."""
+        for recent in (self.handing_over, self.deferred_holds, self.handed_over, self.elected):
+            for index in range(partitions if recent.added_at else 0):
+                recent.discard(name, topic_id, index)
+
     def may_have_stale_clients(self, key: object, now: float) -> bool:
         """Returns True if a known leader change explains why a client sends batches to the wrong broker."""
         return self.elected.contains(key, now) or self.handed_over.contains(key, now)

@@ -33,6 +33,7 @@ _JUDGED_SAMPLES: Final = 3
 _HARMED_ROUNDS: Final = 2
 """Rounds of samples in a row that must show harm, because other work on a host slows brokers for a while too."""
 _REPORTED_SAMPLES: Final = 13
+_MIN_FORWARDED_SHARE: Final = 0.1
 _TOLERANCE: Final = 1.1
 _SEVERE: Final = 2.0
 """Growth of latency from which one round is enough, if a broker is also overloaded."""
@@ -210,6 +211,12 @@ class NodeWatch:
             return None
         self._check = None
         return verdict
+
+
+def awaits_relief(load: NodeLoad) -> bool:
+    """Returns True if a broker still forwards so many batches that its load does not show the effect of its moves."""
+    forwarded = 0.0 if load.forwarded is None else load.forwarded.batches_per_second
+    return forwarded > _MIN_FORWARDED_SHARE * (forwarded + (load.batches_per_second or 0.0))
 
 
 def _is_relievable(loads: Collection[NodeLoad]) -> bool:

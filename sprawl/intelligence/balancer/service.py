@@ -39,7 +39,7 @@ from sprawl.cluster.metadata.pinned_topics import pin_records, pinned_topics
 from sprawl.cluster.metadata.records import MetadataRecord
 from sprawl.cluster.metadata.settings import ClusterSettings
 from sprawl.intelligence.balancer.moves import AUTOMATIC_MODES
-from sprawl.intelligence.balancer.node_watch import SAMPLE_SECONDS, NodeWatch, PlanVerdict
+from sprawl.intelligence.balancer.node_watch import SAMPLE_SECONDS, NodeWatch, PlanVerdict, awaits_relief
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:  # imported later, because other nodes need neither these modules nor NumPy
@@ -151,9 +151,16 @@ class BalancerService:
                 "because a plan was reverted"
                 for broker, remaining_ms in sorted(self._balancer.suspensions(self._runtime.clock.wall_ms()).items())
             ]
+            reasons += [
+                f"automatic moves from broker {broker} wait, because it still {self._loads[broker].forwarded}"
+                for broker in self._forwarding_brokers()
+            ]
         if self.last is not None and self.last.proposal.why_held:
             reasons.append(self.last.proposal.why_held)
         return "; ".join(reasons)
+
+    def _forwarding_brokers(self) -> list[int]:
+        return sorted(broker for broker, load in self._loads.items() if awaits_relief(load))
 
     async def run(self) -> None:
         """Runs until the broker stops."""
@@ -256,7 +263,8 @@ class BalancerService:
             if not proposal.moves:
                 return
             if proposal.is_automatic:
-                if not self._is_measuring() and not self._watch.is_settling:
+                is_premature = any(move.source in self._forwarding_brokers() for move in proposal.moves)
+                if not (self._is_measuring() or self._watch.is_settling or is_premature):
                     self._automatic_plan = proposal.id
                     await self._make(self._unpinned(proposal.moves), is_automatic=True)
             elif proposal.id != self._proposed:

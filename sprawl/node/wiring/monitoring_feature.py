@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 
 from sprawl.base.contract.calls import NoQuery
 from sprawl.base.contract.client_facts import CLIENT_FACTS
+from sprawl.base.contract.fields import with_fields
 from sprawl.base.contract.gossip import GOSSIP_FINDINGS, GOSSIP_STATES, GossipFinding
 from sprawl.base.contract.groups import EARLIER_LAGS, LAG_HISTORY, LAG_SECONDS, LAGS, OneGroup, SentLag
 from sprawl.base.contract.loads import KEPT_TRAFFIC, LOAD, TRAFFIC, NodeLoad, TrafficQuery
@@ -39,6 +41,7 @@ class MonitoringFeature(NodeFeature):
         transactions: TransactionsFeature,
     ) -> None:
         self._authorizer = metadata.authorizer
+        self._forwarded_producers = records.forwarded_producers
         self._gossip_findings = node.gossip.findings
         self._gossip_members = node.gossip.members
         self.client_telemetry = ClientTelemetry(
@@ -69,7 +72,10 @@ class MonitoringFeature(NodeFeature):
 
     async def _load(self, requester: Requester, _: NoQuery) -> NodeLoad | None:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
-        return self.history.load
+        if self.history.load is None:
+            return None
+        forwarded = self._forwarded_producers.traffic(asyncio.get_running_loop().time())
+        return with_fields(self.history.load, forwarded=forwarded)
 
     async def _gossip(self, requester: Requester, _: NoQuery) -> list[GossipFinding]:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)

@@ -17,6 +17,7 @@ from sprawl.base.security.access import Requester
 from sprawl.base.wire.dispatch import Handler
 from sprawl.broker.any_node.fetch import AnyNodeFetches
 from sprawl.broker.any_node.former_leader import FormerLeaderProduce
+from sprawl.broker.any_node.forwarded_producers import ForwardedProducers
 from sprawl.broker.any_node.leader_sessions import FetchRelays
 from sprawl.broker.any_node.pieces import PieceWindows
 from sprawl.broker.any_node.produce import AnyNodeProduce
@@ -108,6 +109,7 @@ class RecordsFeature(NodeFeature):
             config.max_incremental_fetch_session_cache_slots, _SESSION_EVICTION_SECONDS, node.runtime.rng
         )
         self.read_scheduler = ReadScheduler()
+        self.forwarded_producers = ForwardedProducers()
         self.former_leader: FormerLeaderProduce | None = None
         """None if no listener routes directly."""
         metadata.calls.serve(HANDOVER, self._hand_over)
@@ -274,14 +276,14 @@ class RecordsFeature(NodeFeature):
 
     def direct_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
         """Returns the handlers for `sprawl.routing=direct` that replace those of `handlers`."""
-        relays = partial(NodeRelays, self._node.peers, forwarder)
         self.former_leader = FormerLeaderProduce(
             self._produce.produce_locally,
             forwarder,
-            relays("relay-moved"),
-            relays("relay-moved-bulk"),
+            self._node.peers,
             self._metadata.leader_hints,
             self.partitions.moves,
+            self._node.listeners.requests,
+            self.forwarded_producers,
         )
         return {ApiKey.PRODUCE: self.former_leader.handle}
 
@@ -328,11 +330,20 @@ class RecordsFeature(NodeFeature):
             else:
                 self._fetch.expect_followers()
 
+    def _forget_moves_of_deleted_topics(self, old: MetadataImage | None, new: MetadataImage) -> None:
+        if old is None or old.topics_by_id is new.topics_by_id:
+            return
+        for name in new.changed_topics(old):
+            topic = old.topics.get(name)
+            if topic is not None and topic.id not in new.topics_by_id:
+                self.partitions.moves.topic_deleted(name, topic.id, len(topic.partitions))
+
     def _apply_forwarding_time(self, *_: MetadataImage | None) -> None:
         self.partitions.moves.handed_over.seconds = self._node.present().sprawl_produce_forwarding_ms / 1000
 
     async def start(self) -> None:
         self._node.quorum.subscribe_to_batches(self._record_leader_changes)
+        self._node.quorum.subscribe(self._forget_moves_of_deleted_topics)
         self._node.quorum.subscribe(self._apply_forwarding_time)
         self._apply_forwarding_time()
         self._node.quorum.subscribe(self.partitions.image_changed)

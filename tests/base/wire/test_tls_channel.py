@@ -350,3 +350,16 @@ async def test_a_certificate_names_the_principal_or_admits_only_nodes() -> None:
 
     opened(served, reject)
     assert served.principal == ANONYMOUS and "no rule fits" in served.refused
+
+
+async def test_half_closed_channel_delivers_requests_and_survives_the_clients_alert(monkeypatch: Any) -> None:
+    served = Served(busy=True)
+    channel, transport = opened(served)
+    monkeypatch.setattr(transport, "write_eof", lambda: setattr(transport, "got_shutdown", True))
+    channel.write_eof()
+    assert transport.got_shutdown
+
+    channel.data_received(transport.encrypted(b"in transit") + b"\x15\x03\x03\x00\x02\x02\x32")
+    channel.connection_lost(None)
+    assert served.received == b"in transit"
+    assert not served.lost

@@ -145,3 +145,9 @@ def test_leader_sends_at_most_one_second_of_throttled_rate_at_once() -> None:
     assert Giving(rate=1000).throttle.room(Led("*"), 3) == 1000  # type: ignore[arg-type]
     assert Giving(rate=1000).throttle.room(Led("*"), 2) == UNLIMITED  # type: ignore[arg-type]
     assert Giving(rate=0).throttle.room(Led("*"), 3) == 1  # type: ignore[arg-type]
+
+
+def test_leader_does_not_throttle_a_follower_that_commits_wait_for() -> None:
+    partition = Led("*")
+    partition.replica.insync.followers[3].fetched(offset=100, leader_end=100, now=100.0)
+    assert Giving(rate=1000).waits(partition, 3, 5000) == 0.0

@@ -1,4 +1,4 @@
-"""Bugs in planned leader moves, each with the steps of the story `handovers` that reveal it."""
+"""Bugs in planned leader moves, each with the story and steps that reveal it."""
 
 from __future__ import annotations
 
@@ -21,6 +21,22 @@ _NO_HOLD: Final = _bug(
 )
 MUTANTS: Final = (
     _NO_HOLD,
+    Mutant(
+        "relay-gives-up-on-a-paused-leader",
+        "sprawl.broker.any_node.former_leader:FormerLeaderProduce._keeps_waiting",
+        "return is_leader",
+        "return False",
+        story="after-move",
+        world={"workloads": (), "victim": "new", "fault": "pause", "delay": 1},
+    ),
+    Mutant(
+        "producer-stays-on-the-former-leader",
+        "sprawl.base.wire.connection:Connection.half_close",
+        "transport.write_eof()",
+        "pass",
+        story="after-move",
+        world={"workloads": (), "victim": "former", "fault": "kill", "delay": 11},
+    ),
     _bug(
         "appended-batch-is-forwarded",
         f"{_ROUTING}._answered",

@@ -144,6 +144,9 @@ class HandoverStory(Story):
             return replicas[first:] + replicas[:first]
 
         await self._assign(rotated)
+        await self._elect_preferred()
+
+    async def _elect_preferred(self) -> None:
         await self._request(ElectLeadersRequest(election_type=0, topic_partitions=None, timeout_ms=10_000))
 
     async def _elect_twice(self) -> None:
@@ -265,7 +268,7 @@ class HandoverStory(Story):
     async def finish(self) -> None:
         for producer in self._producers:
             stored = [number for _, number in await read_numbers(self.stage.links(), producer.topic)]
-            _check_safety(producer, stored)
+            check_safety(producer, stored)
             for step in self._played:
                 self._check_step(step, producer, stored)
 
@@ -303,7 +306,7 @@ class HandoverStory(Story):
         return HOLD_SECONDS + 1
 
 
-def _check_safety(producer: SingleAttemptProducer, stored: list[int]) -> None:
+def check_safety(producer: SingleAttemptProducer, stored: list[int]) -> None:
     duplicates = [number for number, copies in Counter(stored).items() if copies > 1]
     assert not duplicates, f"{producer.topic}: duplicated {duplicates}"
 

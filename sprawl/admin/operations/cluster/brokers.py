@@ -15,6 +15,7 @@ from msgspec import UNSET, structs
 
 from sprawl.admin.operations.cluster import drain_obstacles
 from sprawl.admin.operations.cluster.drain_obstacles import is_drained
+from sprawl.admin.operations.cluster.loads import forwarded_traffic
 from sprawl.admin.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.admin.operations.configs import alter_settings, describe_settings
 from sprawl.admin.operations.disks import Disk, disks_of
@@ -25,6 +26,7 @@ from sprawl.admin.operations.machines import known_machines
 from sprawl.admin.operations.topics.partitions import moves, row_of
 from sprawl.admin.operations.topics.topics import kept_topics
 from sprawl.base.contract.brokers import BrokerDescription, BrokerDirectory
+from sprawl.base.contract.loads import FORWARDING_FIX
 from sprawl.base.contract.partitions import ListedPartition
 from sprawl.cluster.controller.brokers import RAMP, RAMP_STEP_PERCENT
 from sprawl_protocol.messages import (
@@ -33,6 +35,8 @@ from sprawl_protocol.messages import (
     UnregisterBrokerResponse,
 )
 
+_FORWARDING_POLL_SECONDS: Final = 1.5
+"""Also the delay of the first poll, so that the producers of the last moved partition have sent a batch."""
 _POLL_SECONDS: Final = 0.5
 _STALLED_POLLS: Final = 20
 """Number of polls without progress after which the cause is diagnosed."""
@@ -80,6 +84,27 @@ async def drain(cluster: ClusterQueries, brokers: Sequence[int], watch: Callable
             return
         await sleep(_POLL_SECONDS)
         placed = await cluster.with_retries(lambda: layout(cluster), only_reads=True)
+
+
+async def until_forwarding_ends(
+    cluster: ClusterQueries, brokers: Collection[int], report: Callable[[str], None]
+) -> None:
+    """Waits until no producer sends to these former leaders, and reports each one that does.
+
+    Raises `ClusterRefusedError` if that is unknown.
+    """
+    reported: set[tuple[str, str]] = set()
+    while True:
+        await sleep(_FORWARDING_POLL_SECONDS)
+        forwarding = await forwarded_traffic(cluster, brokers)
+        if not forwarding:
+            return
+
+        for broker, traffic in forwarding.items():
+            clients = {(client.host, client.client_id) for client in traffic.clients}
+            if not clients <= reported:
+                reported |= clients
+                report(f"broker {broker} still {traffic}: {FORWARDING_FIX}")
 
 
 async def _obstacle(cluster: ClusterQueries, broker: int, placed: list[Placed]) -> str:

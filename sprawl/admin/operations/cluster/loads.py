@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from msgspec import structs
 
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.errors import USAGE, ClusterRefusedError
-from sprawl.base.contract.loads import ClientLoad, ClientLoadRow, LoadRow, NodeLoad
+from sprawl.base.contract.diagnosis import brokers_named
+from sprawl.base.contract.loads import ClientLoad, ClientLoadRow, ForwardedTraffic, LoadRow, NodeLoad
 from sprawl.base.reporting.fullness import MOSTLY_REPLICATION
 from sprawl.base.reporting.node_load import is_disk_bound, is_overloaded
 
@@ -53,6 +54,19 @@ def long_wait_note(load: NodeLoad) -> str:
     return f"the oldest {request}" if request is not None and request.seconds >= 1 else ""
 
 
+def forwarding_note(load: NodeLoad) -> str:
+    return str(load.forwarded) if load.forwarded is not None and load.forwarded.clients else ""
+
+
+async def forwarded_traffic(cluster: ClusterQueries, brokers: Collection[int]) -> dict[int, ForwardedTraffic]:
+    """Returns the traffic of those brokers that still forward. Raises `ClusterRefusedError` if that is unknown."""
+    loads = [load for load in await list_loads(cluster) if load.node in brokers]
+    traffic = {load.node: load.forwarded for load in loads if load.forwarded is not None and load.forwarded.clients}
+    if not traffic and (unknown := [load.node for load in loads if load.forwarded is None]):
+        raise ClusterRefusedError(f"{brokers_named(unknown)} did not report forwarded traffic")
+    return traffic
+
+
 def load_sentence(load: NodeLoad) -> str:
     """Describes a node whose load is known."""
     parts = ["busy time not measured yet" if load.busy is None else f"{load.busy:.0%} busy"]
@@ -73,7 +87,7 @@ def load_sentence(load: NodeLoad) -> str:
         parts.append(f"produce latency after the queue p50 {median:,.1f} ms, p99 {maximum:,.1f} ms")
     if load.commit_p99_ms is not None:
         parts.append(f"offset commit p99 {load.commit_p99_ms:,.1f} ms")
-    parts += filter(None, [latency_caveat(load), long_wait_note(load)])
+    parts += filter(None, [latency_caveat(load), long_wait_note(load), forwarding_note(load)])
     clients = [
         f"{client_name(client)} ({client.cost:.0%}, batches of {client.batch_bytes:,.0f} bytes)"
         for client in load.clients[:3]

@@ -12,6 +12,7 @@ from typing import Final, TypeVar
 from sprawl.admin.operations.access.acl_reasons import TOPIC_RULES, Settings, access_settings, delay_targets
 from sprawl.admin.operations.access.acls import entries
 from sprawl.admin.operations.cluster.features import list_features
+from sprawl.admin.operations.cluster.loads import forwarded_traffic
 from sprawl.admin.operations.cluster.quorum import is_majority_offline, last_known_voters, quorum_state
 from sprawl.admin.operations.cluster_queries import ClusterQueries
 from sprawl.admin.operations.configs import topic_settings
@@ -19,7 +20,7 @@ from sprawl.admin.operations.disks import disks_of
 from sprawl.admin.operations.doctor.checks import CHECKS, NOT_QUICK, diagnose, is_healthy
 from sprawl.admin.operations.doctor.facts import NO_CONTROLLER, Facts, VoterLag
 from sprawl.admin.operations.doctor.host_rules import blind_host_rules
-from sprawl.admin.operations.doctor.machines import judge_stop
+from sprawl.admin.operations.doctor.machines import judge_forwarding, judge_stop
 from sprawl.admin.operations.doctor.outages import DISKLESS
 from sprawl.admin.operations.errors import DENIED, UNREACHABLE, ClusterRefusedError
 from sprawl.admin.operations.groups.group_lags import GroupLagSummary, group_lags
@@ -31,6 +32,7 @@ from sprawl.base.client.topic_client import Leader, fetch_of
 from sprawl.base.config.delays import DELIVER_TO
 from sprawl.base.contract.brokers import BrokerRow
 from sprawl.base.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
+from sprawl.base.contract.fields import with_fields
 from sprawl.base.security.acl import AclEntry
 from sprawl.cluster.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.cluster.metadata.image import FORMER_REPLICAS, TIER_TOPIC
@@ -73,7 +75,16 @@ async def examine_stop(cluster: ClusterQueries, place: Subject, seconds: float) 
         if DoctorCheck.MACHINES in facts.unknown:
             return [finding for finding in diagnose(facts) if finding.check == DoctorCheck.MACHINES]
         brokers = members_of(place.type, place.name, facts.racks if place.type is SubjectType.RACK else facts.machines)
-        return [judge_stop(facts, place, brokers)]
+        result = judge_stop(facts, place, brokers)
+        emptied = brokers - facts.away - {partition.leader for partition in facts.placed}
+        if result.level is not Level.OK or not emptied:
+            return [result]
+
+        try:
+            forwarding = await forwarded_traffic(cluster, emptied)
+        except ClusterRefusedError as problem:
+            return [with_fields(result, cause=f"{result.cause}; forwarded producers were not checked: {problem}")]
+        return [judge_forwarding(place, forwarding) if forwarding else result]
 
     return await _until_healthy(poll, (Level.CRITICAL, Level.UNKNOWN), seconds, CHECKS)
 

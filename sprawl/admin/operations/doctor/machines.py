@@ -25,6 +25,7 @@ from sprawl.base.contract.diagnosis import (
     SubjectType,
     brokers_named,
 )
+from sprawl.base.contract.loads import FORWARDING_FIX, ForwardedTraffic
 
 PLACE_AWAY: Final = ProblemKind(
     "place-away", DoctorCheck.MACHINES, Level.WARNING, "operations.md#a-node-died", "All brokers of {names} are offline"
@@ -35,6 +36,13 @@ PLACE_NEEDED: Final = ProblemKind(
     Level.WARNING,
     "operations.md#a-machine-or-rack-must-not-fail",
     "Cluster cannot tolerate the failure of {names}",
+)
+STILL_FORWARDING: Final = ProblemKind(
+    "still-forwarding",
+    DoctorCheck.MACHINES,
+    Level.CRITICAL,
+    "leader-moves.md#producers-that-stay",
+    "Producers still depend on {names}",
 )
 _PASSED: Final = passed(DoctorCheck.MACHINES)
 
@@ -79,6 +87,11 @@ def judge_stop(facts: Facts, place: Subject, brokers: frozenset[int]) -> Finding
     if lasting := _outages(facts, only_in_sync=False).without(brokers):
         step, caused_by = Recovery(_spreading(facts, lasting, SubjectType.MACHINE, len(_members(facts.machines))))
     return PLACE_NEEDED.about([place], _effect_of_failure(outage), step, level=Level.CRITICAL, caused_by=caused_by)
+
+
+def judge_forwarding(place: Subject, forwarding: Mapping[int, ForwardedTraffic]) -> Finding:
+    cause = "; ".join(f"broker {broker} leads nothing, but {traffic}" for broker, traffic in forwarding.items())
+    return STILL_FORWARDING.about([place], cause, FORWARDING_FIX)
 
 
 def _members(places: Mapping[int, str]) -> dict[str, frozenset[int]]:
