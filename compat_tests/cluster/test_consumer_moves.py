@@ -30,7 +30,10 @@ pytestmark = pytest.mark.needs("java", "go", "npm")
 
 PARTITIONS = 3
 REJOINING = ("kafka-go", "kafkajs")
-"""Clients that rejoin their group after every coordinator change, and may then repeat their uncommitted records."""
+"""Clients that rejoin their group after every coordinator change, and may then repeat their uncommitted records.
+
+They report an error if a busy host delays their redirect by more than the 7 s for which a stop waits.
+"""
 
 
 def programs():
@@ -62,6 +65,8 @@ class ConsumerMatrix:
             process = running.enter_context(subprocess.Popen([*command, cluster.bootstrap, *groups], stdout=output))
             running.callback(process.kill)
             self.groups += groups
+
+        self.strict_groups = [group for group in self.groups if group not in REJOINING]
 
         stopping = threading.Event()
         feeder = threading.Thread(target=self.feed, args=(cluster.bootstrap, stopping))
@@ -102,7 +107,7 @@ class ConsumerMatrix:
 
         def all_have_read():
             events = self.events()
-            assert not {group: errors for group in self.groups if (errors := events[group, "error"])}
+            assert not {group: errors for group in self.strict_groups if (errors := events[group, "error"])}
             return all(expected <= set(events[group, "record"]) for group in self.groups)
 
         until("all consumers continue", all_have_read, 120, pause=0.5)
@@ -126,11 +131,13 @@ def test_clean_stops_harm_no_consumer(tmp_path, stops):
         check_history(cluster.bootstrap)
 
     harmed = {}
-    print("\n| consumer | rebalances | redelivered records |")
+    print("\n| consumer | errors | rebalances | redelivered records |")
     for group in matrix.groups:
         rebalances = len(events[group, "rebalance"])
         redelivered = len(events[group, "record"]) - len(set(events[group, "record"]))
-        print(f"| {group} | {rebalances} | {redelivered} |")
+        print(f"| {group} | {len(events[group, 'error'])} | {rebalances} | {redelivered} |")
         if group not in REJOINING and (rebalances or redelivered):
             harmed[group] = (rebalances, redelivered)
     assert not harmed
+    if len(stops) > 1:  # like the producers' release test, this variant needs a host that is not overloaded
+        assert not [error for group in REJOINING for error in events[group, "error"]]

@@ -101,9 +101,12 @@ def test_stopping_coordinator_forwards_commits_until_it_has_redirected_the_membe
         stale = member.commit_request(0, member.generation - 1)
         assert error_of(await client.request(stale, 8)) is ErrorCode.ILLEGAL_GENERATION
         assert error_of(await client.request(heartbeat, 3)) is ErrorCode.NOT_COORDINATOR
+        for _ in range(3):  # a slow client's last commits
+            await asyncio.sleep(0.8)
+            assert error_of(await client.request(member.commit_request(offset), 8)) is ErrorCode.NONE
 
         await stopping
-        assert scene.world.now - began < 5
+        assert scene.world.now - began < 6.5
         assert await member.committed() == offset
 
     tell(story)

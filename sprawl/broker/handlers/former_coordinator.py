@@ -31,6 +31,8 @@ REDIRECT_SECONDS: Final = 7.0
 """Time in which a member sends its next heartbeat. Most clients take 3 s, and an idle kafkajs consumer takes 5 s."""
 _LAST_COMMIT_SECONDS: Final = 1.2
 """Time after its redirect in which a member may still commit here. sarama commits once per second."""
+_SESSION_SECONDS: Final = 30.0
+"""Time without a heartbeat after which a connection no longer counts as a member's."""
 _POLL_SECONDS: Final = 0.1
 
 
@@ -42,6 +44,8 @@ class FormerCoordinator:
         self._forwarder = forwarder
         self._needed_until: dict[int, float] = {}
         """The time until which each member's connection may still be used, by connection ID."""
+        self._commits_in_flight = 0
+        self._last_commit_at = -inf
 
     def wrap(self, routes: Mapping[ApiKey, Handler]) -> dict[ApiKey, Handler]:
         """Returns the handlers that replace some of these direct routes."""
@@ -64,7 +68,7 @@ class FormerCoordinator:
             context.when_closed(partial(self._forget_member, context.connection_id))
 
         is_coordinator = self._topic.led.leads(group_id)
-        seconds = REDIRECT_SECONDS if is_coordinator else _LAST_COMMIT_SECONDS
+        seconds = _SESSION_SECONDS if is_coordinator else _LAST_COMMIT_SECONDS
         self._needed_until[context.connection_id] = asyncio.get_running_loop().time() + seconds
 
     def _forget_member(self, connection_id: int) -> None:
@@ -75,7 +79,8 @@ class FormerCoordinator:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + min(REDIRECT_SECONDS, self._moves.handed_over.seconds)
         while loop.time() < deadline:
-            if loop.time() >= max(self._needed_until.values(), default=-inf):
+            needed_until = max([self._last_commit_at + _LAST_COMMIT_SECONDS, *self._needed_until.values()])
+            if loop.time() >= needed_until and not self._commits_in_flight:
                 return
             await sleep(_POLL_SECONDS)
 
@@ -102,13 +107,18 @@ class FormerCoordinator:
         self, routed: Handler, context: RequestContext, request: OffsetCommitRequest
     ) -> Response | None:
         """Retries while the two brokers disagree about the coordinator. A repeated commit changes nothing."""
-        response = await response_of(routed(context, request))
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + LEADER_SECONDS
-        while _is_redirect(response) and loop.time() < deadline:
-            await sleep(RETRY_PAUSE)
+        self._commits_in_flight += 1
+        try:
             response = await response_of(routed(context, request))
-        return response
+            deadline = loop.time() + LEADER_SECONDS
+            while _is_redirect(response) and loop.time() < deadline:
+                await sleep(RETRY_PAUSE)
+                response = await response_of(routed(context, request))
+            return response
+        finally:
+            self._commits_in_flight -= 1
+            self._last_commit_at = loop.time()
 
 
 def _is_connected_client(context: RequestContext) -> bool:
