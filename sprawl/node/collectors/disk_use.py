@@ -12,7 +12,7 @@ from sprawl.storage.log.log import Log
 
 async def limited_logs(logs: Iterable[Log], now_ms: int) -> dict[Hashable, LimitedLog]:
     limited: dict[Hashable, LimitedLog] = {}
-    async for log in cooperatively(list(logs)):
+    async for log in cooperatively(list(logs), size=64):
         config = log.config
         if config.remote_storage_enable and not config.remote_log_copy_disable:
             retention_ms, retention_bytes = config.local_ms, config.local_bytes

@@ -38,7 +38,8 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger("sprawl.collectors.group_health")
 
-_GROUPS_PER_ITERATION: Final = 20
+_GROUPS_PER_ITERATION: Final = 5
+"""A group with 12 partitions takes up to a millisecond."""
 _HISTORIES_PER_WRITE: Final = 20
 _ANSWER_KEPT_SECONDS: Final = 60.0
 

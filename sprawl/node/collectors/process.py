@@ -155,6 +155,8 @@ def _resident_bytes() -> float:
 
 
 def _open_files() -> float:
+    if count := Path("/proc/self/fd").stat().st_size:  # from Linux 6.2 on. Listing 3,000 files takes 10 ms
+        return count
     return len(os.listdir("/proc/self/fd")) - 1  # noqa: PTH208 - a Path for each of 10,000 files holds up the loop
 
 

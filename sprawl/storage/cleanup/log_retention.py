@@ -240,6 +240,8 @@ class IdleSegments:
 
     def keep(self, logs: Iterable[Hashable]) -> None:
         """Discards the read statistics of all logs except the given ones."""
+        if not self._read_stats:
+            return
         kept = set(logs)
         for deleted in [log for log in self._read_stats if log not in kept]:
             del self._read_stats[deleted]
