@@ -47,6 +47,8 @@ FLEET_LOADS: Final = {
         FleetLoad("offsets", 2, 2, "{rate} ListOffsets/s for 1,200 partitions"),
         FleetLoad("brief", 20, 20, "{rate} short-lived producers/s"),
         FleetLoad("transactions", 30, 100, "{rate} transactions/s"),
+        FleetLoad("commits", 30, 200, "{rate} offset commits/s"),
+        FleetLoad("connections", 20, 40, "{rate} new connections/s"),
     )
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/kversion"
 )
 
 const (
@@ -267,6 +268,36 @@ func (f *fleet) brief() {
 	}
 }
 
+func (f *fleet) connections() {
+	for range f.Clients {
+		f.timed(func() error {
+			client := f.connect()
+			defer client.Close()
+			return client.Ping(f.ctx)
+		})
+	}
+}
+
+func (f *fleet) commits() {
+	for number := range f.Clients {
+		versions := kversion.Stable()
+		versions.SetMaxKeyVersion(kmsg.OffsetCommit.Int16(), 9) // the last one with topic names
+		client := f.connect(kgo.MaxVersions(versions))
+		request := kmsg.NewPtrOffsetCommitRequest()
+		request.Group = fmt.Sprint(f.Prefix, number)
+		partitions := []kmsg.OffsetCommitRequestTopicPartition{kmsg.NewOffsetCommitRequestTopicPartition()}
+		request.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: f.topic(number), Partitions: partitions}}
+
+		f.timed(func() error {
+			response, err := request.RequestWith(f.ctx, client)
+			if err != nil {
+				return err
+			}
+			return kerr.ErrorForCode(response.Topics[0].Partitions[0].ErrorCode)
+		})
+	}
+}
+
 func (f *fleet) transactions() {
 	uncanceled := context.Background() // an open transaction would be aborted during a later round
 	for number := range f.Clients {
@@ -311,6 +342,7 @@ func runFleet(job []byte) {
 	map[string]func(){
 		"probe": func() {}, "idle": f.idle, "quiet": f.quiet, "services": f.services, "fanout": f.fanout,
 		"deploy": f.deploy, "offsets": f.offsets, "brief": f.brief, "transactions": f.transactions,
+		"connections": f.connections, "commits": f.commits,
 	}[f.Scenario]()
 	f.untilJoined()
 
