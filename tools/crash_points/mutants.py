@@ -1,4 +1,4 @@
-"""Bugs that released versions had, to plant again. Each names the operation and the crash that reveal it."""
+"""Bugs to plant, most of which released versions had. Each names the operation and the crash that reveal it."""
 
 from __future__ import annotations
 
@@ -26,6 +26,16 @@ class CrashMutant:
 
 
 CRASH_MUTANTS: Final = (
+    CrashMutant(
+        Mutant(
+            "a truncation does not reach the file",
+            "sprawl.storage.log.truncation:Truncation._truncate",
+            "await self._state.disk.run(truncate_file)",
+            "pass",
+        ),
+        "truncation",
+        CrashKind.KILL,
+    ),
     CrashMutant(
         Mutant(
             "the checkpoint stays in a segment that compaction replaces",

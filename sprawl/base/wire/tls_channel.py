@@ -35,7 +35,7 @@ log = logging.getLogger("sprawl.wire.tls_channel")
 
 PIECE_BYTES: Final = 64 * 1024
 TURN_BYTES: Final = 1024 * 1024
-"""Bytes encrypted per event loop iteration, which takes about 0.5 ms."""
+"""Bytes encrypted or decrypted per event loop iteration, which takes about 0.5 ms."""
 HANDSHAKE_SECONDS: Final = 10.0
 CLOSING_SECONDS: Final = 2.0
 """Timeout for the client to confirm the TLS shutdown.
@@ -66,6 +66,8 @@ class TlsChannel(asyncio.Protocol):
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._has_plaintext = False
         """True if the connection's buffer was too small for the last decrypted record."""
+        self._received_bytes = 0
+        """Bytes received since the channel last yielded to other connections."""
         self._has_handshake = False
         self._is_connected = False
         """True once the connection uses this channel, and must be notified of its loss."""
@@ -188,9 +190,15 @@ class TlsChannel(asyncio.Protocol):
         self._deadline = asyncio.get_running_loop().call_later(HANDSHAKE_SECONDS, self.abort)
 
     def data_received(self, data: bytes) -> None:
-        if not self._closing:
-            self._incoming.write(data)
-            self._process_incoming()
+        if self._closing:
+            return
+        self._incoming.write(data)
+        self._received_bytes += len(data)
+        if self._received_bytes >= TURN_BYTES and (transport := self._open_transport()) is not None:
+            self._received_bytes = 0
+            transport.pause_reading()  # uvloop would read up to 8 MiB in one iteration
+            asyncio.get_running_loop().call_soon(self._continue_reading)
+        self._process_incoming()
 
     def eof_received(self) -> None:
         if self._is_connected and not self._closing:

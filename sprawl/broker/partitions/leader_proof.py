@@ -17,11 +17,13 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final
 
+from sprawl.base.runtime.cooperative import cooperatively
 from sprawl.broker.partitions.replica import Replica, unproven
 from sprawl_protocol.errors import ApiError
 
 PROOF_SECONDS: Final = 2.0
 """Timeout for a proof of leadership. A controller election usually takes less."""
+_PROOFS_PER_ITERATION: Final = 64
 
 
 class LeaderProof:
@@ -68,4 +70,6 @@ async def prove_all(proofs: Sequence[LeaderProof]) -> list[ApiError | None]:
             return error
         return None
 
-    return await asyncio.gather(*map(error_of, proofs))
+    async with asyncio.TaskGroup() as tasks:
+        waits = [tasks.create_task(error_of(proof)) async for proof in cooperatively(proofs, _PROOFS_PER_ITERATION)]
+    return [wait.result() for wait in waits]

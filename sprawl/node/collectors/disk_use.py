@@ -21,7 +21,7 @@ async def limited_logs(logs: Iterable[Log], now_ms: int) -> dict[Hashable, Limit
         else:
             continue
         if not log.closed and max(retention_ms, retention_bytes) >= 0:
-            limited[log.topic_id, log.partition] = LimitedLog(
+            limited[log.topic_id.bytes, log.partition] = LimitedLog(  # hashing a UUID calls Python code
                 size=log.size_bytes,
                 retention_seconds=retention_ms / 1000 if retention_ms >= 0 else math.inf,
                 retention_bytes=retention_bytes if retention_bytes >= 0 else math.inf,

@@ -198,6 +198,14 @@ async def test_socket_stays_paused_until_the_received_bytes_are_processed() -> N
     assert (len(served.received), transport.reading) == (3000, True)
 
 
+async def test_bulk_sender_yields_to_other_connections_for_one_iteration() -> None:
+    channel, transport = opened(Served(buffer_size=PIECE_BYTES))
+    channel.data_received(transport.encrypted(bytes(TURN_BYTES)))
+    assert not transport.reading
+    await asyncio.sleep(0)
+    assert transport.reading
+
+
 async def test_corrupt_record_closes_the_connection() -> None:
     served = Served()
     channel, transport = opened(served)
