@@ -173,7 +173,11 @@ def stalls_trial(directory: Path, consumers: int, show: int) -> bool:
     security = ClusterSecurity(directory)
     server = sprawl_server(directory, security, _BROKERS)
     (directory / "bucket").mkdir()
-    server.settings |= {"sprawl.tier.url": f"file://{directory}/bucket", "log.retention.check.interval.ms": "5000"}
+    server.settings |= {
+        "remote.log.storage.system.enable": "true",
+        "sprawl.tier.url": f"file://{directory}/bucket",
+        "log.retention.check.interval.ms": "5000",
+    }
     search_path = filter(None, [str(Path(__file__).with_name("probe")), os.environ.get("PYTHONPATH")])
     server.environment = {"PYTHONPATH": os.pathsep.join(search_path), "STALLS_FILE": str(directory / "stalls")}
     report = StallReport(directory / "stalls", show)
