@@ -147,6 +147,9 @@ class Pipeline:
             if pending.work is not None:
                 # Deferred, because a task that is cancelled before it starts never awaits its coroutine.
                 asyncio.get_running_loop().call_soon(pending.work.cancel)
+            if isinstance(pending.work, Later):  # its callback refers to the request, which would leave a cycle
+                pending.work = None
+                pending.outcome = None
         self.in_flight.clear()
 
     # -- starting -------------------------------------------------------------------------------------------

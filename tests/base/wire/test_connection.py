@@ -8,6 +8,7 @@ import inspect
 import logging
 import ssl
 import struct
+import weakref
 from collections.abc import Callable
 from typing import Any, cast
 
@@ -617,3 +618,23 @@ async def test_nothing_is_read_between_the_answer_to_a_node_and_tls() -> None:
     assert not harness.transport.reading
     harness.connection.connection_lost(None)
     await asyncio.sleep(0)
+
+
+async def test_disconnect_frees_a_waiting_request_without_a_garbage_collection() -> None:
+    class LongPoll(Later):
+        pass
+
+    polls: weakref.WeakSet[LongPoll] = weakref.WeakSet()
+
+    def handler(context: RequestContext, request: HeartbeatRequest) -> Later:
+        polls.add(poll := LongPoll())
+        return poll
+
+    harness = Harness({ApiKey.HEARTBEAT: handler}, ConnectionLimits())
+    harness.receive(b"".join(frame_request(1, "client", HeartbeatRequest(), 4)))
+    gc.collect(1)  # only a full collection visits the request from now on
+    assert len(polls) == 1
+
+    harness.connection.connection_lost(None)
+    await asyncio.sleep(0)
+    assert not polls
