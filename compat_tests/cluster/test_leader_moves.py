@@ -25,7 +25,7 @@ from tools.bench.kafka_dist import obtain
 from tools.harness.server import call
 from tools.harness.waiting import until
 
-pytestmark = [pytest.mark.needs("java", "go", "npm"), pytest.mark.timeout(900)]
+pytestmark = pytest.mark.needs("java", "go", "npm")
 
 SOURCES = Path(building.__file__).parent
 SETTINGS = {"min.insync.replicas": "2", "sprawl.balancer.mode": "off", "auto.leader.rebalance.enable": "false"}
@@ -170,6 +170,7 @@ def test_moves_fail_lose_and_duplicate_nothing_even_on_a_busy_host(matrix):
 
 
 @pytest.mark.release
+@pytest.mark.timeout(900)
 def test_maintenance_harms_no_producer(matrix):
     """Needs a host that stalls no process for 100 ms: see the limits in docs/leader-moves.md."""
     cluster = matrix.cluster

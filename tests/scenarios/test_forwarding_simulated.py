@@ -235,7 +235,7 @@ def test_busy_producer_with_acks_0_is_disconnected_without_losing_the_requests_i
         client = await topic.connect("librdkafka")
         await topic.move(2)
         await asyncio.sleep(7)
-        topic.world.links.default.latency = 0.02
+        topic.world.links.between(topic.world.driver.name, "n1").latency = 0.05
         sent = 0
         while client.connected:
             await client.send(request(sent, acks=0), 7)
@@ -321,9 +321,9 @@ def test_throttled_reassignment_does_not_pause_producers():
         member = next(member for member in topic.cluster.up if services_of(member).quorum.leading)
         services = services_of(member)
 
-        async def reassign(replicas):
-            moves = [Reassignment(TOPIC, index, replicas) for index in (0, 1)]
-            assert await member.machine.run(services.metadata.controller.reassign(moves)) == [None, None]
+        async def reassign(replicas, partitions=(0, 1)):
+            moves = [Reassignment(TOPIC, index, replicas) for index in partitions]
+            assert not any(await member.machine.run(services.metadata.controller.reassign(moves)))
 
         await topic.move(1, partition=1)
         await reassign([1, 2])
@@ -332,14 +332,17 @@ def test_throttled_reassignment_does_not_pause_producers():
         backlog.topic_data[0].partition_data[0].records = bytes(build_batch([Record(0, 0, None, bytes(900_000))]))
         for _ in range(6):
             await client.request(backlog, 7)
+            await error_of(client)
 
-        await reassign([2, 3])
+        await reassign([2, 3], partitions=[1])
+        await asyncio.sleep(1)
+        await reassign([2, 3], partitions=[0])
         while services.image().topics[TOPIC].partitions[0].leader == 1:
             began = topic.world.now
             assert await error_of(client) == ErrorCode.NONE
             assert topic.world.now - began < 0.3
 
-    run(scenario, **{"sprawl.rebuild.bytes.per.second": "900000"})
+    run(scenario, **{"sprawl.rebuild.bytes.per.second": "300000"})
 
 
 def test_failover_starts_no_forwarding():

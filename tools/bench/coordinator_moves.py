@@ -10,6 +10,7 @@ import argparse
 import random
 import resource
 import secrets
+import signal
 import statistics
 import tempfile
 import threading
@@ -177,6 +178,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, choices=_BROKERS, default=len(_BROKERS))
     parser.add_argument("--sprawl-only", action="store_true")
     options = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # stops the brokers
     _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
 

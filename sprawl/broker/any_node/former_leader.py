@@ -29,7 +29,8 @@ from sprawl.broker.routing.leader_hints import LeaderHints
 from sprawl_protocol.message import Request
 from sprawl_protocol.messages import ProduceRequest, ProduceResponse, TopicProduceData
 
-_RECONNECT_PAUSE_MS: Final = 100
+_RECONNECT_PAUSE_MS: Final = 300
+"""The disconnect must fall into this pause, even if the broker or the client stalls briefly."""
 _BACKLOG_SECONDS: Final = 7.0
 """Time after a move in which a half-close waits for earlier batches, which the client's next ones could overtake."""
 _PROMPT_RESPONSE_SECONDS: Final = 0.1
