@@ -183,7 +183,9 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
 
     print("Highest latency of a round in ms, as median (maximum).\n")
-    print("| broker | offset commit | transaction | either, before the stop | errors | extra records for snapshots |")
+    print(
+        "| broker | offset commit | transaction | either, before the stop | errors | extra records (snapshots, retries) |"
+    )
     print("|---|---|---|---|---|---|")
     clusters = {"Sprawl": _sprawl_brokers} | ({} if options.sprawl_only else {"Kafka": _kafka_brokers})
     for name, brokers in clusters.items():
