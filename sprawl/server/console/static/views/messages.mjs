@@ -171,13 +171,16 @@ function NewestOfKey({ topic, name, row }) {
 function examplesOf(record) {
   if (!record) return [];
   const value = record.decoded?.value?.json ?? record.value;
-  const fields = (typeof value === "string" && fieldsOf(value)) || [];
+  const outer = (typeof value === "string" && fieldsOf(value)) || [];
+  const payload = record.decoded?.value_payload && outer.find(([name]) => name === "payload");
+  const root = payload ? "value.payload" : "value";
+  const fields = payload ? (fieldsOf(payload[1]) ?? []) : outer;
   const short = fields.filter(([, json]) => json.length < 30 && !/^[{[n]/.test(json));
   const [text, number] = [short.find(([, json]) => json[0] === '"'), short.find(([, json]) => /^\d/.test(json))];
   const header = record.headers.find((each) => typeof each.value === "string" && each.value.length < 30);
   return [
-    text && `${below("value", text[0])} == ${text[1]}`,
-    number && `${below("value", number[0])} >= ${number[1]}`,
+    text && `${below(root, text[0])} == ${text[1]}`,
+    number && `${below(root, number[0])} >= ${number[1]}`,
     header && `${below("headers", header.name)} == ${JSON.stringify(header.value)}`,
     !text && !number && typeof record.key === "string" && record.key.length < 30 && `key == ${JSON.stringify(record.key)}`,
   ].filter(Boolean);
