@@ -177,6 +177,8 @@ class TableWriter:
         self._erase_ends: Mapping[int, int] | None = None
         """The ends of the partitions for which a due erasure waits."""
         self._schedule = CommitSchedule[asyncio.Future[None]](settings.lag_seconds)
+        if self._upserts is not None:
+            self._schedule.expect_duration(settings.lag_seconds)  # the table's size is not known yet
         self._lost: LostRecords | None = None
         """Set until the table has no rows of these records."""
         self._fatal = FatalRecords()
