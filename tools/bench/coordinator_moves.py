@@ -183,9 +183,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
 
     print("Highest latency of a round in ms, as median (maximum).\n")
-    print(
-        "| broker | offset commit | transaction | either, before the stop | errors | extra records (snapshots, retries) |"
-    )
+    print("| broker | offset commit | transaction | either, before the stop | errors | snapshot and retry records |")
     print("|---|---|---|---|---|---|")
     clusters = {"Sprawl": _sprawl_brokers} | ({} if options.sprawl_only else {"Kafka": _kafka_brokers})
     for name, brokers in clusters.items():
