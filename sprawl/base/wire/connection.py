@@ -473,6 +473,8 @@ class Connection(asyncio.BufferedProtocol):
         unread = self._unread_responses
         arriving = self._partial_request
         login = self.state.login
+        if not self._dispatcher.is_open and login is not None and self.awaits_login and self._pipeline.in_flight:
+            login.ends_at = now + self._limits_after_login.login_seconds  # the client waits for the broker to start
         if (
             now - self._last_activity <= self._limits.max_idle
             and not (unread.size or arriving.held or arriving.waits or self.refused)

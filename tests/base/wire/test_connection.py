@@ -26,6 +26,7 @@ from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
+    ApiVersionsRequest,
     ApiVersionsResponse,
     FetchRequest,
     HeartbeatRequest,
@@ -97,7 +98,9 @@ class Harness:
         log_limiter: LogLimiter | None = None,
         zero_copy_transport: Callable[..., Any] = lambda *_: None,
         turns: Any = None,
+        is_starting: bool = False,
     ) -> None:
+        self.dispatcher = Dispatcher(routes, closed=is_starting)
         self.now = 0.0
         self.transport = Transport()
         self.memory = memory or RequestMemory(budget)
@@ -105,7 +108,7 @@ class Harness:
         self.lost: list[Connection] = []
         self.connection = Connection(
             1,
-            Dispatcher(routes),
+            self.dispatcher,
             limits,
             self.memory,
             self.answers,
@@ -618,6 +621,21 @@ async def test_nothing_is_read_between_the_answer_to_a_node_and_tls() -> None:
     assert not harness.transport.reading
     harness.connection.connection_lost(None)
     await asyncio.sleep(0)
+
+
+async def test_wait_for_a_starting_broker_does_not_count_against_the_login_timeout() -> None:
+    routes = {ApiKey.API_VERSIONS: lambda *_: ApiVersionsResponse()}
+    harness = Harness(routes, ConnectionLimits().with_login(1000, seconds=10), is_starting=True)
+    harness.receive(b"".join(frame_request(1, "client", ApiVersionsRequest(), 0)))
+    harness.connection.check_deadlines(30)
+    harness.dispatcher.open()
+    while not harness.transport.sent:
+        await asyncio.sleep(0)
+
+    harness.connection.check_deadlines(39)
+    assert not harness.transport.closed
+    harness.connection.check_deadlines(41)
+    assert harness.transport.closed
 
 
 async def test_disconnect_frees_a_waiting_request_without_a_garbage_collection() -> None:
