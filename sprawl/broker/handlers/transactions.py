@@ -130,12 +130,11 @@ class TransactionHandlers(ApiHandlers):
             return AddPartitionsToTxnResponse(results_by_topic_v3_and_below=results)
         if context.peer is None and not self._authorizer.authorize(context, Operation.CLUSTER_ACTION, CLUSTER):
             return AddPartitionsToTxnResponse(error_code=int(ErrorCode.CLUSTER_AUTHORIZATION_FAILED))
-        if len(request.transactions) == 1:  # only then may it wait, because others would wait for the slowest
-            answers = [await self._add_for_node(request.transactions[0], may_wait=True)]
-        else:
-            additions = (self._add_for_node(addition, may_wait=False) for addition in request.transactions)
-            answers = await asyncio.gather(*additions)
-        return AddPartitionsToTxnResponse(results_by_transaction=answers)
+        alone = len(request.transactions) == 1  # otherwise all would wait for the slowest
+        answers = await asyncio.gather(
+            *(self._add_for_node(addition, may_wait=alone) for addition in request.transactions)
+        )
+        return AddPartitionsToTxnResponse(results_by_transaction=list(answers))
 
     def _count_refusals(self, context: RequestContext, transactional_id: str, outcome: Outcome) -> None:
         for code in set(outcome.values()):
@@ -454,11 +453,10 @@ class TransactionMarkerHandlers(ApiHandlers):
 
 async def _replicated(commits: list[tuple[PartitionErrorCode, Commit]]) -> None:
     """Waits until the markers are on all in-sync replicas, and records the errors of those that fail."""
-    with suppress(TimeoutError):  # timeouts and errors are reported below, per partition
+    waiting = asyncio.gather(*(commit.wait() for _, commit in commits), return_exceptions=True)
+    with suppress(TimeoutError):  # reported below, per partition
         async with asyncio.timeout(_REPLICATION_SECONDS):
-            for _, commit in commits:
-                with suppress(ApiError):
-                    await commit.wait()
+            await waiting
     for result, commit in commits:
         if not commit.settled:
             result.error_code = int(ErrorCode.REQUEST_TIMED_OUT)

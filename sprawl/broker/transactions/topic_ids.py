@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable
-from functools import lru_cache
 from typing import Final
 from uuid import UUID
 
@@ -18,7 +17,6 @@ from sprawl.cluster.metadata.image import MetadataImage
 from sprawl_protocol.primitives import NO_ID
 
 _NAME_WITH_ID: Final = re.compile(r"([^@]+)@([0-9a-f]{32})")
-_parse_id: Final = lru_cache(maxsize=1024)(UUID)
 
 WireName = Callable[[TransactionPartition], str]
 """Returns the name that a request to another node has for the topic of a partition."""
@@ -36,11 +34,7 @@ def wire_names(image: MetadataImage) -> WireName:
 
 def from_wire(name: str, index: int) -> TransactionPartition:
     match = _NAME_WITH_ID.fullmatch(name)
-    return (
-        TransactionPartition(name, index)
-        if match is None
-        else TransactionPartition(match[1], index, _parse_id(match[2]))
-    )
+    return TransactionPartition(name, index) if match is None else TransactionPartition(match[1], index, UUID(match[2]))
 
 
 def present_name(image: MetadataImage, partition: TransactionPartition) -> str:
