@@ -7,10 +7,10 @@ import pytest
 
 from tools.bench.production.__main__ import parse_load
 from tools.bench.production.fleet import FleetReport, FleetRound
-from tools.bench.production.load import ClusterUsage, ProductionRound
+from tools.bench.production.load import BenchmarkUsage, ProductionRound
 from tools.bench.production.report import fleet_row, table_row
 
-USAGE = ClusterUsage(
+USAGE = BenchmarkUsage(
     seconds=10.0,
     cpu_seconds=5.0,
     machine_utilization=0.5,

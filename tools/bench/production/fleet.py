@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from tools.bench.production.clusters import PREFIX, BenchmarkCluster
-from tools.bench.production.load import ClusterUsage, UsageMeter, client_command
+from tools.bench.production.load import BenchmarkUsage, UsageMeter, client_command
 
 _TOPICS: Final = [f"{PREFIX}service-{number}" for number in range(100)]
 _PARTITIONS: Final = 12
@@ -71,7 +71,7 @@ class FleetReport:
 @dataclass(frozen=True, slots=True)
 class FleetRound:
     clients: FleetReport
-    usage: ClusterUsage
+    usage: BenchmarkUsage
 
 
 class RunningFleet:

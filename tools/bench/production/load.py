@@ -43,7 +43,7 @@ class ProductionLoad:
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterUsage:
+class BenchmarkUsage:
     seconds: float
     cpu_seconds: float
     """The CPU time of all brokers."""
@@ -62,7 +62,7 @@ class ProductionRound:
     records: int
     p50_ms: float
     p99_ms: float
-    usage: ClusterUsage
+    usage: BenchmarkUsage
 
 
 class UsageMeter:
@@ -76,8 +76,8 @@ class UsageMeter:
         self._cpu_before = cpu_seconds(self._processes)
         self._started = time.monotonic()
 
-    def read(self) -> ClusterUsage:
-        return ClusterUsage(
+    def read(self) -> BenchmarkUsage:
+        return BenchmarkUsage(
             seconds=time.monotonic() - self._started,
             cpu_seconds=cpu_seconds(self._processes) - self._cpu_before,
             machine_utilization=psutil.cpu_percent() / 100,

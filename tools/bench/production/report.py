@@ -7,7 +7,7 @@ from statistics import median
 from typing import Final
 
 from tools.bench.production.fleet import FleetLoad, FleetRound
-from tools.bench.production.load import ClusterUsage, ProductionLoad, ProductionRound
+from tools.bench.production.load import BenchmarkUsage, ProductionLoad, ProductionRound
 from tools.bench.versus_kafka.jvm import FINISHED_PART
 
 HEADER: Final = (
@@ -62,12 +62,12 @@ def _median_with_range(latencies: Sequence[float | None]) -> str:
     return f"{_figure(median(known))} ({_figure(min(known))} to {_figure(max(known))})"
 
 
-def _usage_cells(rounds: Sequence[ClusterUsage]) -> tuple[str, str]:
+def _usage_cells(rounds: Sequence[BenchmarkUsage]) -> tuple[str, str]:
     cores = median(usage.cores for usage in rounds)
     return f"{cores:.2f}", _figure(max(usage.broker_bytes for usage in rounds) / 1e6)
 
 
-def _notes(rounds: Sequence[ClusterUsage]) -> list[str]:
+def _notes(rounds: Sequence[BenchmarkUsage]) -> list[str]:
     notes = []
     if any(result.machine_utilization >= _SATURATED for result in rounds):
         notes.append("saturated")
