@@ -11,7 +11,7 @@ import logging
 from asyncio.tasks import sleep
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from sprawl.base.config.listeners import host_to_bind
 from sprawl.base.contract.loads import WaitCause, WaitingRequest
@@ -35,7 +35,6 @@ from sprawl_protocol.framing import SCRATCH_BYTES
 
 if TYPE_CHECKING:
     from sprawl.base.security.listener_tls import ListenerTls
-    from sprawl.base.wire.tls_channel import TlsChannel
 
 log = logging.getLogger("sprawl.wire.listener")
 
@@ -194,11 +193,11 @@ class KafkaListener:
             raise ConnectionAbortedError(str(problem)) from None
         return partial(self._accept_tls, client)
 
-    def _accept_tls(self, client: tuple[str, int] | None = None) -> TlsChannel:
+    def _accept_tls(self, client: tuple[str, int] | None = None) -> asyncio.Protocol:
         from sprawl.base.wire.tls_channel import TlsChannel  # imports cryptography, which only TLS needs
 
         assert self.tls is not None, "this listener speaks TLS"
-        return TlsChannel(self._accept(client), self.tls.context, self.tls.principal_of)
+        return cast("asyncio.Protocol", TlsChannel(self._accept(client), self.tls.context, self.tls.principal_of))
 
     def _accept(self, client: tuple[str, int] | None = None) -> Connection:
         connection = Connection(

@@ -45,8 +45,8 @@ the socket stays open.
 """
 
 
-class TlsChannel(asyncio.Protocol):
-    """Acts as a protocol toward asyncio's transport, and as a transport toward the connection."""
+class TlsChannel:
+    """Acts as an `asyncio.Protocol` toward the socket, and as a transport toward the connection."""
 
     def __init__(
         self,
@@ -94,7 +94,7 @@ class TlsChannel(asyncio.Protocol):
         """Upgrades a plaintext connection to TLS. Responses wait until the handshake is complete."""
         self._is_connected = True
         self.connection_made(transport)
-        transport.set_protocol(self)
+        transport.set_protocol(cast("asyncio.Protocol", self))
         transport.resume_reading()
 
     # handshake and decryption
