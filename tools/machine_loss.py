@@ -173,9 +173,11 @@ def main(
                 for machine in stopping:
                     machine.start(wait=False)
             until_may_stop("c")
+    for failure in failures[:5]:
+        print(f"failed: {failure}")
     print(
-        f"records and new topics at most {max(outages):.1f} s after the loss of a {'rack' if racks else 'host'}; "
-        f"rolling restart: {len(waits):,} records, the slowest in {max(waits):.1f} s; failures: {failures[:5]}"
+        f"Writes and topic creation resumed within {max(outages):.1f} s of losing a {'rack' if racks else 'host'}. In "
+        f"a rolling restart, {len(failures)} of {len(waits):,} sends failed, and the slowest took {max(waits):.1f} s."
     )
     raise typer.Exit(0 if max(outages) <= _LIMIT and not failures else 1)
 

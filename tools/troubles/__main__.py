@@ -162,9 +162,11 @@ def main(
             print(f"not named: {subject}: {get(f'/v1/verdicts?group={subject}')}")
     false_alarms = sorted(pair for pair in named if pair[0].startswith("healthy"))
     latest = max((named[pair] for pair in expected & named.keys()), default=0.0)
+    if missing or false_alarms:
+        print(f"missing: {missing}; false alarms: {false_alarms}")
     print(
-        f"{len(expected) - len(missing)} of {len(expected)} warnings with {', '.join(clients)}, "
-        f"the last after {latest:.0f} s; missing: {missing}; false alarms: {false_alarms}"
+        f"{len(expected) - len(missing)} of {len(expected)} client problems were diagnosed within {latest:.0f} s, with "
+        f"{len(false_alarms)} false alarms. The clients were {', '.join(clients)}."
     )
     raise typer.Exit(1 if missing or false_alarms else 0)
 
