@@ -241,6 +241,29 @@ def test_follower_keeps_its_records_until_an_operator_chooses_the_leaders_histor
     play(steps, (1, 2))
 
 
+def test_unclean_election_restores_records_whose_loss_a_lagging_follower_has_confirmed():
+    async def steps(scene):
+        await scene.members[2].stop()
+        await scene.produce(60)
+        committed = scene.partition(3).high_watermark
+        await scene.members[3].stop()
+        await scene.members[1].stop()
+        for path in (*scene.segments(1)[-2:], f"{DIRECTORY}/{BOUNDS_DIRECTORY}", f"{DIRECTORY}/{INDEX_DIRECTORY}"):
+            scene.disk(1).delete(path)
+        await scene.start(1, 2)
+        await scene.operator.until(lambda now: sorted(now.isr_nodes) == [1, 2])
+        await scene.start(3)
+
+        await scene.operator.until(lambda now: now.leader_id == -1)
+        assert "offsets" in (await scene.alert(2)).cause
+        await scene.operator.ask(ElectLeadersRequest(election_type=1, topic_partitions=None), ElectLeadersResponse)
+        await scene.until_healthy()
+
+        assert {scene.partition(node).log.log_end_offset for node in (1, 2, 3)} == {committed}
+
+    play(steps, min_insync_replicas="2")
+
+
 def test_log_that_was_compacted_keeps_its_old_segments_until_it_is_fetched_again():
     async def steps(scene):
         await scene.set("cleanup.policy", "delete")

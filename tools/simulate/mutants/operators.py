@@ -81,9 +81,9 @@ _OF_REPAIRS: Final = (
     ),
     Mutant(
         "table-follows-a-loss",
-        "sprawl.features.tables.writer.table_writer:TableWriter._delete_lost",
-        "not self._settings.deletes_lost and",
-        "False and",
+        "sprawl.features.tables.writer.table_writer:TableWriter._without_lost",
+        "change is not None and not self._settings.deletes_lost",
+        "False",
         world={**_STALE, "tables": [NOTES]},
     ),
     Mutant(

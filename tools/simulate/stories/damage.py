@@ -129,6 +129,8 @@ class DamageStory(Story):
             victim.machine.disk.delete(f"{DIRECTORY}/{BOUNDS_DIRECTORY}")
         if self._loses_index or loss is FileLoss.ROLLBACK:
             victim.machine.disk.fail_store_reads(f"{DIRECTORY}/{INDEX_DIRECTORY}")
+        if loss is FileLoss.ROLLBACK:
+            others.reverse()  # the follower that stopped first may lack the same records, and would confirm the loss
         for member in (victim, *others):
             if not member.up:
                 member.restart()
