@@ -19,8 +19,8 @@ ABOUT_ONE_NODE = {
     "test_invalid_request_closes_connection_and_logs": "reads the log of one node",
     "test_scenario[java-admin-cluster]": "expects one broker",
     "test_scenario[sarama-admin-cluster]": "expects one directory",
-    "test_an_api_in_a_version[DescribeLogDirs-": "expects one directory",
-    "test_an_api_in_a_version[Metadata-": "expects each replica on the first node",
+    "test_api_version_is_served[DescribeLogDirs-": "expects one directory",
+    "test_api_version_is_served[Metadata-": "expects each replica on the first node",
     "test_incremental_fetch_returns_only_changed_partitions": "expects the news of all partitions in one response",
 }
 """Beginnings of the names of tests that cannot hold for three nodes, with the reasons."""

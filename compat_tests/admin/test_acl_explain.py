@@ -1,6 +1,6 @@
-"""`acl explain` agrees with Kafka's own authorizer, which tells clients their allowed operations (KIP-430).
+"""`acl explain` matches the authorized operations that Kafka's own authorizer reports (KIP-430).
 
-The client of these tests is no super user, and resources without entries are open to all.
+The test client is not a super user, and resources without ACLs are open to everyone.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ async def agreed(session: Session, what: What, error_code: int, operations: int)
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_what_may_be_done_to_a_topic(bootstrap: str, name: str) -> None:
+def test_acl_explain_matches_kafkas_authorized_operations_for_a_topic(bootstrap: str, name: str) -> None:
     async def work(session: Session) -> None:
         question = MetadataRequest(topics=[MetadataRequestTopic(name=name)], include_topic_authorized_operations=True)
         (found,) = (await session.ask(question, MetadataResponse)).topics
@@ -123,7 +123,7 @@ def test_what_may_be_done_to_a_topic(bootstrap: str, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_what_may_be_done_to_a_group(bootstrap: str, name: str) -> None:
+def test_acl_explain_matches_kafkas_authorized_operations_for_a_group(bootstrap: str, name: str) -> None:
     async def work(session: Session) -> None:
         question = DescribeGroupsRequest(groups=[name], include_authorized_operations=True)
         (found,) = (await session.ask(question, DescribeGroupsResponse)).groups
@@ -133,7 +133,7 @@ def test_what_may_be_done_to_a_group(bootstrap: str, name: str) -> None:
     run(Target((bootstrap,), 60.0), work)
 
 
-def test_what_may_be_done_to_the_cluster(bootstrap: str) -> None:
+def test_acl_explain_matches_kafkas_authorized_operations_for_the_cluster(bootstrap: str) -> None:
     async def work(session: Session) -> None:
         question = DescribeClusterRequest(include_cluster_authorized_operations=True)
         found = await session.ask(question, DescribeClusterResponse)

@@ -78,7 +78,7 @@ def test_created_acl_is_listed_and_explained_until_it_is_deleted(bootstrap: str)
     assert ask(bootstrap, "acl", "list", "--principal", "User:bob") == []
 
 
-def test_users_are_made_given_passwords_and_deleted(bootstrap: str) -> None:
+def test_scram_users_are_created_altered_and_deleted(bootstrap: str) -> None:
     ask(bootstrap, "user", "create", "eve", given="secret\n")
     ask(bootstrap, "user", "create", "eve", given="secret\n", expected=CONFLICT)
     ask(bootstrap, "user", "alter", "eve", "--mechanism", "scram-sha-256", "--iterations", "8192", given="other\n")
@@ -160,7 +160,7 @@ def heartbeat(bootstrap: str, member: str, epoch: int) -> None:
     run(Target((bootstrap,), 60.0), work)
 
 
-def test_a_share_group_is_described_moved_and_deleted(bootstrap: str) -> None:
+def test_share_group_is_described_reset_and_deleted(bootstrap: str) -> None:
     ask(bootstrap, "topic", "create", "mail", "-p", "1", "-r", "1")
     for number in range(3):
         ask(bootstrap, "topic", "produce", "mail", "--value", str(number))
@@ -180,7 +180,7 @@ def test_a_share_group_is_described_moved_and_deleted(bootstrap: str) -> None:
     ask(bootstrap, "share", "describe", "mails", expected=NOT_FOUND)
 
 
-def test_a_reader_of_a_group_joins_commits_and_leaves(bootstrap: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_console_consumer_joins_a_group_commits_and_leaves(bootstrap: str, capsys: pytest.CaptureFixture[str]) -> None:
     ask(bootstrap, "topic", "create", "news", "-p", "2", "-r", "1")
     for number in range(4):
         ask(bootstrap, "topic", "produce", "news", "--partition", str(number % 2), "--value", str(number))
@@ -193,5 +193,5 @@ def test_a_reader_of_a_group_joins_commits_and_leaves(bootstrap: str, capsys: py
     assert (group["state"], [part["lag"] for part in group["partitions"]]) == ("Empty", [0, 0])
 
 
-def test_kafka_keeps_no_events(bootstrap: str) -> None:
+def test_event_list_against_kafka_is_a_usage_error(bootstrap: str) -> None:
     ask(bootstrap, "event", "list", expected=USAGE)

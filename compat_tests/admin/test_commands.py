@@ -23,7 +23,7 @@ def test_the_cluster_and_its_brokers_are_described(bootstrap: str) -> None:
     assert [row["id"] for row in ask(bootstrap, "broker", "list")] == [one["id"]]
 
 
-def test_a_topic_is_made_changed_and_deleted(bootstrap: str) -> None:
+def test_topic_is_created_altered_and_deleted(bootstrap: str) -> None:
     ask(bootstrap, "topic", "create", "admin-topic", "-p", "2", "-r", "1", "--set", "retention.ms=60000")
     ask(bootstrap, "topic", "alter", "admin-topic", "--partitions", "3")
     assert [row["id"] for row in ask(bootstrap, "topic", "describe", "admin-topic")["partitions"]] == [0, 1, 2]
@@ -34,7 +34,7 @@ def test_a_topic_is_made_changed_and_deleted(bootstrap: str) -> None:
     assert done.exit_code == NOT_FOUND
 
 
-def test_a_group_is_moved_described_and_deleted(bootstrap: str) -> None:
+def test_group_is_reset_described_and_deleted(bootstrap: str) -> None:
     ask(bootstrap, "topic", "create", "admin-read", "-p", "1", "-r", "1")
     producer = Producer({"bootstrap.servers": bootstrap})
     for _ in range(5):
@@ -48,7 +48,7 @@ def test_a_group_is_moved_described_and_deleted(bootstrap: str) -> None:
     ask(bootstrap, "topic", "trim", "admin-read", "--before", "4", "--yes")
 
 
-def test_records_are_written_read_and_their_partitions_described(bootstrap: str) -> None:
+def test_records_are_produced_and_consumed_and_their_partition_is_described(bootstrap: str) -> None:
     ask(bootstrap, "topic", "create", "admin-records", "-p", "1", "-r", "1")
     ask(bootstrap, "topic", "produce", "admin-records", "--key", "k", "--value", "v", "-z", "gzip")
     read = ask(bootstrap, "topic", "consume", "admin-records", "--format", "json")
@@ -58,7 +58,7 @@ def test_records_are_written_read_and_their_partitions_described(bootstrap: str)
     assert ask(bootstrap, "broker", "describe", str(row["id"]))["directories"]
 
 
-def test_every_check_of_the_doctor_finds_its_facts(bootstrap: str) -> None:
+def test_no_doctor_check_has_an_unknown_result(bootstrap: str) -> None:
     done = CliRunner().invoke(cli.app, ["cluster", "doctor", "--bootstrap-server", bootstrap, "--timeout", "30"])
     assert done.exit_code in (0, UNHEALTHY)
     assert not [row for row in json.loads(done.stdout) if row["level"] == "unknown"]

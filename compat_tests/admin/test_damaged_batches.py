@@ -38,7 +38,7 @@ def offsets_read_by_librdkafka(server: Server, topic: str) -> list[int]:
 
 
 @pytest.mark.parametrize("count", [1, 400])
-def test_batches_are_judged_as_by_kafka_and_accepted_ones_are_readable(broker: Server, kafka: KafkaServer, count):
+def test_batch_validation_matches_kafka_and_accepted_batches_are_readable(broker: Server, kafka: KafkaServer, count):
     topic, trials = f"damaged-{count}", list(trial_batches(SEED, count))
     here, there = accepted_by(broker, topic, trials), accepted_by(kafka, topic, trials)
     assert [trial.name for trial in here if trial not in there] == []

@@ -1,4 +1,4 @@
-"""A real Apache Kafka's directories, after it was stopped, into Sprawl: what its consumers read, Sprawl's do."""
+"""Imports the log directories of a stopped Apache Kafka. Consumers then read the same records from Sprawl."""
 
 from __future__ import annotations
 

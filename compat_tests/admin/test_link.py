@@ -1,4 +1,4 @@
-"""Sprawl follows a running Apache Kafka: its consumers read the same, and groups change sides."""
+"""Sprawl mirrors a running Apache Kafka. Consumers read the same records, and groups migrate between the clusters."""
 
 from __future__ import annotations
 
@@ -43,7 +43,9 @@ def consume(bootstrap: str, topic: str, count: int, group: str = "movers") -> li
     return found
 
 
-def test_a_new_broker_follows_apache_kafka(kafka: KafkaServer, start_broker: StartBroker) -> None:
+def test_new_broker_mirrors_topics_and_group_offsets_of_apache_kafka(
+    kafka: KafkaServer, start_broker: StartBroker
+) -> None:
     admin = AdminClient({"bootstrap.servers": kafka.bootstrap})
     topics = [NewTopic("transacted", 1, 1), NewTopic("mirrored", 2, 1), NewTopic("trimmed", 1, 1)]
     for made in admin.create_topics(topics).values():
@@ -85,7 +87,9 @@ def test_a_new_broker_follows_apache_kafka(kafka: KafkaServer, start_broker: Sta
     assert sorted(at_source + here) == list(range(3000)), "the group continues here where it stopped there"
 
 
-def test_producers_move_and_consumers_later(kafka: KafkaServer, start_broker: StartBroker) -> None:
+def test_migrating_producers_before_consumers_delivers_each_record_once(
+    kafka: KafkaServer, start_broker: StartBroker
+) -> None:
     admin = AdminClient({"bootstrap.servers": kafka.bootstrap})
     (made,) = admin.create_topics([NewTopic("moving", 2, 1)]).values()
     made.result(60)
@@ -116,7 +120,9 @@ def test_producers_move_and_consumers_later(kafka: KafkaServer, start_broker: St
     assert sorted(found) == list(range(2000))
 
 
-def test_consumers_at_the_former_source_go_on(kafka: KafkaServer, start_broker: StartBroker) -> None:
+def test_consumers_on_the_source_cluster_continue_after_promotion(
+    kafka: KafkaServer, start_broker: StartBroker
+) -> None:
     admin = AdminClient({"bootstrap.servers": kafka.bootstrap})
     (made,) = admin.create_topics([NewTopic("both", 3, 1)]).values()
     made.result(60)

@@ -1,4 +1,4 @@
-"""Consumers of other kinds move from Apache Kafka to Sprawl, and back."""
+"""Share groups and exactly-once applications migrate from Apache Kafka to Sprawl and back."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def verify(here: str) -> None:
         time.sleep(0.2)
 
 
-def test_a_share_group_gets_its_waiting_jobs_on_either_side(kafka: KafkaServer, start_broker: StartBroker) -> None:
+def test_share_group_resumes_on_either_side_of_a_link(kafka: KafkaServer, start_broker: StartBroker) -> None:
     def work(bootstrap: str, last: int) -> list[int]:
         done: list[int] = []
         with ShareConsumer({"bootstrap.servers": bootstrap, "group.id": "jobs-workers"}) as worker:
@@ -82,9 +82,7 @@ def test_a_share_group_gets_its_waiting_jobs_on_either_side(kafka: KafkaServer, 
     assert work(kafka.bootstrap, 649) == list(range(600, 650))
 
 
-def test_an_exactly_once_application_skips_no_input_when_it_goes_back(
-    kafka: KafkaServer, start_broker: StartBroker
-) -> None:
+def test_exactly_once_application_skips_no_input_after_failback(kafka: KafkaServer, start_broker: StartBroker) -> None:
     def copy_up_to(bootstrap: str, last: int) -> list[int]:
         """Returns the input that it has processed."""
         consumer = Consumer(

@@ -1,4 +1,4 @@
-"""Commands and links meet a source with the API versions of Redpanda."""
+"""Admin commands and links work against a source cluster with Redpanda's API versions."""
 
 from __future__ import annotations
 

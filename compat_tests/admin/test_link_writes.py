@@ -62,7 +62,7 @@ def test_producers_write_through_a_link(kafka: KafkaServer, start_broker: StartB
     producer.abort_transaction(60)
 
 
-def test_kafka_stores_no_batch_of_the_way_back_behind_a_refused_one(
+def test_write_back_to_kafka_stops_at_a_rejected_batch_and_resumes_in_order(
     kafka: KafkaServer, start_broker: StartBroker
 ) -> None:
     """The way back relies on Kafka to close the connection after a refusal with acks=0."""

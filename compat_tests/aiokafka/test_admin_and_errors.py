@@ -1,4 +1,4 @@
-"""aiokafka's admin client, and what it is told when something can't be."""
+"""aiokafka's admin client, and the errors that aiokafka receives for invalid requests."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ def test_groups_are_listed_and_described(bootstrap: str, topic: str, group: str,
 
 
 @pytest.mark.feature("errors")
-def test_a_record_larger_than_the_topic_allows_is_refused(bootstrap: str, new_topic: MakeTopic, run: Run) -> None:
+def test_record_above_max_message_bytes_is_rejected(bootstrap: str, new_topic: MakeTopic, run: Run) -> None:
     topic = new_topic(config={"max.message.bytes": "1000"})
 
     async def scenario() -> None:
@@ -114,7 +114,7 @@ def test_a_record_larger_than_the_topic_allows_is_refused(bootstrap: str, new_to
 
 
 @pytest.mark.feature("errors")
-def test_an_offset_out_of_range_is_told(bootstrap: str, topic: str, run: Run) -> None:
+def test_fetch_past_the_log_end_fails_with_offset_out_of_range(bootstrap: str, topic: str, run: Run) -> None:
     where = TopicPartition(topic, 0)
 
     async def scenario() -> None:
@@ -128,7 +128,9 @@ def test_an_offset_out_of_range_is_told(bootstrap: str, topic: str, run: Run) ->
 
 
 @pytest.mark.feature("errors")
-def test_a_topic_that_cannot_be_is_refused(bootstrap: str, topic: str, new_name: Callable[[], str], run: Run) -> None:
+def test_creating_an_invalid_topic_fails_with_the_matching_error_code(
+    bootstrap: str, topic: str, new_name: Callable[[], str], run: Run
+) -> None:
     wanted = {
         36: NewTopic(topic, 1, 1),
         38: NewTopic(new_name(), 1, 5),

@@ -22,9 +22,7 @@ async def settle(members: list[AIOKafkaConsumer], partitions: int) -> list[set[i
 
 
 @pytest.mark.feature("groups: join and leave")
-def test_partitions_are_shared_out_as_members_join_and_leave(
-    bootstrap: str, new_topic: MakeTopic, group: str, run: Run
-) -> None:
+def test_group_rebalances_as_members_join_and_leave(bootstrap: str, new_topic: MakeTopic, group: str, run: Run) -> None:
     topic = new_topic(partitions=4)
 
     async def scenario() -> None:
@@ -45,7 +43,7 @@ def test_partitions_are_shared_out_as_members_join_and_leave(
 
 
 @pytest.mark.feature("groups: static membership")
-def test_a_static_member_comes_back_to_its_partitions(
+def test_static_member_keeps_its_assignment_after_a_restart(
     bootstrap: str, new_topic: MakeTopic, group: str, run: Run
 ) -> None:
     topic = new_topic(partitions=4)
@@ -62,7 +60,7 @@ def test_a_static_member_comes_back_to_its_partitions(
 
 
 @pytest.mark.feature("groups: committed offsets")
-def test_a_new_member_goes_on_where_the_group_committed(bootstrap: str, topic: str, group: str, run: Run) -> None:
+def test_new_member_resumes_from_the_committed_offset(bootstrap: str, topic: str, group: str, run: Run) -> None:
     where = TopicPartition(topic, 0)
 
     async def scenario() -> None:

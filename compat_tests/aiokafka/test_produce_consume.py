@@ -44,7 +44,7 @@ def test_keys_values_and_headers_of_every_shape_survive(bootstrap: str, topic: s
 
 
 @pytest.mark.feature("tombstones")
-def test_a_tombstone_is_a_key_without_a_value(bootstrap: str, topic: str, run: Run) -> None:
+def test_tombstone_round_trips_with_a_null_value(bootstrap: str, topic: str, run: Run) -> None:
     async def scenario() -> None:
         async with producing(bootstrap) as producer:
             await producer.send_and_wait(topic, None, key=b"gone")
@@ -68,7 +68,7 @@ def test_compressed_batches_survive(bootstrap: str, topic: str, run: Run, codec:
 
 
 @pytest.mark.feature("large messages")
-def test_a_large_message_goes_through_a_topic_that_allows_it(bootstrap: str, new_topic: MakeTopic, run: Run) -> None:
+def test_large_record_within_max_message_bytes_round_trips(bootstrap: str, new_topic: MakeTopic, run: Run) -> None:
     topic = new_topic(config={"max.message.bytes": str(12 << 20)})
     value = bytes(range(256)) * (10 << 12)
 
@@ -83,7 +83,7 @@ def test_a_large_message_goes_through_a_topic_that_allows_it(bootstrap: str, new
 
 @pytest.mark.feature("acks")
 @pytest.mark.parametrize("acks", [0, 1, "all"])
-def test_each_kind_of_acknowledgement(bootstrap: str, topic: str, run: Run, acks: int | str) -> None:
+def test_produce_succeeds_with_each_acks_setting(bootstrap: str, topic: str, run: Run, acks: int | str) -> None:
     async def scenario() -> None:
         async with producing(bootstrap, acks=acks) as producer:
             for number in range(5):
@@ -107,7 +107,7 @@ def test_an_idempotent_producer_keeps_order_over_many_batches(bootstrap: str, to
 
 
 @pytest.mark.feature("many partitions")
-def test_a_topic_of_fifty_partitions(bootstrap: str, new_topic: MakeTopic, run: Run) -> None:
+def test_records_round_trip_on_fifty_partitions(bootstrap: str, new_topic: MakeTopic, run: Run) -> None:
     topic = new_topic(partitions=50)
 
     async def scenario() -> None:
@@ -123,7 +123,9 @@ def test_a_topic_of_fifty_partitions(bootstrap: str, new_topic: MakeTopic, run: 
 
 @pytest.mark.feature("timestamps")
 @pytest.mark.parametrize("kind", ["CreateTime", "LogAppendTime"])
-def test_the_topic_decides_whose_time_counts(bootstrap: str, new_topic: MakeTopic, run: Run, kind: str) -> None:
+def test_record_timestamp_follows_message_timestamp_type(
+    bootstrap: str, new_topic: MakeTopic, run: Run, kind: str
+) -> None:
     topic = new_topic(config={"message.timestamp.type": kind})
     given, now = LATELY + 123, int(time.time() * 1000)
 

@@ -1,7 +1,7 @@
-"""Half a minute of chaos: three real nodes, an object store, librdkafka and Java clients, a seed's faults. Then all
-must be well, and nothing lost. `python -m tools.chaos` runs longer.
+"""Injects seeded faults for 30 seconds into three real nodes with an object store and librdkafka and Java clients. The
+cluster must then be healthy and have lost nothing. `python -m tools.chaos` runs longer.
 
-Damage is left to those longer runs, because it waits until all replicas are in sync, which a loaded machine decides.
+Only those longer runs inject corruption, because it waits for a full ISR, which takes unpredictably long under load.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ def test_a_cluster_survives_half_a_minute_of_faults(tmp_path: Path) -> None:
     judged(*run(directory, *options, "--kinds", f"kill,pause,restart,isolate,split,mute,bridge,loss{more}"), directory)
 
 
-def test_nodes_are_harmed_on_the_loopback_device(tmp_path: Path) -> None:
+def test_cluster_survives_faults_without_network_isolation(tmp_path: Path) -> None:
     """For machines on which the run above is skipped."""
     if not isolation.obstacle():
         pytest.skip("the run above works here")

@@ -1,4 +1,4 @@
-"""Three real nodes, one of which carries all the traffic: leaders leave it; an operator sees why, and takes it back."""
+"""The balancer moves leaders off the one node that has all the traffic, reports why, and can undo the moves."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ SETTINGS = {
 
 
 @pytest.mark.timeout(600)
-def test_leaders_leave_a_node_that_carries_too_much(tmp_path: Path) -> None:
+def test_balancer_moves_leaders_off_an_overloaded_broker_and_undo_reverts_it(tmp_path: Path) -> None:
     with Cluster(tmp_path, SETTINGS) as cluster:
         client = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 2})
         topic = NewTopic("orders", num_partitions=PARTITIONS, replica_assignment=[[1, 2, 3]] * PARTITIONS)

@@ -1,4 +1,4 @@
-"""A short choice of the tests that `SPRAWL_COMPAT_TARGET=balanced` runs on three nodes behind HAProxy."""
+"""A subset of the tests that `SPRAWL_COMPAT_TARGET=balanced` runs on three nodes behind HAProxy."""
 
 from __future__ import annotations
 

@@ -28,13 +28,11 @@ def test_a_client_writes_and_reads_replicated_topics(
 
 
 @each_client("a cluster behind one address")
-def test_a_client_needs_no_other_address_than_that_of_a_proxy(
-    proxy: Proxy, client: str, new_name: Callable[[], str]
-) -> None:
+def test_client_works_through_a_single_proxy_address(proxy: Proxy, client: str, new_name: Callable[[], str]) -> None:
     journey_of(client)(proxy.address, new_name())
 
 
-def test_clients_behind_a_proxy_are_told_its_address_alone_and_reach_every_node(proxy: Proxy) -> None:
+def test_metadata_advertises_only_the_proxy_and_connections_reach_every_node(proxy: Proxy) -> None:
     for _ in range(6):
         told = AdminClient({"bootstrap.servers": proxy.address}).list_topics(timeout=20)
         assert {f"{each.host}:{each.port}" for each in told.brokers.values()} == {proxy.address}

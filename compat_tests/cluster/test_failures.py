@@ -1,5 +1,4 @@
-"""Nodes of a real cluster that are killed, frozen, emptied, cut off from their majority, under a real load, or older
-than their metadata."""
+"""Failures in a real cluster: killed, frozen and wiped nodes, quorum loss, and metadata from a newer version."""
 
 from __future__ import annotations
 
@@ -49,7 +48,7 @@ def trio(struck: Cluster) -> Cluster:
 
 
 @pytest.mark.parametrize("how", ["kill", pytest.param("freeze", marks=pytest.mark.long)])
-def test_a_node_that_dies_or_hangs_under_load_costs_nothing(
+def test_killing_or_freezing_a_node_under_load_loses_no_records(
     trio: Cluster, new_name: Callable[[], str], how: str
 ) -> None:
     topic = new_name()
@@ -73,7 +72,9 @@ def test_a_node_that_dies_or_hangs_under_load_costs_nothing(
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["static", "dynamic"])
-def test_a_group_goes_on_when_its_coordinator_dies(trio: Cluster, new_name: Callable[[], str], kind: str) -> None:
+def test_group_keeps_consuming_after_coordinator_failover(
+    trio: Cluster, new_name: Callable[[], str], kind: str
+) -> None:
     topic, group = new_name(), new_name()
     create_topic(trio.bootstrap, topic, 4)
     write_history(trio.bootstrap, [group])
@@ -155,7 +156,7 @@ def coordinator_of(cluster: Cluster, group: str) -> int:
 
 
 @pytest.mark.long
-def test_a_wiped_disk_comes_back_as_a_new_directory_and_is_filled(trio: Cluster, new_name: Callable[[], str]) -> None:
+def test_node_with_a_wiped_disk_rejoins_and_catches_up(trio: Cluster, new_name: Callable[[], str]) -> None:
     topic = new_name()
     create_topic(trio.bootstrap, topic, PARTITIONS)
     with Load(trio.bootstrap, topic, PARTITIONS) as load:
@@ -173,7 +174,7 @@ def test_a_wiped_disk_comes_back_as_a_new_directory_and_is_filled(trio: Cluster,
 
 
 @pytest.mark.long
-def test_without_a_majority_reads_go_on_and_writes_are_refused_until_it_is_back(
+def test_quorum_loss_allows_reads_and_fails_writes_until_the_quorum_recovers(
     trio: Cluster, new_name: Callable[[], str]
 ) -> None:
     topic = new_name()

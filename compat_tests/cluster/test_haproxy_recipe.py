@@ -83,7 +83,7 @@ class Recipe(ExitStack):
         return [row["message"] for row in self.admin("cluster", "doctor") if row["kind"] == "host-rules-blind"]
 
 
-def test_clients_stay_at_the_balancer_and_outlive_a_node(tmp_path: Path) -> None:
+def test_clients_use_only_the_load_balancer_and_survive_a_node_failure(tmp_path: Path) -> None:
     def write() -> None:
         errors: list[object] = []
         for index in range(3):
@@ -105,7 +105,7 @@ def test_clients_stay_at_the_balancer_and_outlive_a_node(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(("encrypts", "header"), [(False, "send-proxy"), (True, "send-proxy-v2")])
-def test_only_the_balancer_names_clients(tmp_path: Path, encrypts: bool, header: str) -> None:
+def test_proxy_header_is_accepted_only_from_the_load_balancer(tmp_path: Path, encrypts: bool, header: str) -> None:
     with Recipe(tmp_path, encrypts=encrypts) as recipe:
         node = recipe.start_node(1)
         recipe.start_haproxy(header)
@@ -119,7 +119,7 @@ def test_only_the_balancer_names_clients(tmp_path: Path, encrypts: bool, header:
         node.until_said("the PROXY header is missing")
 
 
-def test_the_doctor_names_rules_that_need_the_header(tmp_path: Path) -> None:
+def test_doctor_reports_ip_based_rules_that_need_the_proxy_header(tmp_path: Path) -> None:
     with Recipe(tmp_path, encrypts=False) as recipe:
         access = "authorizer.class.name=StandardAuthorizer", "super.users=User:ANONYMOUS"
         recipe.start_node(1, "listener.name.outside.sprawl.trusted.proxies=", *access)

@@ -165,13 +165,13 @@ def problems_of_moves(matrix, leaders):
     return problems
 
 
-def test_moves_fail_lose_and_duplicate_nothing_even_on_a_busy_host(matrix):
+def test_leader_moves_cause_no_errors_loss_or_duplicates_even_on_a_busy_host(matrix):
     assert [problem for problem in problems_of_moves(matrix, [2, 1, 3]) if problem.kind != "reordered"] == []
 
 
 @pytest.mark.release
 @pytest.mark.timeout(900)
-def test_maintenance_harms_no_producer(matrix):
+def test_leader_moves_rolling_restart_and_drain_do_not_disrupt_producers(matrix):
     """Needs a host that stalls no process for 100 ms: see the limits in docs/leader-moves.md."""
     cluster = matrix.cluster
     problems = problems_of_moves(matrix, [2, 1, 3, 2, 1])

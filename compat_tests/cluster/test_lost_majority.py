@@ -24,7 +24,7 @@ def run(program: str, *arguments: object) -> tuple[int, str]:
     return done.returncode, done.stdout + done.stderr
 
 
-def test_last_machine_becomes_the_cluster(tmp_path: Path, new_name: Callable[[], str]) -> None:
+def test_recover_quorum_rebuilds_the_cluster_from_the_last_node(tmp_path: Path, new_name: Callable[[], str]) -> None:
     topic = new_name()
     with Cluster(tmp_path) as cluster:
         first, second, last = cluster.nodes
@@ -73,7 +73,7 @@ def test_last_machine_becomes_the_cluster(tmp_path: Path, new_name: Callable[[],
         consumer.close()
 
 
-def test_nodes_that_still_run_are_not_given_up(tmp_path: Path) -> None:
+def test_recover_quorum_fails_while_other_brokers_are_running(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         last = cluster.node(3)
         assert run("sprawl-admin", "-b", last.bootstrap, "cluster", "doctor", "--strict", "--wait")[0] == 0

@@ -1,4 +1,4 @@
-"""`sprawl start --nodes 3 --restart`: what a user of one machine types, and what becomes of it when a node dies.
+"""`sprawl start --nodes 3 --restart` runs a cluster on one host and restarts a failed node.
 
 Without `--restart`, a node stays dead: `tests/server/test_supervisor.py` has that, without clients.
 """
@@ -31,7 +31,7 @@ def pid_of(machine: SprawlServer, number: int) -> int | None:
     return None
 
 
-def test_a_node_that_died_comes_back_and_the_others_go_on(tmp_path: Path, new_name: Callable[[], str]) -> None:
+def test_supervisor_restarts_only_the_killed_node(tmp_path: Path, new_name: Callable[[], str]) -> None:
     topic = new_name()
     with SprawlServer(tmp_path, settings=SETTINGS, nodes=3, options=["--restart"]) as machine:
         create_topic(machine.bootstrap, topic, 3)

@@ -1,4 +1,4 @@
-"""Nodes that must not join a cluster: of another cluster, with another secret, with an id that is taken."""
+"""A node cannot join with a wrong cluster ID, a wrong cluster secret or a duplicate node ID."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def discard(cluster: Cluster, node: Node) -> None:
     cluster.nodes.remove(node)
 
 
-def test_a_node_with_another_secret_is_refused_and_both_sides_say_why(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_node_with_another_secret_is_rejected_and_both_sides_log_the_reason(cluster: Cluster, tmp_path: Path) -> None:
     node = cluster.new_node(9)
     try:
         other = tmp_path / "other.secret"
@@ -44,7 +44,7 @@ def test_a_node_with_another_secret_is_refused_and_both_sides_say_why(cluster: C
         discard(cluster, node)
 
 
-def test_a_node_of_another_cluster_is_refused_and_both_sides_say_why(cluster: Cluster) -> None:
+def test_a_node_of_another_cluster_is_rejected_and_both_sides_log_the_reason(cluster: Cluster) -> None:
     node = cluster.new_node(9)
     try:
         node.format("AAAAAAAAAAAAAAAAAAAAAA", cluster.secret)
@@ -61,7 +61,7 @@ def test_a_node_of_another_cluster_is_refused_and_both_sides_say_why(cluster: Cl
         discard(cluster, node)
 
 
-def test_a_second_node_with_the_same_id_refuses_to_start(cluster: Cluster) -> None:
+def test_node_with_a_duplicate_id_fails_to_start(cluster: Cluster) -> None:
     node = cluster.new_node(2)
     try:
         node.format(cluster.cluster_id, cluster.secret)

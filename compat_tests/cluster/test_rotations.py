@@ -1,4 +1,4 @@
-"""Credentials, the authority and the addresses of three nodes with TLS and logins change under load.
+"""Rotates the credentials, CA and addresses of three nodes with TLS and authentication under load.
 
 The commands come from the manual. `-s` shows the longest wait of the producer.
 """
@@ -136,7 +136,7 @@ def test_revoked_users_lose_their_open_connections(secured):
     assert len(json.loads(secured.run("sprawl-admin acl list --principal User:CN=shop -o json"))) == 4
 
 
-def test_the_secret_changes_as_the_doctor_says(secured):
+def test_doctor_guides_each_step_of_a_cluster_secret_rotation(secured):
     *_, create, add, doctor, remove = blocks_of("leaked-credential.md")
 
     def until_doctor_says(words):
@@ -155,7 +155,7 @@ def test_the_secret_changes_as_the_doctor_says(secured):
     assert not any("is no longer authenticated as Node" in node.said() for node in secured.nodes)
 
 
-def test_the_authority_changes_although_one_node_is_ahead(secured):
+def test_ca_rotation_succeeds_although_one_node_drops_the_old_ca_early(secured):
     trust_both, renew, drop_old = blocks_of("new-authority.md")
     hasty, *others = secured.nodes
 
@@ -180,7 +180,7 @@ def test_the_authority_changes_although_one_node_is_ahead(secured):
     until_renewals([hasty], 3)
 
 
-def test_nodes_move_one_by_one_with_their_old_seeds(secured, load):
+def test_rolling_address_change_works_without_updating_seeds(secured, load):
     for node, port in zip(reversed(secured.nodes), secured.later_ports, strict=True):
         secured.run(f"sprawl-admin cluster doctor --machine {node.directory.name} --wait")
         node.stop()
@@ -191,7 +191,7 @@ def test_nodes_move_one_by_one_with_their_old_seeds(secured, load):
     assert all(node.bootstrap in quorum for node in secured.nodes)
 
 
-def test_the_doctor_names_a_certificate_that_lacks_the_address(secured):
+def test_doctor_reports_a_certificate_that_lacks_the_broker_address(secured):
     node = secured.nodes[2]
     key_store = node.directory / "node.pem"
     sound = key_store.read_bytes()

@@ -1,4 +1,4 @@
-"""A cluster that has a command to start and stop nodes with: it asks for a third one, and empties it before it goes."""
+"""The autoscaler adds a third node through a configured command, and drains it before removing it."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def scaled(directory: Path) -> Iterator[Cluster]:
 
 
 @pytest.mark.timeout(600)
-def test_a_node_is_started_filled_emptied_and_stopped(tmp_path: Path) -> None:
+def test_autoscaler_adds_a_node_and_drains_it_before_removal(tmp_path: Path) -> None:
     def calls() -> list[tuple[int, int | None]]:
         """Returns the different calls: a new controller may repeat the last one."""
         asked = [json.loads(line) for line in (tmp_path / "calls").read_text().splitlines()]

@@ -1,4 +1,4 @@
-"""A table whose decimals are numbers goes back to 0.2.0, which has them as text, and comes to this version again."""
+"""A table with numeric decimals survives a downgrade to 0.2.0, which writes them as text, and another upgrade."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def rows_by(source: Path, lake: Path, *prices: str) -> list[dict[str, object]]:
     return json.loads(subprocess.check_output(command, env={**os.environ, "PYTHONPATH": paths}))
 
 
-def test_decimals_that_0_2_0_has_added_as_text_become_numbers_again(tmp_path: Path) -> None:
+def test_upgrade_converts_text_decimals_of_release_0_2_0_to_numbers(tmp_path: Path) -> None:
     released = earlier_version("c6626e3", tmp_path / "released", "tests", "tools").parent
     lake = tmp_path / "lake"
     rows_by(TOP, lake, "9.50")

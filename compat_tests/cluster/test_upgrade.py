@@ -1,4 +1,4 @@
-"""Upgrades clusters of released versions node by node under load, and takes them back to the last releases."""
+"""Rolling upgrades from released versions under load, and downgrades to the latest releases."""
 
 from __future__ import annotations
 

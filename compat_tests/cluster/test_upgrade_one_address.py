@@ -1,4 +1,4 @@
-"""Upgrades a cluster behind one address under load, and takes it back. New and old nodes forward to each other."""
+"""Upgrades and downgrades a cluster behind one address under load. New and old nodes forward to each other."""
 
 from __future__ import annotations
 

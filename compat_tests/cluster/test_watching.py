@@ -1,4 +1,4 @@
-"""One node with HTTP tells the load and the alerts of all, and the doctor knows a hung node from a stopped one."""
+"""One node's HTTP API reports the load and alerts of all nodes. The doctor distinguishes hung from stopped nodes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tools.harness.waiting import until
 pytestmark = pytest.mark.long
 
 
-def test_a_node_without_http_is_watched(tmp_path):
+def test_node_without_an_http_listener_is_monitored_through_another_node(tmp_path):
     with Cluster(tmp_path) as cluster:
         first, second, _ = cluster.nodes
         second.stop()

@@ -1,8 +1,7 @@
-"""Measures the time without a leader after a node dies.
+"""Measures how long partitions are offline after a node is killed.
 
-`make test` leaves it out, because it measures time. Run it by its path, on a machine that has nothing else to do.
-Machines are noisy, and one death says little: the median of five counts, each under the same conditions. The test ends
-as soon as three deaths have decided it.
+`make test` omits it because it measures time. Run it by its path on an idle host. Single measurements are noisy, so the
+median of five failovers under the same conditions counts. The test ends as soon as three decide the result.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ def written_since(load: Load, moment: float) -> set[int]:
     return {each for each, last in load.last.items() if last > moment}
 
 
-def test_every_one_of_500_partitions_is_written_again_within_5_seconds_of_a_death(
+def test_failover_of_500_partitions_completes_within_5_seconds(
     start_cluster: StartCluster, new_name: Callable[[], str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     """p99 of the time from kill -9 to the first acknowledged record, over the partitions that the dead node led."""

@@ -1,4 +1,4 @@
-"""A table in a topic: of each key the newest record is left, and every client reads it to its end."""
+"""Compacted topics keep the latest record of each key, and every client reads them to the end."""
 
 from __future__ import annotations
 
@@ -168,14 +168,14 @@ def _line(line: str) -> tuple[str, str | None]:
     ],
 )
 @pytest.mark.timeout(400, func_only=True)
-def test_every_client_reads_the_table_to_its_end(broker: brokers.Server, table: Table, read: Reader) -> None:
+def test_every_client_reads_the_latest_value_of_each_key(broker: brokers.Server, table: Table, read: Reader) -> None:
     found = read(broker.bootstrap, "table")
     assert len(found) < 5 * KEYS, "compacted"
     assert {key: value for key, value in dict(found).items() if value is not None} == table
 
 
 @pytest.mark.timeout(400, func_only=True)
-def test_the_table_outlives_a_kill_and_deleted_keys_leave_nothing(broker: brokers.Server, table: Table) -> None:
+def test_compacted_topic_survives_a_kill_and_its_tombstones_expire(broker: brokers.Server, table: Table) -> None:
     broker.kill()
     broker.start()
     producer = Producer({"bootstrap.servers": broker.bootstrap})
@@ -191,7 +191,7 @@ def test_the_table_outlives_a_kill_and_deleted_keys_leave_nothing(broker: broker
     until("tombstones are past their time", deleted_are_gone, DEADLINE)
 
 
-def test_what_a_compacted_topic_refuses(broker: brokers.Server, table: Table) -> None:
+def test_compacted_topic_rejects_null_keys_and_delete_records(broker: brokers.Server, table: Table) -> None:
     del table
     told: list[KafkaError | None] = []
     producer = Producer({"bootstrap.servers": broker.bootstrap})
@@ -204,7 +204,7 @@ def test_what_a_compacted_topic_refuses(broker: brokers.Server, table: Table) ->
     assert refused.value.args[0].code() == KafkaError.POLICY_VIOLATION
 
 
-def test_compacted_topic_names_records_without_key_in_refused_batch(broker: brokers.Server) -> None:
+def test_compacted_topic_reports_which_records_of_a_rejected_batch_lack_a_key(broker: brokers.Server) -> None:
     """KIP-467: all of the batch is refused, and the producer hears which records are to blame."""
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
     admin.create_topics([NewTopic("keyed", 1, 1, config={"cleanup.policy": "compact"})])["keyed"].result(30)

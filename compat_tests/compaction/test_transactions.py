@@ -32,7 +32,9 @@ CONFIG = {
 Table = dict[bytes, bytes]
 
 
-def test_a_client_reads_the_same_table_from_fewer_records(start_broker: StartBroker, tmp_path: Path) -> None:
+def test_compaction_of_a_transactional_changelog_preserves_committed_values(
+    start_broker: StartBroker, tmp_path: Path
+) -> None:
     rng, table = random.Random(1), Table()
     bootstrap = start_broker({**SETTINGS, "sprawl.tier.url": f"file://{tmp_path}/tier"}).bootstrap
     create_topic(AdminClient({"bootstrap.servers": bootstrap}), "changelog", config=CONFIG)

@@ -1,4 +1,4 @@
-"""Compiled code checks annotations while it runs. These tests reach the ways that ordinary clients do not take."""
+"""Compiled code checks type annotations at runtime. These tests cover code paths that ordinary clients do not reach."""
 
 from __future__ import annotations
 

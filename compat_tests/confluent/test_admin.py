@@ -62,7 +62,7 @@ def test_topics_are_created_listed_described_and_deleted(admin: AdminClient, new
 
 
 @pytest.mark.feature("admin: topics")
-def test_a_topic_deleted_and_made_again_is_empty_and_new(
+def test_recreated_topic_is_empty_and_has_a_new_topic_id(
     topic: str, admin: AdminClient, produce: Produce, new_consumer: MakeConsumer
 ) -> None:
     produce(topic, [{"value": b"old"}])
@@ -103,7 +103,7 @@ def test_a_topics_settings_are_described_with_their_source(new_topic: MakeTopic,
 
 
 @pytest.mark.feature("admin: configs")
-def test_settings_are_set_and_deleted_one_by_one(new_topic: MakeTopic, admin: AdminClient) -> None:
+def test_incremental_alter_configs_sets_and_deletes_single_configs(new_topic: MakeTopic, admin: AdminClient) -> None:
     topic = new_topic(config={"retention.bytes": "1000000"})
     alter(admin, topic, entry("retention.ms", "123456", AlterConfigOpType.SET))
     until("the new value", lambda: config_of(admin, topic)["retention.ms"].value == "123456")
@@ -113,7 +113,7 @@ def test_settings_are_set_and_deleted_one_by_one(new_topic: MakeTopic, admin: Ad
 
 
 @pytest.mark.feature("admin: configs")
-def test_lists_are_appended_to_and_subtracted_from(topic: str, admin: AdminClient) -> None:
+def test_list_config_supports_append_and_subtract(topic: str, admin: AdminClient) -> None:
     key = "leader.replication.throttled.replicas"
     alter(admin, topic, entry(key, "0:1", AlterConfigOpType.APPEND))
     until("one", lambda: config_of(admin, topic)[key].value == "0:1")
@@ -124,7 +124,7 @@ def test_lists_are_appended_to_and_subtracted_from(topic: str, admin: AdminClien
 
 
 @pytest.mark.feature("admin: configs")
-def test_a_changed_limit_acts_at_once(topic: str, admin: AdminClient, produce: Produce) -> None:
+def test_altered_max_message_bytes_applies_without_a_restart(topic: str, admin: AdminClient, produce: Produce) -> None:
     produce(topic, [{"value": b"x" * 5000}])
     alter(admin, topic, entry("max.message.bytes", "1000", AlterConfigOpType.SET))
 
@@ -151,7 +151,7 @@ def test_records_before_an_offset_are_deleted(
 
 
 @pytest.mark.feature("admin: delete records")
-def test_minus_one_deletes_all_records(
+def test_delete_records_with_offset_minus_one_deletes_all_records(
     topic: str, admin: AdminClient, produce: Produce, new_consumer: MakeConsumer
 ) -> None:
     produce(topic, [{"value": b"%d" % number} for number in range(10)])

@@ -1,4 +1,4 @@
-"""librdkafka reports the broker's refusals."""
+"""librdkafka reports the broker's error codes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_producing_to_an_unknown_topic_fails(produce: Produce, new_name: Callabl
     assert code_of(error) in (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError._UNKNOWN_TOPIC)
 
 
-def test_a_record_larger_than_the_topic_allows_is_refused(new_topic: MakeTopic, produce: Produce) -> None:
+def test_record_above_max_message_bytes_is_rejected(new_topic: MakeTopic, produce: Produce) -> None:
     topic = new_topic(config={"max.message.bytes": "1000"})
     with pytest.raises(KafkaException) as error:
         produce(topic, [{"value": b"x" * 5000}])
@@ -42,7 +42,9 @@ def test_a_record_larger_than_the_topic_allows_is_refused(new_topic: MakeTopic, 
     assert after.offset() == 0
 
 
-def test_an_offset_out_of_range_is_told(topic: str, produce: Produce, new_consumer: MakeConsumer) -> None:
+def test_fetch_past_the_log_end_fails_with_offset_out_of_range(
+    topic: str, produce: Produce, new_consumer: MakeConsumer
+) -> None:
     produce(topic, [{"value": b"v"}])
     consumer = new_consumer(auto_offset_reset="error")
     consumer.assign([TopicPartition(topic, 0, 99)])
@@ -51,7 +53,7 @@ def test_an_offset_out_of_range_is_told(topic: str, produce: Produce, new_consum
     assert code_of(error) in (KafkaError.OFFSET_OUT_OF_RANGE, KafkaError._AUTO_OFFSET_RESET)
 
 
-def test_consuming_an_unknown_topic_is_told(new_consumer: MakeConsumer, new_name: Callable[[], str]) -> None:
+def test_consuming_an_unknown_topic_fails(new_consumer: MakeConsumer, new_name: Callable[[], str]) -> None:
     consumer = new_consumer()
     consumer.subscribe([new_name()])
     with pytest.raises(KafkaException) as error:
@@ -69,7 +71,7 @@ def test_consuming_an_unknown_topic_is_told(new_consumer: MakeConsumer, new_name
         ({"num_partitions": 1, "replica_assignment": [[1, 1]]}, KafkaError.INVALID_REPLICA_ASSIGNMENT),
     ],
 )
-def test_a_topic_that_cannot_be_is_refused(
+def test_creating_an_invalid_topic_fails_with_the_matching_error_code(
     admin: AdminClient, new_name: Callable[[], str], wanted: dict[str, object], expected: int
 ) -> None:
     name = new_name()
@@ -94,7 +96,7 @@ def test_names_that_differ_only_in_dot_and_underscore_collide(admin: AdminClient
     assert code_of(error) == KafkaError.TOPIC_EXCEPTION
 
 
-def test_altering_to_an_invalid_value_is_refused(topic: str, admin: AdminClient) -> None:
+def test_alter_configs_rejects_an_invalid_value(topic: str, admin: AdminClient) -> None:
     entry = ConfigEntry("retention.ms", "soon", incremental_operation=AlterConfigOpType.SET)
     wanted = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
     (future,) = admin.incremental_alter_configs([wanted]).values()
@@ -110,7 +112,7 @@ def test_settings_of_an_unknown_topic_are_not_described(admin: AdminClient, new_
     assert code_of(error) == KafkaError.UNKNOWN_TOPIC_OR_PART
 
 
-def test_partitions_cannot_become_fewer(new_topic: MakeTopic, admin: AdminClient) -> None:
+def test_partition_count_cannot_be_reduced(new_topic: MakeTopic, admin: AdminClient) -> None:
     topic = new_topic(partitions=3)
     with pytest.raises(KafkaException) as error:
         admin.create_partitions([NewPartitions(topic, 2)])[topic].result(20)
@@ -123,9 +125,7 @@ def test_deleting_an_unknown_group_fails(admin: AdminClient, group: str) -> None
     assert code_of(error) == KafkaError.GROUP_ID_NOT_FOUND
 
 
-def test_a_session_timeout_outside_the_brokers_range_is_refused(
-    topic: str, new_consumer: MakeConsumer, group: str
-) -> None:
+def test_out_of_range_session_timeout_is_rejected(topic: str, new_consumer: MakeConsumer, group: str) -> None:
     consumer = new_consumer(group_id=group, session_timeout_ms=100, heartbeat_interval_ms=50)
     consumer.subscribe([topic])
     with pytest.raises(KafkaException) as error:

@@ -26,7 +26,7 @@ def settle(members: list[Consumer], partitions: int, seconds: float = 30.0) -> l
 
 @pytest.mark.feature("groups: join and leave")
 @pytest.mark.parametrize("strategy", ["range", "roundrobin", "cooperative-sticky"])
-def test_partitions_are_shared_out_as_members_join_and_leave(
+def test_group_rebalances_as_members_join_and_leave(
     new_topic: MakeTopic, new_consumer: MakeConsumer, group: str, strategy: str
 ) -> None:
     topic = new_topic(partitions=6)
@@ -49,7 +49,7 @@ def test_partitions_are_shared_out_as_members_join_and_leave(
 
 
 @pytest.mark.feature("groups: join and leave")
-def test_broker_shares_partitions_out_as_members_join_and_leave(
+def test_consumer_protocol_group_rebalances_as_members_join_and_leave(
     new_topic: MakeTopic, new_consumer: MakeConsumer, produce: Produce, group: str
 ) -> None:
     topic = new_topic(partitions=6)
@@ -104,7 +104,7 @@ def test_a_new_partition_of_a_subscribed_topic_is_found(
 
 
 @pytest.mark.feature("groups: static membership")
-def test_a_static_member_comes_back_to_its_partitions(
+def test_static_member_keeps_its_assignment_after_a_restart(
     new_topic: MakeTopic, new_consumer: MakeConsumer, group: str
 ) -> None:
     topic = new_topic(partitions=4)
@@ -147,7 +147,7 @@ def test_older_static_member_with_same_instance_id_is_fenced(
 
 
 @pytest.mark.feature("groups: committed offsets")
-def test_a_new_member_goes_on_where_the_group_committed(
+def test_new_member_resumes_from_the_committed_offset(
     topic: str, new_consumer: MakeConsumer, produce: Produce, group: str
 ) -> None:
     produce(topic, [{"value": b"%d" % number} for number in range(20)])

@@ -1,9 +1,7 @@
-"""SIGKILL in the middle of an idempotent load, again and again: nothing lost, nothing twice, order kept. Offsets that a
-group committed before are still there after it.
+"""Repeated SIGKILL under idempotent load causes no loss, duplicates or reordering, and committed offsets survive.
 
-Each record carries its number within its partition. After the last round the log of each partition has to read 0, 1,
-2, ... without a gap
-or a repetition, and every acknowledged record has to be at the offset its acknowledgement told.
+Each record contains its number within its partition. After the last round, each partition must read 0, 1, 2, ...
+without gaps or duplicates, and every acknowledged record must be at its acknowledged offset.
 """
 
 from __future__ import annotations

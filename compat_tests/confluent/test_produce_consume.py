@@ -53,7 +53,7 @@ def test_headers_keep_order_duplicates_and_nulls(topic: str, produce: Produce, r
 
 
 @pytest.mark.feature("tombstones")
-def test_a_tombstone_is_a_key_without_a_value(topic: str, produce: Produce, read: Read) -> None:
+def test_tombstone_round_trips_with_a_null_value(topic: str, produce: Produce, read: Read) -> None:
     produce(topic, [{"key": b"gone", "value": None}])
     (record,) = read(topic)
     assert (record.key(), record.value()) == (b"gone", None)
@@ -69,7 +69,7 @@ def test_compressed_batches_survive(topic: str, produce: Produce, read: Read, co
 
 @pytest.mark.feature("compression")
 @pytest.mark.parametrize("codec", ["gzip", "snappy", "lz4", "zstd", "uncompressed"])
-def test_the_topic_may_ask_for_a_codec_of_its_own(
+def test_records_round_trip_with_a_topic_level_compression_type(
     new_topic: MakeTopic, produce: Produce, read: Read, codec: str
 ) -> None:
     topic = new_topic(config={"compression.type": codec})
@@ -79,9 +79,7 @@ def test_the_topic_may_ask_for_a_codec_of_its_own(
 
 
 @pytest.mark.feature("large messages")
-def test_a_large_message_goes_through_a_topic_that_allows_it(
-    new_topic: MakeTopic, produce: Produce, read: Read
-) -> None:
+def test_large_record_within_max_message_bytes_round_trips(new_topic: MakeTopic, produce: Produce, read: Read) -> None:
     topic = new_topic(config={"max.message.bytes": str(12 << 20)})
     value = bytes(range(256)) * (10 << 12)
     produce(topic, [{"value": b"before"}, {"value": value}, {"value": b"after"}], {"message.max.bytes": 16 << 20})
@@ -91,7 +89,9 @@ def test_a_large_message_goes_through_a_topic_that_allows_it(
 
 @pytest.mark.feature("acks")
 @pytest.mark.parametrize("acks", ["0", "1", "all"])
-def test_each_kind_of_acknowledgement(topic: str, produce: Produce, new_consumer: MakeConsumer, acks: str) -> None:
+def test_produce_succeeds_with_each_acks_setting(
+    topic: str, produce: Produce, new_consumer: MakeConsumer, acks: str
+) -> None:
     produce(topic, [{"value": b"%d" % number} for number in range(100)], {"acks": acks})
     consumer = new_consumer()
     consumer.assign([TopicPartition(topic, 0, 0)])
@@ -118,7 +118,9 @@ def test_many_requests_in_flight_are_answered_in_order(topic: str, produce: Prod
 
 
 @pytest.mark.feature("many partitions")
-def test_a_topic_of_two_hundred_partitions(new_topic: MakeTopic, produce: Produce, new_consumer: MakeConsumer) -> None:
+def test_records_round_trip_on_two_hundred_partitions(
+    new_topic: MakeTopic, produce: Produce, new_consumer: MakeConsumer
+) -> None:
     topic = new_topic(partitions=200)
     produce(topic, [{"value": b"%d" % each, "partition": each} for each in range(200)])
     consumer = new_consumer()
@@ -130,14 +132,14 @@ def test_a_topic_of_two_hundred_partitions(new_topic: MakeTopic, produce: Produc
 
 
 @pytest.mark.feature("timestamps")
-def test_create_time_is_what_the_producer_said(topic: str, produce: Produce, read: Read) -> None:
+def test_create_time_keeps_the_producer_timestamp(topic: str, produce: Produce, read: Read) -> None:
     produce(topic, [{"value": b"v", "timestamp": LATELY + 123}])
     (record,) = read(topic)
     assert record.timestamp() == (TIMESTAMP_CREATE_TIME, LATELY + 123)
 
 
 @pytest.mark.feature("timestamps")
-def test_log_append_time_is_the_brokers(new_topic: MakeTopic, produce: Produce, read: Read) -> None:
+def test_log_append_time_overrides_the_producer_timestamp(new_topic: MakeTopic, produce: Produce, read: Read) -> None:
     topic = new_topic(config={"message.timestamp.type": "LogAppendTime"})
     before = int(time.time() * 1000)
     produce(topic, [{"value": b"v", "timestamp": LATELY + 123}] * 10, {"compression.type": "lz4"})
@@ -177,7 +179,7 @@ def test_offsets_for_times_finds_the_first_record_at_or_after(
 
 
 @pytest.mark.feature("fetch sessions")
-def test_a_session_follows_partitions_that_are_added_and_dropped(
+def test_fetch_session_tracks_assignment_changes(
     new_topic: MakeTopic, produce: Produce, new_consumer: MakeConsumer
 ) -> None:
     topic = new_topic(partitions=3)
@@ -204,7 +206,9 @@ def test_an_append_wakes_a_waiting_consumer(bootstrap: str, topic: str, new_cons
 
 
 @pytest.mark.feature("restart")
-def test_everything_is_there_after_a_clean_restart(start_broker: StartBroker, new_name: Callable[[], str]) -> None:
+def test_records_and_committed_offsets_survive_a_clean_restart(
+    start_broker: StartBroker, new_name: Callable[[], str]
+) -> None:
     broker = start_broker()
     topic = create_topic(
         AdminClient({"bootstrap.servers": broker.bootstrap}), new_name(), 2, {"retention.ms": "86400000"}

@@ -1,4 +1,4 @@
-"""librdkafka's share consumer: two members read one partition, and what one releases comes to the other."""
+"""librdkafka's share consumer: two members read one partition, and released records are redelivered."""
 
 from __future__ import annotations
 

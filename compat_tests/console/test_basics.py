@@ -37,7 +37,9 @@ def texts(page: Browser, selector: str) -> list[str]:
     return list(page.run(script, selector))
 
 
-def test_chosen_fields_are_columns_and_json_folds(page: Browser, cluster: PretendedCluster, console: str) -> None:
+def test_message_view_shows_selected_fields_as_columns_and_collapses_json(
+    page: Browser, cluster: PretendedCluster, console: str
+) -> None:
     search = cluster.ask("/v1/topics/orders.placed/search")
     order = json.dumps({"id": 2**64, MARKUP: MARKUP, "items": [{"article": "tea"}, {"article": "milk"}]})
     search["records"] = [{**search["records"][0], "value": order}, {**search["records"][1], "value": "no JSON"}]
@@ -89,7 +91,7 @@ def test_a_topic_shows_its_kind_and_is_created_with_a_retention(
 
 
 @pytest.mark.parametrize("width", [390, 1440])
-def test_reasons_are_never_cut(page: Browser, cluster: PretendedCluster, console: str, width: int) -> None:
+def test_reason_texts_are_never_truncated(page: Browser, cluster: PretendedCluster, console: str, width: int) -> None:
     event = {**cluster.ask("/v1/events")[0], "reason": REASON}
     cluster.answers["/v1/events"] = lambda limit: [event] * 150
     page.resize(width, 844)
@@ -104,7 +106,9 @@ def test_reasons_are_never_cut(page: Browser, cluster: PretendedCluster, console
         page.resize(1280, 860)
 
 
-def test_the_overview_says_what_its_figures_cover(page: Browser, cluster: PretendedCluster, console: str) -> None:
+def test_overview_labels_internal_partitions_and_latency_lower_bounds(
+    page: Browser, cluster: PretendedCluster, console: str
+) -> None:
     counts = {"partitions": 8, "internal_partitions": 5, "under_replicated_partitions": 5}
     health, [load, *_] = cluster.ask("/v1/cluster") | counts, cluster.ask("/v1/load")
     cluster.answers["/v1/cluster"] = lambda: health

@@ -1,4 +1,4 @@
-"""People log in with a real identity provider, through a proxy that ends TLS and shows two nodes under a path."""
+"""Users log in with a real identity provider, through a proxy that terminates TLS and serves two nodes under a path."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def status_of(page: Browser, method: str, path: str, body: Any = None) -> int:
     return int(page.run(FETCH, method, path, body and json.dumps(body)))
 
 
-def test_groups_decide_what_people_may_do_behind_an_ingress(page: Browser, tmp_path: Path) -> None:
+def test_openid_groups_determine_permissions_behind_an_ingress(page: Browser, tmp_path: Path) -> None:
     if brokers.is_kafka():
         pytest.skip("Apache Kafka has no console")
     broker = SprawlServer(tmp_path, nodes=2)

@@ -1,4 +1,4 @@
-"""The console adds, mends and deletes a connector of a real Kafka Connect worker, whose topics are in Sprawl."""
+"""The console creates, reconfigures and deletes a connector on a real Kafka Connect worker backed by Sprawl."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def ask(url: str, body: Any) -> None:
     urlopen(Request(url, json.dumps(body).encode(), {"Content-Type": "application/json"}), timeout=60).close()
 
 
-def test_connector_is_added_mended_and_deleted(page: Browser, tmp_path: Path) -> None:
+def test_connector_is_created_reconfigured_and_deleted(page: Browser, tmp_path: Path) -> None:
     dist, port = brokers.apache_kafka(), leased_port()
     settings = {**brokers.SETTINGS, "sprawl.connect.url": f"http://127.0.0.1:{port}"}
     with (

@@ -47,7 +47,7 @@ def issuer() -> Iterator[Issuer]:
     loop.close()
 
 
-def test_a_person_comes_back_to_the_view_from_before_the_login(page: Browser, issuer: Issuer, tmp_path: Path) -> None:
+def test_openid_login_returns_to_the_requested_view(page: Browser, issuer: Issuer, tmp_path: Path) -> None:
     if brokers.is_kafka():
         pytest.skip("Apache Kafka has no console")
     users, port = tmp_path / "users", leased_port()

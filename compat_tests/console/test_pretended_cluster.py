@@ -1,4 +1,4 @@
-"""The web console in a browser, at a pretended cluster of any size."""
+"""The web console in a browser, against a mock cluster of any size."""
 
 from __future__ import annotations
 
@@ -76,7 +76,9 @@ def pretended() -> Iterator[tuple[str, PretendedCluster]]:
 
 
 @pytest.mark.parametrize(("width", "dark"), [(390, True), (1280, False)])
-def test_every_view_fits(page: Browser, pretended: tuple[str, PretendedCluster], width: int, dark: bool) -> None:
+def test_every_view_fits_the_window_width(
+    page: Browser, pretended: tuple[str, PretendedCluster], width: int, dark: bool
+) -> None:
     page.resize(width, 844, dark=dark)
     try:
         page.open(f"{pretended[0]}/console/")
@@ -116,7 +118,7 @@ def test_a_long_topic_name_pushes_no_column_out_of_view(page: Browser) -> None:
         assert page.run("const box = document.querySelector('.scroll'); return box.scrollWidth - box.clientWidth") == 0
 
 
-def test_the_overview_names_the_next_hotspot_with_chart_and_record(page: Browser) -> None:
+def test_overview_shows_the_predicted_hotspot_with_chart_and_forecast_accuracy(page: Browser) -> None:
     with served(PretendedCluster()) as url:
         page.open(f"{url}/console/#/")
         page.shows("clicks.placed-3 is predicted to be hot in about 10 min (85% probability)")
@@ -125,7 +127,7 @@ def test_the_overview_names_the_next_hotspot_with_chart_and_record(page: Browser
         page.shows("Detected by")
 
 
-def test_the_balancer_does_not_praise_loads_that_it_does_not_know(page: Browser) -> None:
+def test_balancer_view_does_not_report_unmeasured_load_as_balanced(page: Browser) -> None:
     cluster = PretendedCluster()
     state = {**cluster.ask("/v1/balancer"), "plan": None, "worst": None, "held": ""}
     cluster.answers["/v1/balancer"] = lambda: state
@@ -156,7 +158,7 @@ def test_console_escapes_html_and_direction_marks_in_names(page: Browser) -> Non
         assert (page.problems(), cluster.changes) == ([], [])
 
 
-def test_a_plan_is_carried_out_once_it_is_confirmed(page: Browser) -> None:
+def test_balancer_plan_is_applied_only_after_confirmation(page: Browser) -> None:
     cluster = PretendedCluster()
     with served(cluster) as url:
         page.open(f"{url}/console/#/balancer")
@@ -168,7 +170,7 @@ def test_a_plan_is_carried_out_once_it_is_confirmed(page: Browser) -> None:
         assert cluster.changes == [("POST", "/v1/balancer/approve", {"plan": "p1"})]
 
 
-def test_brokers_that_share_machines_are_grouped_by_them(page: Browser) -> None:
+def test_brokers_are_grouped_by_host(page: Browser) -> None:
     cluster = PretendedCluster()
     rows = [row | {"machine": f"<b>{row['id'] // 3}", "rack": "a"} for row in cluster.ask("/v1/brokers")]
     rows[0] |= {"state": "fenced", "fenced": True}
@@ -178,7 +180,7 @@ def test_brokers_that_share_machines_are_grouped_by_them(page: Browser) -> None:
         page.shows("Host <b>0", "rack a, 1 of 2 brokers online", "Host <b>1", "3 of 3 brokers online")
 
 
-def test_each_trouble_is_named_with_its_remedy(page: Browser) -> None:
+def test_console_shows_each_problem_with_its_fix(page: Browser) -> None:
     """A lost broker, a full disk, a lagging group, a partition without a leader, and a wrong setting. The texts are
     those of the doctor and of the alerts."""
     cluster = PretendedCluster()
@@ -257,7 +259,7 @@ def test_identical_alerts_of_several_brokers_are_merged(page: Browser) -> None:
         assert page.text().count("Fix:") == 1
 
 
-def test_the_help_on_lag_is_a_link_away_and_shows_each_column(page: Browser) -> None:
+def test_lag_help_is_linked_and_its_tables_are_not_clipped(page: Browser) -> None:
     with served(PretendedCluster()) as url:
         page.resize(1440, 900)
         page.open(f"{url}/console/#/help/a-consumer-is-behind")
@@ -269,7 +271,7 @@ def test_the_help_on_lag_is_a_link_away_and_shows_each_column(page: Browser) -> 
         assert page.run(f"return {cut}.map((box) => box.textContent)") == []
 
 
-def test_a_topic_names_its_unread_records_before_a_change(page: Browser) -> None:
+def test_topic_dialogs_warn_about_unconsumed_records(page: Browser) -> None:
     cluster = PretendedCluster()
     message = "group billing has not read 990 records of orders.placed"
     cluster.posts["/v1/plans"] = lambda **_: {"effects": [], "warnings": [message], "details": []}
@@ -282,7 +284,7 @@ def test_a_topic_names_its_unread_records_before_a_change(page: Browser) -> None
             page.lacks(message)
 
 
-def test_offsets_are_reset_once_their_consequence_is_shown(page: Browser) -> None:
+def test_offset_reset_is_previewed_before_it_is_applied(page: Browser) -> None:
     cluster = PretendedCluster()
     group = cluster.ask("/v1/groups/orders-reader")
     cluster.answers["/v1/groups/{id}"] = lambda id: group
@@ -304,7 +306,7 @@ def test_offsets_are_reset_once_their_consequence_is_shown(page: Browser) -> Non
         assert asked == [{"to": "earliest", "live": True, "plan": True}, {"to": "earliest", "live": True}]
 
 
-def test_a_group_is_paused_and_shows_the_member_that_still_reads(page: Browser) -> None:
+def test_paused_group_lists_members_that_still_own_partitions(page: Browser) -> None:
     cluster = PretendedCluster()
     status = {"pause": None, "holders": [{"id": "m", "client_id": "billing-7", "host": "/10.0.3.17"}]}
 
@@ -325,7 +327,7 @@ def test_a_group_is_paused_and_shows_the_member_that_still_reads(page: Browser) 
         )
 
 
-def test_the_worst_group_comes_first_and_is_cured_by_a_plan(page: Browser) -> None:
+def test_unhealthiest_group_is_listed_first_and_its_fix_can_be_applied(page: Browser) -> None:
     cluster = PretendedCluster()
     name = cluster.ask("/v1/groups")[4]["id"]
     crash = GroupMemberChange(MemberChangeKind.TIMED_OUT, cluster.now - 600_000, "billing-7", "10.0.3.17")
@@ -367,7 +369,7 @@ def test_the_worst_group_comes_first_and_is_cured_by_a_plan(page: Browser) -> No
         assert page.problems() == []
 
 
-def test_a_view_that_fails_leaves_the_menu(page: Browser) -> None:
+def test_navigation_still_works_after_a_view_fails(page: Browser) -> None:
     cluster = PretendedCluster()
     cluster.answers["/v1/brokers"] = lambda: None
     with served(cluster) as url:
@@ -410,7 +412,7 @@ def test_console_retries_lists_that_failed_to_load(page: Browser) -> None:
     assert len(failed) == 2
 
 
-def test_a_subject_behind_the_first_thousand_is_found(page: Browser) -> None:
+def test_search_finds_a_subject_beyond_the_first_thousand(page: Browser) -> None:
     cluster = PretendedCluster()
     [schema] = cluster.answers["/v1/schema-registry/schemas"]()
     subjects = [{**schema, "subject": f"orders-{at:04}-value"} for at in range(1200)]
@@ -426,7 +428,7 @@ def test_a_subject_behind_the_first_thousand_is_found(page: Browser) -> None:
         page.shows("orders-1199-value")
 
 
-def test_the_compatibility_of_a_subject_changes_only_after_a_question(page: Browser) -> None:
+def test_changing_subject_compatibility_requires_confirmation(page: Browser) -> None:
     cluster = PretendedCluster()
     [schema] = cluster.ask("/v1/schema-registry/schemas")
     with served(cluster) as url:
@@ -440,7 +442,7 @@ def test_the_compatibility_of_a_subject_changes_only_after_a_question(page: Brow
     assert [body for _, _, body in cluster.changes] == [{"compatibility": "NONE"}]
 
 
-def test_a_topic_shows_why_it_has_refused_records(page: Browser) -> None:
+def test_topic_view_shows_schema_validation_failures(page: Browser) -> None:
     cluster = PretendedCluster()
     name = cluster.ask("/v1/topics")[0]["name"]
     client = {"node": 1, "client_id": "<b>shop", "principal": "User:ann", "host": "192.0.2.7"}
@@ -469,7 +471,7 @@ def test_a_new_version_keeps_the_references_of_the_schema(page: Browser) -> None
     assert [body["references"] for _, _, body in cluster.changes] == [references]
 
 
-def test_a_message_is_sent_again_with_headers_that_lines_cannot_show(page: Browser) -> None:
+def test_resending_a_message_preserves_multiline_null_and_binary_headers(page: Browser) -> None:
     cluster = PretendedCluster()
     found = cluster.ask("/v1/topics/orders.placed/search")
     headers = [
@@ -516,7 +518,7 @@ def test_a_new_message_has_a_form_with_the_fields_of_its_schema(page: Browser) -
     assert (sent["schema"], json.loads(sent["text"])) == ("7#shop.Order", {"customer": "ada", "to": {"town": "Ulm"}})
 
 
-def test_an_encoded_message_is_sent_again_as_it_was_or_by_its_schema(page: Browser) -> None:
+def test_resent_message_is_reencoded_only_if_edited(page: Browser) -> None:
     cluster = PretendedCluster()
     found = cluster.ask("/v1/topics/orders.placed/search")
     stored = {"base64": "AAAAAAfiAQ=="}
@@ -538,7 +540,7 @@ def test_an_encoded_message_is_sent_again_as_it_was_or_by_its_schema(page: Brows
     assert sent == [stored, {"schema": "7", "text": '{\n  "people": 123456789012345678\n}'}]
 
 
-def test_messages_that_a_search_leaves_out_are_named(page: Browser) -> None:
+def test_search_reports_skipped_messages(page: Browser) -> None:
     cluster = PretendedCluster()
     example = cluster.ask("/v1/topics/orders.placed/search")
     huge = {"partition": 2, "offset": 7, "cause": "too_large", "problem": "it is <b>large"}
@@ -619,7 +621,7 @@ def test_console_renders_only_visible_rows_of_ten_thousand_partitions(page: Brow
         page.shows("stock.audit.87", "9 topics")
 
 
-def test_the_load_names_costly_clients_and_unknown_brokers(page: Browser) -> None:
+def test_load_view_lists_expensive_clients_and_unresponsive_brokers(page: Browser) -> None:
     cluster = PretendedCluster()
     known, *_ = cluster.ask("/v1/load")
     known["clients"][0]["client_id"] = HOSTILE

@@ -1,4 +1,4 @@
-"""The web console in a browser, at a real broker that needs logins."""
+"""The web console in a browser, against a real broker that requires authentication."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_a_user_logs_in_and_sees_only_what_acls_allow(page: Browser, node: str, 
     page.shows("Log in to Sprawl")
 
 
-def test_a_topic_from_its_making_to_its_end(page: Browser, node: str, ask: Ask) -> None:
+def test_topic_is_created_produced_to_and_deleted_in_the_console(page: Browser, node: str, ask: Ask) -> None:
     log_in(page, node, "admin", PASSWORD)
     page.shows("Healthy", "User:admin on broker 1")
     page.problems()
@@ -149,7 +149,7 @@ def test_delayed_records_are_shown_and_delivered_at_once(page: Browser, node: st
     page.shows("tomorrow")
 
 
-def test_a_dead_letter_shows_its_original_and_goes_back(page: Browser, node: str, ask: Ask) -> None:
+def test_dead_letter_shows_its_original_record_and_can_be_redriven(page: Browser, node: str, ask: Ask) -> None:
     for name in ("bills", "dlq.bills"):
         ask("POST", "/v1/topics", {"name": name})
     ask(
@@ -262,7 +262,7 @@ def test_every_view_works_at_a_real_broker(page: Browser, node: str, ask: Ask) -
         assert page.problems() == [], view
 
 
-def test_the_pretended_cluster_answers_as_the_api_says(ask: Ask) -> None:
+def test_mock_cluster_responses_match_the_openapi_schema(ask: Ask) -> None:
     from jsonschema import Draft202012Validator  # type: ignore[import-untyped]
 
     document, cluster = ask("GET", "/v1/openapi.json"), PretendedCluster()
@@ -278,7 +278,7 @@ def test_the_pretended_cluster_answers_as_the_api_says(ask: Ask) -> None:
     assert not problems, "\n".join(problems)
 
 
-def test_an_order_is_found_by_its_customer_and_sent_again(page: Browser, node: str, ask: Ask) -> None:
+def test_message_is_found_by_field_edited_and_resent(page: Browser, node: str, ask: Ask) -> None:
     """All that a new user needs: a search, a click on a value, a link, and a form."""
     kept = {"retention.ms": "-1"}  # the orders are from 2001
     ask("POST", "/v1/topics", {"name": "shop-orders", "partitions": 3, "configs": kept})
@@ -316,7 +316,7 @@ def test_an_order_is_found_by_its_customer_and_sent_again(page: Browser, node: s
     page.shows("No messages from this position")
 
 
-def test_a_query_is_written_with_names_of_the_topic_and_passed_on_as_a_link(page: Browser, node: str, ask: Ask) -> None:
+def test_sql_editor_completes_field_names_and_shares_queries_as_links(page: Browser, node: str, ask: Ask) -> None:
     ask("POST", "/v1/topics", {"name": "tea-orders"})
     orders = [{"value": {"json": {"customer": {"name": name}, "total": 4}}} for name in ("ada", "eve", "ada")]
     ask("POST", "/v1/topics/tea-orders/records", {"records": orders})
@@ -343,7 +343,7 @@ def test_a_query_is_written_with_names_of_the_topic_and_passed_on_as_a_link(page
     page.problems()  # the browser's own line about status 400
 
 
-def test_the_page_for_sql_has_columns_warnings_and_a_stop(page: Browser, node: str, ask: Ask) -> None:
+def test_sql_page_shows_columns_and_warnings_and_can_stop_a_query(page: Browser, node: str, ask: Ask) -> None:
     ask("POST", "/v1/topics", {"name": "tea-prices"})
     values = [{"json": {"id": 1234567890123457, "price": 4}}, "no JSON"]
     ask("POST", "/v1/topics/tea-prices/records", {"records": [{"key": "Björn", "value": value} for value in values]})
@@ -373,7 +373,7 @@ def test_the_page_for_sql_has_columns_warnings_and_a_stop(page: Browser, node: s
     assert page.problems() == []
 
 
-def test_the_buttons_of_a_link_lead_through_a_move(page: Browser, node: str, ask: Ask) -> None:
+def test_link_view_guides_a_migration_from_mirroring_to_promotion(page: Browser, node: str, ask: Ask) -> None:
     bound = "group.min.session.timeout.ms"  # `link verify` compares it
     with Cluster(settings={bound: brokers.SETTINGS[bound]}) as source:
         source.create_topic("moving")

@@ -1,4 +1,4 @@
-"""Releases before 0.2.0 do not know the write-ahead log, and must refuse a directory in which it may have records."""
+"""Releases before 0.2.0 cannot replay the write-ahead log and must reject a directory where it may have records."""
 
 import subprocess
 
@@ -13,7 +13,7 @@ from tools.harness.waiting import until
 pytestmark = pytest.mark.needs("history")
 
 
-def test_earlier_releases_refuse_the_directory_until_a_clean_stop(tmp_path):
+def test_earlier_releases_reject_the_data_directory_until_a_clean_shutdown(tmp_path):
     programs = [earlier_version(commit, tmp_path / commit) for commit in RELEASED[: RELEASED.index("c6626e3")]]
     with Cluster(tmp_path / "cluster", nodes=1) as cluster:
         (node,) = cluster.nodes

@@ -1,5 +1,5 @@
-"""Data directories and buckets written by earlier versions open whole: every record, offset, setting, user, access
-right, quota, transaction and group.
+"""Data directories and buckets written by earlier versions load with every record, offset, config, user, ACL, quota,
+transaction and group.
 
 `python -m tools.stored_format` writes the archives, with the commit that changed a format.
 """
@@ -57,7 +57,9 @@ def opens_whole(server: StoredNodes, expected: dict) -> None:
 
 
 @each_format(FORMATS[0], FORMATS[-1])
-def test_a_stopped_node_and_its_bucket_open_whole(written: str, tmp_path: Path, moto_endpoint: str) -> None:
+def test_data_directory_and_bucket_of_an_earlier_version_load_completely(
+    written: str, tmp_path: Path, moto_endpoint: str
+) -> None:
     expected = unpacked(HERE / written / "node.tar.xz", tmp_path)
     fill_bucket(client_of(moto_endpoint, USER, SECRET), BUCKET, tmp_path / "bucket")
     environment = s3_environment(moto_endpoint, USER, SECRET)
@@ -86,7 +88,7 @@ def test_a_cluster_is_restored_from_its_bucket(written: str, tmp_path: Path, mot
 
 
 @each_format(FORMATS[-1])
-def test_three_killed_nodes_open_whole(written: str, tmp_path: Path) -> None:
+def test_data_of_a_killed_cluster_of_an_earlier_version_loads_completely(written: str, tmp_path: Path) -> None:
     expected = unpacked(HERE / written / "cluster.tar.xz", tmp_path)
     with StoredNodes(tmp_path / "cluster", 3, expected.pop("settings"), {}) as server:
         opens_whole(server, expected)

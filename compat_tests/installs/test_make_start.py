@@ -61,7 +61,7 @@ def processes_of(session):
 
 
 @pytest.mark.needs("compiler")
-def test_the_start_after_make_compiled_uses_the_build(tmp_path):
+def test_make_start_uses_the_compiled_build_unless_disabled(tmp_path):
     start = MakeStart(tmp_path, (*INSTALLED, "compiled"), SPRAWL_COMPILE=os.environ.get("SPRAWL_COMPILE", ""))
     with start:
         assert start.is_compiled()
@@ -69,7 +69,7 @@ def test_the_start_after_make_compiled_uses_the_build(tmp_path):
         assert not start.is_compiled()
 
 
-def test_the_summary_comes_first_and_a_missing_compiler_is_reported(clone, tmp_path):
+def test_make_start_prints_its_summary_first_and_reports_a_missing_compiler(clone, tmp_path):
     with MakeStart(tmp_path, ("-C", str(clone), *THIS_VENV), CC="/none") as start:
         start.until_said("no C compiler")
     summary = "\n".join(start.said().splitlines()[:6])

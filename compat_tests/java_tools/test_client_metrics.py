@@ -15,7 +15,7 @@ from tools.harness.waiting import until
 
 
 @pytest.mark.feature("admin: configs")
-def test_subscriptions_are_made_changed_and_deleted(tool: Tool) -> None:
+def test_subscriptions_are_created_altered_and_deleted(tool: Tool) -> None:
     of_one, entity = ("--name", "slow"), ("--entity-type", "client-metrics", "--entity-name", "slow")
     told = tool("client-metrics", "--alter", *of_one, "--metrics", "a.,b.", "--match", "client_id=x.*")
     assert "Altered client metrics config for slow." in told

@@ -91,7 +91,7 @@ def test_settings_of_all_brokers_are_altered(tool: Tool) -> None:
 
 
 @pytest.mark.feature("groups: join and leave")
-def test_the_verifiable_consumer_is_satisfied(topic: str, group: str, tool: Tool) -> None:
+def test_verifiable_consumer_consumes_and_commits_all_records(topic: str, group: str, tool: Tool) -> None:
     tool("verifiable-producer", "--topic", topic, "--max-messages", "100")
     told = tool(
         "verifiable-consumer", "--topic", topic, "--group-id", group, "--max-messages", "100",

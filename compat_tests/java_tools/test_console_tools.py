@@ -19,7 +19,7 @@ from tools.harness.waiting import until
 
 
 @pytest.mark.feature("produce and consume")
-def test_lines_go_in_and_come_out(topic: str, tool: Tool) -> None:
+def test_produced_lines_are_consumed_in_order(topic: str, tool: Tool) -> None:
     tool("console-producer", "--topic", topic, given="one\ntwo\nthree\n")
     told = tool("console-consumer", "--topic", topic, "--from-beginning", "--max-messages", "3")
     assert told.split() == ["one", "two", "three"]
@@ -36,7 +36,7 @@ def test_keys_and_headers_survive(topic: str, tool: Tool) -> None:
 
 
 @pytest.mark.feature("groups: committed offsets")
-def test_a_groups_reader_goes_on_and_its_lag_is_told(topic: str, group: str, tool: Tool) -> None:
+def test_group_resumes_from_its_offset_and_consumer_groups_reports_its_lag(topic: str, group: str, tool: Tool) -> None:
     tool("console-producer", "--topic", topic, given="1\n2\n3\n4\n5\n")
     reader = ("console-consumer", "--topic", topic, "--group", group, "--from-beginning")
     assert tool(*reader, "--max-messages", "2").split() == ["1", "2"]
@@ -83,7 +83,7 @@ def test_settings_are_altered_and_described(topic: str, tool: Tool) -> None:
 
 
 @pytest.mark.feature("admin: delete records")
-def test_records_are_deleted_and_offsets_told(topic: str, tool: Tool, tmp_path: Path) -> None:
+def test_delete_records_advances_the_earliest_offset(topic: str, tool: Tool, tmp_path: Path) -> None:
     tool("console-producer", "--topic", topic, given="1\n2\n3\n4\n5\n")
     wanted = tmp_path / "delete.json"
     wanted.write_text(json.dumps({"version": 1, "partitions": [{"topic": topic, "partition": 0, "offset": 3}]}))
@@ -93,7 +93,7 @@ def test_records_are_deleted_and_offsets_told(topic: str, tool: Tool, tmp_path: 
 
 
 @pytest.mark.feature("admin: cluster")
-def test_versions_and_log_directories_are_told(topic: str, tool: Tool) -> None:
+def test_api_versions_and_log_dirs_are_listed(topic: str, tool: Tool) -> None:
     versions = tool("broker-api-versions")
     assert re.search(r"Produce\(0\): 0 to \d+ \[usable: \d+\]", versions)
     assert re.search(r"Fetch\(1\): 4 to \d+ \[usable: \d+\]", versions)
@@ -101,7 +101,7 @@ def test_versions_and_log_directories_are_told(topic: str, tool: Tool) -> None:
 
 
 @pytest.mark.feature("idempotence")
-def test_the_verifiable_producer_is_satisfied(topic: str, tool: Tool) -> None:
+def test_verifiable_producer_gets_all_records_acknowledged(topic: str, tool: Tool) -> None:
     told = tool("verifiable-producer", "--topic", topic, "--max-messages", "2000")
     assert '"sent":2000,"acked":2000' in told
 
@@ -117,7 +117,7 @@ def test_the_performance_tools_run(new_topic: MakeTopic, tool: Tool, bootstrap: 
 
 
 @pytest.mark.feature("errors")
-def test_errors_are_told_in_words(topic: str, tool: Tool, new_name: Callable[[], str]) -> None:
+def test_kafka_topics_prints_descriptive_error_messages(topic: str, tool: Tool, new_name: Callable[[], str]) -> None:
     told = tool("topics", "--create", "--topic", topic, expected=1)
     assert "already exists" in told
     told = tool("topics", "--create", "--topic", new_name(), "--replication-factor", "4", expected=1)

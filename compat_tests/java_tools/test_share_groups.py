@@ -17,7 +17,7 @@ def sharing(group: str, tool: Tool) -> str:
 
 
 @pytest.mark.feature("share groups")
-def test_records_are_shared_and_the_group_goes_on(topic: str, sharing: str, tool: Tool) -> None:
+def test_share_group_resumes_and_is_listed_described_and_deleted(topic: str, sharing: str, tool: Tool) -> None:
     tool("console-producer", "--topic", topic, given="1\n2\n3\n4\n5\n")
     consumer = ("console-share-consumer", "--topic", topic, "--group", sharing)
     assert tool(*consumer, "--max-messages", "5").split() == ["1", "2", "3", "4", "5"]
@@ -32,7 +32,7 @@ def test_records_are_shared_and_the_group_goes_on(topic: str, sharing: str, tool
 
 
 @pytest.mark.feature("share groups")
-def test_released_records_come_back_and_rejected_ones_do_not(topic: str, sharing: str, tool: Tool) -> None:
+def test_only_released_records_are_redelivered(topic: str, sharing: str, tool: Tool) -> None:
     tool("console-producer", "--topic", topic, given="".join(f"{number}\n" for number in range(12)))
     told = tool(
         "verifiable-share-consumer",

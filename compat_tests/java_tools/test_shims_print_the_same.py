@@ -1,4 +1,4 @@
-"""`sprawl-admin shims install` promises Kafka's lines: here both are called, and their lines compared."""
+"""The scripts from `sprawl-admin shims install` print the same output as Kafka's tools."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def groups(bootstrap: str, new_topic: MakeTopic, group: str) -> Iterator[tuple[s
 
 
 @pytest.mark.feature("admin: groups")
-def test_groups_look_the_same(
+def test_consumer_groups_output_matches_kafkas_tool(
     groups: tuple[str, str], tool: Tool, bootstrap: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     busy, empty = groups
@@ -54,7 +54,7 @@ def test_groups_look_the_same(
 
 
 @pytest.mark.feature("admin: topics")
-def test_offsets_look_the_same(
+def test_get_offsets_output_matches_kafkas_tool(
     new_topic: MakeTopic, tool: Tool, bootstrap: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     topic = new_topic(partitions=3)

@@ -15,7 +15,9 @@ from tools.harness.waiting import until
 
 
 @pytest.mark.feature("transactions")
-def test_the_copier_copies_each_record_once(bootstrap: str, new_topic: MakeTopic, group: str, tool: Tool) -> None:
+def test_transactional_message_copier_copies_each_record_once(
+    bootstrap: str, new_topic: MakeTopic, group: str, tool: Tool
+) -> None:
     source, target = new_topic(), new_topic()
     tool("verifiable-producer", "--topic", source, "--max-messages", "100")
     told = call(

@@ -1,4 +1,4 @@
-"""The workers in Java and Node of the page on work queues, as typed. `tests/docs` runs its commands and its Python."""
+"""Runs the Java and Node workers from the work queue page. `tests/docs` runs its commands and its Python code."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "work-queue.md"
 
 @pytest.mark.feature("share groups")
 @pytest.mark.parametrize(("language", "name"), [("java", "Worker.java"), ("js", "worker.mjs")])
-def test_a_worker_of_the_page_keeps_the_order_and_rejects_the_broken_record(
+def test_documented_worker_keeps_key_order_and_rejects_the_invalid_record(
     tmp_path: Path, language: str, name: str
 ) -> None:
     if brokers.is_kafka():

@@ -38,7 +38,7 @@ def test_topics_are_created_listed_described_and_deleted(kadmin: KafkaAdminClien
 
 
 @pytest.mark.feature("admin: topics")
-def test_a_topic_made_with_defaults_takes_the_brokers(kadmin: KafkaAdminClient, new_name: Callable[[], str]) -> None:
+def test_create_topics_uses_the_broker_defaults(kadmin: KafkaAdminClient, new_name: Callable[[], str]) -> None:
     name = new_name()
     created = kadmin.create_topics([name])["topics"][0]
     assert (created["num_partitions"], created["replication_factor"]) == (1, 1)
@@ -66,7 +66,7 @@ def test_a_topics_settings_are_altered_and_reset(topic: str, kadmin: KafkaAdminC
 
 
 @pytest.mark.feature("admin: configs")
-def test_the_old_way_of_altering_replaces_all_settings(new_topic: MakeTopic, kadmin: KafkaAdminClient) -> None:
+def test_legacy_alter_configs_replaces_all_configs(new_topic: MakeTopic, kadmin: KafkaAdminClient) -> None:
     topic = new_topic(config={"retention.bytes": "1000000"})
     wanted = ConfigResource(ConfigResourceType.TOPIC, topic, {"segment.bytes": "2000000"})
     kadmin._manager.run(kadmin._send_alter_configs_requests, [wanted], False, False)
@@ -75,7 +75,7 @@ def test_the_old_way_of_altering_replaces_all_settings(new_topic: MakeTopic, kad
 
 
 @pytest.mark.feature("admin: configs")
-def test_a_broker_tells_its_settings(kadmin: KafkaAdminClient) -> None:
+def test_describe_configs_returns_broker_configs(kadmin: KafkaAdminClient) -> None:
     node = kadmin.describe_cluster()["brokers"][0]["broker_id"]
     answer = kadmin.describe_configs([ConfigResource(ConfigResourceType.BROKER, str(node))], config_filter="all")
     settings = answer["broker"][str(node)]

@@ -1,4 +1,4 @@
-"""kafka-python reports the broker's refusals."""
+"""kafka-python reports the broker's error codes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def test_producing_to_an_unknown_topic_fails(new_producer: MakeProducer, new_nam
         new_producer(max_block_ms=1500).send(new_name(), b"v").get(5)
 
 
-def test_a_record_larger_than_the_topic_allows_is_refused(new_topic: MakeTopic, new_producer: MakeProducer) -> None:
+def test_record_above_max_message_bytes_is_rejected(new_topic: MakeTopic, new_producer: MakeProducer) -> None:
     topic = new_topic(config={"max.message.bytes": "1000"})
     producer = new_producer(enable_idempotence=False)
     with pytest.raises(errors.MessageSizeTooLargeError):
@@ -27,7 +27,9 @@ def test_a_record_larger_than_the_topic_allows_is_refused(new_topic: MakeTopic, 
     assert producer.send(topic, b"small").get(10).offset == 0
 
 
-def test_an_offset_out_of_range_is_told(topic: str, producer: KafkaProducer, new_consumer: MakeConsumer) -> None:
+def test_fetch_past_the_log_end_fails_with_offset_out_of_range(
+    topic: str, producer: KafkaProducer, new_consumer: MakeConsumer
+) -> None:
     producer.send(topic, b"v").get(10)
     consumer = new_consumer(auto_offset_reset="none")
     where = TopicPartition(topic, 0)
@@ -44,17 +46,19 @@ def test_a_topic_that_exists_is_not_created_again(topic: str, kadmin: KafkaAdmin
 
 
 @pytest.mark.parametrize("name", ["", ".", "..", "a b", "ä", "x" * 250])
-def test_an_invalid_topic_name_is_refused(kadmin: KafkaAdminClient, name: str) -> None:
+def test_create_topics_rejects_an_invalid_name(kadmin: KafkaAdminClient, name: str) -> None:
     with pytest.raises(errors.InvalidTopicError):
         kadmin.create_topics({name: {"num_partitions": 1, "replication_factor": 1}})
 
 
-def test_more_replicas_than_brokers_are_refused(kadmin: KafkaAdminClient, new_name: Callable[[], str]) -> None:
+def test_replication_factor_above_the_broker_count_is_rejected(
+    kadmin: KafkaAdminClient, new_name: Callable[[], str]
+) -> None:
     with pytest.raises(errors.InvalidReplicationFactorError):
         kadmin.create_topics({new_name(): {"num_partitions": 1, "replication_factor": 4}})
 
 
-def test_no_partitions_are_refused(kadmin: KafkaAdminClient, new_name: Callable[[], str]) -> None:
+def test_create_topics_rejects_zero_partitions(kadmin: KafkaAdminClient, new_name: Callable[[], str]) -> None:
     with pytest.raises(errors.InvalidPartitionsError):
         kadmin.create_topics({new_name(): {"num_partitions": 0, "replication_factor": 1}})
 
@@ -63,14 +67,14 @@ def test_no_partitions_are_refused(kadmin: KafkaAdminClient, new_name: Callable[
     ("key", "value"),
     [("retention.ms", "soon"), ("no.such.setting", "1"), ("cleanup.policy", "burn"), ("segment.bytes", "1")],
 )
-def test_an_invalid_setting_is_refused(
+def test_create_topics_rejects_an_invalid_config(
     kadmin: KafkaAdminClient, new_name: Callable[[], str], key: str, value: str
 ) -> None:
     with pytest.raises(errors.InvalidConfigurationError):
         kadmin.create_topics({new_name(): {"num_partitions": 1, "replication_factor": 1, "configs": {key: value}}})
 
 
-def test_altering_to_an_invalid_value_is_refused_and_changes_nothing(topic: str, kadmin: KafkaAdminClient) -> None:
+def test_alter_configs_rejects_an_invalid_value_and_keeps_the_old_one(topic: str, kadmin: KafkaAdminClient) -> None:
     wanted = ConfigResource(ConfigResourceType.TOPIC, topic, {"retention.ms": "soon"})
     answer = kadmin.alter_configs([wanted])
     assert "retention.ms" in str(answer["topic"][topic])
@@ -78,7 +82,7 @@ def test_altering_to_an_invalid_value_is_refused_and_changes_nothing(topic: str,
     assert after["topic"][topic]["retention.ms"]["value"] == "604800000"
 
 
-def test_fewer_partitions_are_refused(new_topic: MakeTopic, kadmin: KafkaAdminClient) -> None:
+def test_partition_count_cannot_be_reduced(new_topic: MakeTopic, kadmin: KafkaAdminClient) -> None:
     topic = new_topic(partitions=3)
     with pytest.raises(errors.InvalidPartitionsError):
         kadmin.create_partitions({topic: 2})
@@ -89,15 +93,13 @@ def test_deleting_an_unknown_topic_fails(kadmin: KafkaAdminClient, new_name: Cal
         kadmin.delete_topics([new_name()])
 
 
-def test_deleting_records_past_the_end_is_refused(topic: str, kadmin: KafkaAdminClient) -> None:
+def test_delete_records_past_the_log_end_fails_with_offset_out_of_range(topic: str, kadmin: KafkaAdminClient) -> None:
     with pytest.raises(errors.OffsetOutOfRangeError):
         kadmin.delete_records({TopicPartition(topic, 0): 5})
 
 
 @pytest.mark.feature("auto-create")
-def test_a_topic_appears_at_first_use_where_the_broker_allows_it(
-    start_broker: StartBroker, new_name: Callable[[], str]
-) -> None:
+def test_produce_auto_creates_a_topic_if_enabled(start_broker: StartBroker, new_name: Callable[[], str]) -> None:
     broker = start_broker({"auto.create.topics.enable": "true", "num.partitions": "3"})
     name = new_name()
     producer = KafkaProducer(bootstrap_servers=broker.bootstrap)

@@ -1,4 +1,4 @@
-"""kafka-python's consumer groups: who owns what as members come, go and come back."""
+"""kafka-python's consumer groups: assignments and offsets as members join, leave and rejoin."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def settle(consumers: list[KafkaConsumer], partitions: int, seconds: float = 30.
 
 
 @pytest.mark.feature("groups: join and leave")
-def test_partitions_are_shared_out_as_members_join_and_leave(
+def test_group_rebalances_as_members_join_and_leave(
     new_topic: MakeTopic, new_consumer: MakeConsumer, group: str
 ) -> None:
     topic = new_topic(partitions=4)
@@ -73,7 +73,7 @@ def test_every_record_reaches_exactly_one_member(
 
 
 @pytest.mark.feature("groups: join and leave")
-def test_a_member_that_falls_silent_loses_its_partitions(
+def test_member_loses_its_partitions_after_the_session_timeout(
     new_topic: MakeTopic, new_consumer: MakeConsumer, group: str
 ) -> None:
     topic = new_topic(partitions=2)
@@ -119,7 +119,7 @@ def test_a_static_member_comes_back_to_its_partitions_without_a_rebalance(
 
 
 @pytest.mark.feature("groups: committed offsets")
-def test_a_new_member_goes_on_where_the_group_committed(
+def test_new_member_resumes_from_the_committed_offset(
     topic: str, producer: KafkaProducer, new_consumer: MakeConsumer, group: str
 ) -> None:
     for number in range(20):
@@ -137,7 +137,7 @@ def test_a_new_member_goes_on_where_the_group_committed(
 
 
 @pytest.mark.feature("groups: committed offsets")
-def test_auto_commit_on_close_keeps_the_place(
+def test_closing_a_consumer_auto_commits_its_offset(
     topic: str, new_producer: MakeProducer, new_consumer: MakeConsumer, group: str
 ) -> None:
     new_producer().send(topic, b"first").get(10)

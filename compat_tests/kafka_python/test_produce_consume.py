@@ -55,7 +55,7 @@ def test_headers_keep_order_duplicates_and_bytes(topic: str, producer: KafkaProd
 
 
 @pytest.mark.feature("tombstones")
-def test_a_tombstone_is_a_key_without_a_value(topic: str, producer: KafkaProducer, read_all: ReadAll) -> None:
+def test_tombstone_round_trips_with_a_null_value(topic: str, producer: KafkaProducer, read_all: ReadAll) -> None:
     producer.send(topic, None, key=b"gone").get(10)
     (record,) = read_all(topic)
     assert (record.key, record.value) == (b"gone", None)
@@ -84,7 +84,7 @@ def test_one_partition_holds_batches_of_several_codecs(
 
 
 @pytest.mark.feature("large messages")
-def test_a_large_message_goes_through_a_topic_that_allows_it(
+def test_large_record_within_max_message_bytes_round_trips(
     new_topic: MakeTopic, new_producer: MakeProducer, read_all: ReadAll
 ) -> None:
     topic = new_topic(config={"max.message.bytes": str(12 << 20)})
@@ -96,7 +96,7 @@ def test_a_large_message_goes_through_a_topic_that_allows_it(
 
 @pytest.mark.feature("acks")
 @pytest.mark.parametrize("acks", [0, 1, "all"])
-def test_each_kind_of_acknowledgement(
+def test_produce_succeeds_with_each_acks_setting(
     topic: str, new_producer: MakeProducer, new_consumer: MakeConsumer, acks: int | str
 ) -> None:
     producer = new_producer(acks=acks, enable_idempotence=False)
@@ -127,7 +127,7 @@ def test_many_requests_in_flight_are_answered_in_order(topic: str, new_producer:
 
 
 @pytest.mark.feature("many partitions")
-def test_a_topic_of_a_hundred_partitions(
+def test_records_round_trip_on_a_hundred_partitions(
     new_topic: MakeTopic, producer: KafkaProducer, new_consumer: MakeConsumer
 ) -> None:
     topic = new_topic(partitions=100)
@@ -142,14 +142,16 @@ def test_a_topic_of_a_hundred_partitions(
 
 
 @pytest.mark.feature("timestamps")
-def test_create_time_is_what_the_producer_said(topic: str, producer: KafkaProducer, read_all: ReadAll) -> None:
+def test_create_time_keeps_the_producer_timestamp(topic: str, producer: KafkaProducer, read_all: ReadAll) -> None:
     producer.send(topic, b"v", timestamp_ms=LATELY + 123).get(10)
     (record,) = read_all(topic)
     assert (record.timestamp, record.timestamp_type) == (LATELY + 123, 0)
 
 
 @pytest.mark.feature("timestamps")
-def test_log_append_time_is_the_brokers(new_topic: MakeTopic, producer: KafkaProducer, read_all: ReadAll) -> None:
+def test_log_append_time_overrides_the_producer_timestamp(
+    new_topic: MakeTopic, producer: KafkaProducer, read_all: ReadAll
+) -> None:
     topic = new_topic(config={"message.timestamp.type": "LogAppendTime"})
     before = int(time.time() * 1000)
     answered = producer.send(topic, b"v", timestamp_ms=LATELY + 123).get(10)
@@ -190,7 +192,7 @@ def test_offsets_for_times_finds_the_first_record_at_or_after(
 
 
 @pytest.mark.feature("long poll")
-def test_a_fetch_without_records_is_answered(topic: str, new_consumer: MakeConsumer) -> None:
+def test_empty_fetch_returns_the_high_watermark(topic: str, new_consumer: MakeConsumer) -> None:
     """The consumer learns the high watermark only from the answer to a fetch."""
     consumer = new_consumer(topic, fetch_max_wait_ms=300, fetch_min_bytes=1)
     take(consumer, lambda _: bool(consumer.assignment()))

@@ -14,7 +14,7 @@ ALL = ("-C", "-e", "-q", "-o", "beginning")
 
 
 @pytest.mark.feature("produce and consume")
-def test_lines_go_in_and_come_out(topic: str, kcat: Kcat) -> None:
+def test_produced_lines_are_consumed_in_order(topic: str, kcat: Kcat) -> None:
     kcat("-P", "-t", topic, given=b"one\ntwo\nthree\n")
     assert kcat(*ALL, "-t", topic) == b"one\ntwo\nthree\n"
 
@@ -49,7 +49,7 @@ def test_an_idempotent_producer_keeps_order(topic: str, kcat: Kcat) -> None:
 
 
 @pytest.mark.feature("seek")
-def test_reading_starts_at_an_offset_or_before_the_end(topic: str, kcat: Kcat) -> None:
+def test_consumer_starts_at_an_absolute_or_end_relative_offset(topic: str, kcat: Kcat) -> None:
     kcat("-P", "-t", topic, given=b"".join(b"%d\n" % number for number in range(10)))
     assert kcat("-C", "-e", "-q", "-t", topic, "-o", "7").split() == [b"7", b"8", b"9"]
     assert kcat("-C", "-e", "-q", "-t", topic, "-o", "-2").split() == [b"8", b"9"]
@@ -74,7 +74,7 @@ def test_a_balanced_consumer_reads_all_partitions(new_topic: MakeTopic, kcat: Kc
 
 
 @pytest.mark.feature("groups: committed offsets")
-def test_the_next_reader_of_a_group_goes_on(topic: str, kcat: Kcat, group: str) -> None:
+def test_new_member_resumes_from_the_committed_offset(topic: str, kcat: Kcat, group: str) -> None:
     kcat("-P", "-t", topic, given=b"1\n2\n3\n4\n")
     first = ("-G", group, "-q", "-X", "auto.offset.reset=earliest")
     assert kcat(*first, "-c", "2", topic).split() == [b"1", b"2"]
@@ -92,6 +92,6 @@ def test_metadata_lists_brokers_topics_and_partitions(new_topic: MakeTopic, kcat
 
 
 @pytest.mark.feature("errors")
-def test_consuming_an_unknown_topic_is_told(new_name: Callable[[], str], kcat: Kcat) -> None:
+def test_consuming_an_unknown_topic_fails(new_name: Callable[[], str], kcat: Kcat) -> None:
     with pytest.raises(KcatFailedError, match="Unknown topic or partition"):
         kcat("-C", "-e", "-t", new_name())

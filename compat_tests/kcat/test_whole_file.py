@@ -1,4 +1,4 @@
-"""A real file goes through a topic line by line and chunk by chunk, and comes out byte by byte the same."""
+"""A real file round-trips through a topic unchanged, both line by line and in chunks."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def real_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.timeout(300)
 @pytest.mark.feature("whole file, byte by byte")
 @pytest.mark.parametrize("codec", ["none", "zstd"])
-def test_a_file_line_by_line(topic: str, kcat: Kcat, real_file: Path, codec: str) -> None:
+def test_file_round_trips_line_by_line(topic: str, kcat: Kcat, real_file: Path, codec: str) -> None:
     data = real_file.read_bytes()
     # Empty lines are records too: kcat drops them unless told that they are values (-Z would make them null).
     lines = b"".join(line + b"\n" for line in data.split(b"\n") if line)
@@ -46,7 +46,7 @@ def test_a_file_line_by_line(topic: str, kcat: Kcat, real_file: Path, codec: str
 
 @pytest.mark.timeout(300)
 @pytest.mark.feature("whole file, byte by byte")
-def test_a_file_in_chunks(topic: str, kcat: Kcat, real_file: Path, tmp_path: Path) -> None:
+def test_file_round_trips_in_chunks(topic: str, kcat: Kcat, real_file: Path, tmp_path: Path) -> None:
     data = real_file.read_bytes()
     chunks = [data[start : start + 300_000] for start in range(0, len(data), 300_000)]
     names = []

@@ -1,4 +1,4 @@
-"""Clients log in by the mechanisms they have. A wrong password is an error of its own, not an endless retry."""
+"""Clients authenticate with each SASL mechanism they support. A wrong password fails instead of retrying forever."""
 
 from __future__ import annotations
 

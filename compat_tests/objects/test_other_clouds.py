@@ -89,13 +89,13 @@ def first_list(url: str, real: RealPlace) -> None:
     real.run(run, seconds=60)
 
 
-def test_a_missing_bucket_is_named(url: str, bucket: str, real: RealPlace) -> None:
+def test_missing_bucket_error_includes_the_bucket_name(url: str, bucket: str, real: RealPlace) -> None:
     with pytest.raises(NoSuchBucket, match=r"missing-bucket.*Create it"):
         first_list(url.replace(bucket, "missing-bucket"), real)
 
 
 @pytest.mark.parametrize("emulator", ["az"], indirect=True)
-def test_a_connection_string_works_and_a_wrong_key_is_refused(
+def test_azure_accepts_a_connection_string_and_rejects_a_wrong_key(
     url: str, emulator: tuple[str, str], real: RealPlace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     connection = f"AccountName={emulators.ACCOUNT};BlobEndpoint={emulator[1]};AccountKey="
@@ -172,7 +172,7 @@ def rows_in(metadata: dict) -> int:
     return int(metadata["snapshots"][-1]["summary"]["total-records"]) if metadata.get("snapshots") else 0
 
 
-def test_versions_on_google_and_soft_delete_and_archives_on_azure(
+def test_gcs_versioning_and_azure_soft_delete_and_archive_tier_are_detected(
     emulator: tuple[str, str], url: str, bucket: str, real: RealPlace
 ) -> None:
     """Each emulator implements only some of these features."""

@@ -1,4 +1,4 @@
-"""A real MinIO refuses requests, and the errors name the cause. Unfinished uploads survive its restart."""
+"""Errors from a real MinIO state their cause, and incomplete uploads survive its restart."""
 
 from __future__ import annotations
 
@@ -95,32 +95,38 @@ def act_as(real: RealPlace, monkeypatch: pytest.MonkeyPatch, bucket: str, *actio
     real.run(scenario)
 
 
-def test_unknown_credentials(real: RealPlace, only_minio: Minio, bucket: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unknown_access_key_raises_wrong_credentials(
+    real: RealPlace, only_minio: Minio, bucket: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     make(real, bucket)
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "nobody-here")
     refused(real, bucket, WrongCredentials, "does not recognize these credentials.*AWS_ACCESS_KEY_ID")
 
 
-def test_a_wrong_secret(real: RealPlace, only_minio: Minio, bucket: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wrong_secret_key_raises_wrong_credentials(
+    real: RealPlace, only_minio: Minio, bucket: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     make(real, bucket)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "not-the-secret")
     refused(real, bucket, WrongCredentials, "SignatureDoesNotMatch")
 
 
-def test_no_credentials_at_all(real: RealPlace, endpoint: str, bucket: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_credentials_are_reported(
+    real: RealPlace, endpoint: str, bucket: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
     monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
     refused(real, bucket, WrongCredentials, "there are no credentials.*AWS_PROFILE")
 
 
-def test_a_profile_that_is_not_there(
+def test_missing_aws_profile_is_reported(
     real: RealPlace, endpoint: str, bucket: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("AWS_PROFILE", "no-such-profile")
     refused(real, bucket, WrongCredentials, "no-such-profile")
 
 
-def test_credentials_from_a_profile(
+def test_credentials_are_loaded_from_an_aws_profile(
     real: RealPlace, endpoint: str, bucket: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     make(real, bucket)
@@ -141,7 +147,7 @@ def test_credentials_from_a_profile(
     real.run(scenario)
 
 
-def test_a_bucket_that_is_not_there(real: RealPlace, endpoint: str, bucket: str) -> None:
+def test_missing_bucket_raises_no_such_bucket(real: RealPlace, endpoint: str, bucket: str) -> None:
     refused(real, bucket, NoSuchBucket, f"no bucket {bucket} .*aws s3 mb s3://{bucket}")
 
 
@@ -154,7 +160,7 @@ def test_a_bucket_that_is_not_there(real: RealPlace, endpoint: str, bucket: str)
         (("s3:PutObject", "s3:GetObject", "s3:DeleteObject"), "s3:ListBucket"),
     ],
 )
-def test_a_right_that_is_missing_is_named_and_nothing_left(
+def test_probe_reports_a_missing_permission_and_leaves_no_objects(
     real: RealPlace,
     only_minio: Minio,
     bucket: str,
@@ -174,7 +180,7 @@ def test_a_right_that_is_missing_is_named_and_nothing_left(
     real.run(nothing)
 
 
-def test_deletes_of_many_without_the_right(
+def test_bulk_delete_without_permission_raises_access_denied(
     real: RealPlace, only_minio: Minio, bucket: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     make(real, bucket)
@@ -191,7 +197,7 @@ def test_deletes_of_many_without_the_right(
 
 
 @pytest.mark.parametrize(("hours", "words"), [(-3, "behind"), (3, "ahead of")])
-def test_a_wrong_clock(
+def test_clock_skew_is_reported(
     real: RealPlace, only_minio: Minio, bucket: str, monkeypatch: pytest.MonkeyPatch, hours: int, words: str
 ) -> None:
     make(real, bucket)
@@ -217,7 +223,7 @@ def test_unreachable_s3_endpoint_is_named_in_error(
     real.run(scenario)
 
 
-def test_what_was_damaged_on_the_way_is_refused_by_the_store(real: RealPlace, only_minio: Minio, bucket: str) -> None:
+def test_store_rejects_an_upload_with_a_checksum_mismatch(real: RealPlace, only_minio: Minio, bucket: str) -> None:
     make(real, bucket)
 
     async def scenario(runtime: Runtime) -> None:
@@ -248,9 +254,7 @@ def test_the_checksum_of_a_whole_upload_is_kept(real: RealPlace, only_minio: Min
     real.run(scenario)
 
 
-def test_an_upload_outlives_a_store_that_goes_away_and_comes_back(
-    real: RealPlace, only_minio: Minio, bucket: str
-) -> None:
+def test_multipart_upload_survives_a_store_restart(real: RealPlace, only_minio: Minio, bucket: str) -> None:
     make(real, bucket)
     data = pattern(8 * PART)
 
@@ -320,7 +324,7 @@ def test_credentials_that_changed_in_their_file_need_no_restart(
 
 
 @pytest.mark.parametrize("versioning", [True, False])
-def test_without_the_optional_permissions_settings_are_unknown(
+def test_bucket_settings_are_unknown_without_the_optional_permissions(
     real: RealPlace, only_minio: Minio, bucket: str, monkeypatch: pytest.MonkeyPatch, versioning: bool
 ) -> None:
     async def scenario(runtime: Runtime) -> None:

@@ -47,7 +47,7 @@ def node(directory: Path) -> list[str]:
     ],
     ids=["junit", "go", "node"],
 )
-def test_a_record_survives_its_leader(command: Callable[[Path], list[str]], passed: str, tmp_path: Path) -> None:
+def test_record_survives_a_leader_failover(command: Callable[[Path], list[str]], passed: str, tmp_path: Path) -> None:
     environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     done = subprocess.run(command(tmp_path), cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=300)
     assert (done.returncode, passed in done.stdout) == (0, True), done.stdout + done.stderr

@@ -190,7 +190,7 @@ def test_members_read_exactly_the_expected_records(command, bootstrap, new_topic
 
 
 @pytest.mark.long
-def test_members_of_a_share_group_stand_still_and_go_back(bootstrap, new_topic, tmp_path):
+def test_share_group_is_paused_and_rewound_with_live_members(bootstrap, new_topic, tmp_path):
     group = Application(bootstrap, new_topic(len(PARTITIONS)), tmp_path, "share")
     group.admin("seek", "--topic", group.name, "--to-earliest", "--yes")
     with group.members(python("share")):

@@ -1,4 +1,4 @@
-"""Port scans, HTTP, absurd lengths and noise are refused, logged once each, and disturb no other client."""
+"""Port scans, HTTP, oversized lengths and random bytes are rejected and logged once, and affect no other client."""
 
 from __future__ import annotations
 
@@ -186,7 +186,7 @@ def test_random_frames_do_no_harm(victim: Server, bystander: Bystander) -> None:
             assert connection.ask(message("ApiVersionsRequest")(), 0).error_code == 0
 
 
-def test_a_peer_that_stops_in_the_middle_of_a_frame_is_let_go(start_broker: StartBroker) -> None:
+def test_connection_idle_in_the_middle_of_a_frame_is_closed(start_broker: StartBroker) -> None:
     broker = start_broker({"connections.max.idle.ms": "1500"})
     with contextlib.ExitStack() as peers:
         silent = []

@@ -1,8 +1,7 @@
-"""Every API this broker must have, asked in every version between Kafka's least and greatest, and answered sensibly.
+"""Every required API returns a valid response in every version that Kafka supports.
 
-Each scenario builds a request for a version and checks the answer. The versions are those of Kafka 4.4; where the
-target is an older Kafka
-that lacks one, or kafka-python has no schema of it, the case is skipped and says so.
+Each scenario builds a request for one version and checks the response. The versions are those of Kafka 4.4. A case is
+skipped, with a reason, if the target is an older Kafka without that version or kafka-python has no schema for it.
 """
 
 from __future__ import annotations
@@ -556,7 +555,7 @@ def advertised(broker: brokers.Server) -> dict[int, tuple[int, int]]:
 
 
 @pytest.mark.parametrize(("name", "version"), cases(), ids=lambda value: str(value))
-def test_an_api_in_a_version(
+def test_api_version_is_served(
     connect: Connect,
     topic: str,
     new_name: Callable[[], str],
@@ -577,7 +576,7 @@ def test_an_api_in_a_version(
 
 
 @pytest.mark.parametrize("name", list(PROMISED))
-def test_the_range_of_versions_is_kafkas(advertised: dict[int, tuple[int, int]], name: str) -> None:
+def test_advertised_version_range_matches_kafka(advertised: dict[int, tuple[int, int]], name: str) -> None:
     key, minimum, greatest = PROMISED[name]
     assert key in advertised, f"{name} is not advertised"
     if brokers.is_kafka():

@@ -19,7 +19,7 @@ errors = pytest.mark.feature("errors")
 
 
 @errors
-def test_the_first_batch_comes_even_if_it_is_larger_than_allowed(connection: Connection, topic: str) -> None:
+def test_fetch_returns_the_first_batch_even_if_it_exceeds_max_bytes(connection: Connection, topic: str) -> None:
     topic_id = id_of(connection, topic)
     for _ in range(3):
         produce(connection, topic, b"x" * 5000)
@@ -29,7 +29,7 @@ def test_the_first_batch_comes_even_if_it_is_larger_than_allowed(connection: Con
 
 
 @errors
-def test_limits_count_whole_batches(connection: Connection, topic: str) -> None:
+def test_fetch_returns_only_whole_batches_within_partition_max_bytes(connection: Connection, topic: str) -> None:
     topic_id = id_of(connection, topic)
     for _ in range(10):
         produce(connection, topic, b"x" * 1000)
@@ -40,7 +40,7 @@ def test_limits_count_whole_batches(connection: Connection, topic: str) -> None:
 
 @errors
 @pytest.mark.parametrize("offset", [-1, 11, 1 << 40])
-def test_an_offset_out_of_range_is_told_at_once(connection: Connection, topic: str, offset: int) -> None:
+def test_fetch_returns_offset_out_of_range_without_waiting(connection: Connection, topic: str, offset: int) -> None:
     topic_id = id_of(connection, topic)
     produce(connection, topic, *[b"v"] * 10)
     part = fetched(connection.ask(fetch_request(topic, offset, topic_id=topic_id, max_wait_ms=20_000), 13))
@@ -49,7 +49,7 @@ def test_an_offset_out_of_range_is_told_at_once(connection: Connection, topic: s
 
 
 @errors
-def test_unknown_topics_partitions_and_ids_are_told(connection: Connection, topic: str) -> None:
+def test_fetch_returns_errors_for_unknown_topics_partitions_and_topic_ids(connection: Connection, topic: str) -> None:
     topic_id = id_of(connection, topic)
     assert fetched(connection.ask(fetch_request("no-such-topic", 0), 12)).error_code == 3
     assert fetched(connection.ask(fetch_request(topic, 0, topic_id=topic_id, partition=9), 13)).error_code == 3
@@ -58,7 +58,7 @@ def test_unknown_topics_partitions_and_ids_are_told(connection: Connection, topi
 
 @errors
 @pytest.mark.parametrize(("epoch", "expected"), [(0, 0), (-1, 0), (7, 75)])
-def test_a_leader_epoch_that_is_ahead_is_told(connection: Connection, topic: str, epoch: int, expected: int) -> None:
+def test_fetch_rejects_a_newer_leader_epoch(connection: Connection, topic: str, epoch: int, expected: int) -> None:
     topic_id = id_of(connection, topic)
     produce(connection, topic, b"v")
     asked = fetch_request(topic, 0, topic_id=topic_id)
@@ -145,7 +145,7 @@ def test_incremental_fetch_returns_only_changed_partitions(
 
 
 @sessions
-def test_sessions_that_are_not_known_or_out_of_step_are_told(connection: Connection, topic: str) -> None:
+def test_fetch_rejects_an_unknown_session_id_or_wrong_session_epoch(connection: Connection, topic: str) -> None:
     topic_id = id_of(connection, topic)
 
     def error(session: tuple[int, int]) -> int:
@@ -158,7 +158,7 @@ def test_sessions_that_are_not_known_or_out_of_step_are_told(connection: Connect
 
 
 @sessions
-def test_a_session_ends_when_asked(connection: Connection, topic: str) -> None:
+def test_final_epoch_closes_the_fetch_session(connection: Connection, topic: str) -> None:
     topic_id = id_of(connection, topic)
     opened = connection.ask(session_request(topic, topic_id, (0, 0), {0: 0}), 13).session_id
     closing = connection.ask(session_request(topic, topic_id, (opened, -1), {0: 0}), 13)

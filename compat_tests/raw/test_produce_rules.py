@@ -49,7 +49,7 @@ def end_of(connection: Connection, topic: str) -> int:
     ],
     ids=["wrong CRC", "magic 1", "short length", "cut off", "two batches", "no bytes", "nonsense"],
 )
-def test_invalid_record_batch_is_refused_and_not_written(
+def test_invalid_record_batch_is_rejected_and_not_appended(
     connection: Connection, topic: str, data: bytes, expected: set[int]
 ) -> None:
     id_of(connection, topic)
@@ -61,14 +61,14 @@ def test_invalid_record_batch_is_refused_and_not_written(
 
 
 @errors
-def test_a_wrong_number_of_acks_is_refused(connection: Connection, topic: str) -> None:
+def test_produce_rejects_an_invalid_acks_value(connection: Connection, topic: str) -> None:
     id_of(connection, topic)
     answer = produced(connection.ask(produce_request(topic, batch(b"v"), acks=5), 9))
     assert answer.error_code == 21
 
 
 @errors
-def test_unknown_topics_and_partitions_are_told(connection: Connection, topic: str) -> None:
+def test_produce_returns_errors_for_unknown_topics_and_partitions(connection: Connection, topic: str) -> None:
     id_of(connection, topic)
     assert produced(connection.ask(produce_request("no-such-topic", batch(b"v")), 9)).error_code == 3
     assert produced(connection.ask(produce_request(topic, batch(b"v"), partition=9), 9)).error_code == 3
@@ -77,7 +77,7 @@ def test_unknown_topics_and_partitions_are_told(connection: Connection, topic: s
 
 
 @errors
-def test_a_batch_larger_than_the_topic_allows_is_refused(connection: Connection, new_topic: MakeTopic) -> None:
+def test_batch_above_max_message_bytes_is_rejected(connection: Connection, new_topic: MakeTopic) -> None:
     topic = new_topic(config={"max.message.bytes": "1000"})
     id_of(connection, topic)
     assert produce(connection, topic, b"x" * 2000).error_code == 10
@@ -85,7 +85,7 @@ def test_a_batch_larger_than_the_topic_allows_is_refused(connection: Connection,
 
 
 @errors
-def test_a_timestamp_too_far_in_the_future_is_refused(connection: Connection, new_topic: MakeTopic) -> None:
+def test_timestamp_outside_the_allowed_range_is_rejected(connection: Connection, new_topic: MakeTopic) -> None:
     topic = new_topic(config={"message.timestamp.after.max.ms": "1000", "message.timestamp.before.max.ms": "1000"})
     id_of(connection, topic)
     for timestamp in (4_000_000_000_000, 1_000_000_000_000):
@@ -93,7 +93,7 @@ def test_a_timestamp_too_far_in_the_future_is_refused(connection: Connection, ne
 
 
 @pytest.mark.feature("acks")
-def test_without_acks_there_is_no_answer(connection: Connection, topic: str) -> None:
+def test_produce_with_acks_0_gets_no_response(connection: Connection, topic: str) -> None:
     id_of(connection, topic)
     connection.send(produce_request(topic, batch(b"v"), acks=0), 9)
     assert connection.ask(message("ApiVersionsRequest")(), 0).error_code == 0
@@ -101,14 +101,14 @@ def test_without_acks_there_is_no_answer(connection: Connection, topic: str) -> 
 
 
 @pytest.mark.feature("acks")
-def test_without_acks_an_error_closes_the_connection(connection: Connection) -> None:
+def test_produce_error_with_acks_0_closes_the_connection(connection: Connection) -> None:
     connection.send(produce_request("no-such-topic", batch(b"v"), acks=0), 9)
     assert connection.closed_by_broker()
 
 
 @pytest.mark.feature("timestamps")
 @pytest.mark.parametrize("codec", [0, 1], ids=["none", "gzip"])
-def test_log_append_time_is_told_and_stamped(connection: Connection, new_topic: MakeTopic, codec: int) -> None:
+def test_log_append_time_is_returned_and_stored(connection: Connection, new_topic: MakeTopic, codec: int) -> None:
     topic = new_topic(config={"message.timestamp.type": "LogAppendTime"})
     topic_id = id_of(connection, topic)
     answer = produce(connection, topic, data=batch(b"a", b"b", codec=codec))
@@ -121,7 +121,7 @@ def test_log_append_time_is_told_and_stamped(connection: Connection, new_topic: 
 
 
 @idempotence
-def test_a_batch_sent_again_is_acknowledged_with_its_first_offset(connection: Connection, topic: str) -> None:
+def test_duplicate_batch_is_acknowledged_with_its_original_offset(connection: Connection, topic: str) -> None:
     id_of(connection, topic)
     who = producer_id(connection)
     sent = [batch(b"x", b"y", producer=(who, 0, sequence)) for sequence in (0, 2, 4, 6, 8)]
@@ -133,7 +133,7 @@ def test_a_batch_sent_again_is_acknowledged_with_its_first_offset(connection: Co
 
 
 @idempotence
-def test_a_duplicate_older_than_five_batches_is_told_as_such(connection: Connection, topic: str) -> None:
+def test_duplicate_older_than_five_batches_gets_a_sequence_error(connection: Connection, topic: str) -> None:
     id_of(connection, topic)
     who = producer_id(connection)
     for sequence in range(7):
@@ -143,7 +143,7 @@ def test_a_duplicate_older_than_five_batches_is_told_as_such(connection: Connect
 
 
 @idempotence
-def test_a_gap_in_the_sequence_is_refused(connection: Connection, topic: str) -> None:
+def test_sequence_gap_returns_out_of_order_sequence_number(connection: Connection, topic: str) -> None:
     id_of(connection, topic)
     who = producer_id(connection)
     assert produce(connection, topic, data=batch(b"x", producer=(who, 0, 0))).error_code == 0

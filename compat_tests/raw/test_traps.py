@@ -1,4 +1,4 @@
-"""The corners of the protocol that clients depend on without saying so."""
+"""Protocol edge cases that clients implicitly depend on."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def header(api_key: int, version: int, correlation_id: int = 7, body: bytes = b"
     return struct.pack(">i", len(frame)) + frame
 
 
-def test_an_unknown_version_of_api_versions_gets_a_v0_answer_with_the_range(connection: Connection) -> None:
+def test_unsupported_api_versions_request_gets_a_v0_response_with_the_range(connection: Connection) -> None:
     connection.send_bytes(header(18, 99, body=b"\0\1\2\3"))
     frame = connection.receive_frame()
     correlation_id, error, count = struct.unpack_from(">ihi", frame)
@@ -36,7 +36,7 @@ def test_an_unknown_version_of_api_versions_gets_a_v0_answer_with_the_range(conn
     assert connection.ask(message("ApiVersionsRequest")(), 0).error_code == 0, "the connection goes on"
 
 
-def test_api_versions_answers_carry_no_tagged_fields_in_their_header(connection: Connection) -> None:
+def test_api_versions_response_header_has_no_tagged_fields(connection: Connection) -> None:
     request = message("ApiVersionsRequest")(client_software_name="raw", client_software_version="1")
     connection.send_bytes(encode(request, 3, 5))
     correlation_id, error = struct.unpack_from(">ih", connection.receive_frame())
@@ -44,7 +44,7 @@ def test_api_versions_answers_carry_no_tagged_fields_in_their_header(connection:
 
 
 @pytest.mark.parametrize("name", ["", "bad name!", "-x"])
-def test_a_client_software_name_that_is_none_is_an_invalid_request(connection: Connection, name: str) -> None:
+def test_invalid_client_software_name_returns_invalid_request(connection: Connection, name: str) -> None:
     request = message("ApiVersionsRequest")(client_software_name=name, client_software_version="1")
     connection.send_bytes(encode(request, 3, 5))
     assert struct.unpack_from(">ih", connection.receive_frame()) == (5, 42)
@@ -52,7 +52,9 @@ def test_a_client_software_name_that_is_none_is_an_invalid_request(connection: C
 
 @pytest.mark.skipif(brokers.is_kafka(), reason="Apache Kafka 4.3 has no ApiVersions v5")
 @pytest.mark.parametrize(("cluster_id", "expected"), [(None, 0), ("another cluster", 129)])
-def test_api_versions_v5_refuses_another_cluster(connection: Connection, cluster_id: str | None, expected: int) -> None:
+def test_api_versions_v5_rejects_a_wrong_cluster_id(
+    connection: Connection, cluster_id: str | None, expected: int
+) -> None:
     def compact(text: str | None) -> bytes:
         return b"\0" if text is None else bytes([len(text) + 1]) + text.encode()
 
@@ -75,7 +77,9 @@ def test_a_version_that_is_not_supported_closes_the_connection(connect: Connect,
 
 
 @pytest.mark.parametrize("version", [0, 1, 2])
-def test_old_versions_of_produce_are_advertised_but_refused(connection: Connection, topic: str, version: int) -> None:
+def test_old_produce_versions_are_advertised_but_close_the_connection(
+    connection: Connection, topic: str, version: int
+) -> None:
     answer = connection.ask(message("ApiVersionsRequest")(), 0)
     assert {each.api_key: each.min_version for each in answer.api_keys}[0] == 0
     body = struct.pack(">hii", 1, 1000, 0)
@@ -83,7 +87,7 @@ def test_old_versions_of_produce_are_advertised_but_refused(connection: Connecti
     assert connection.closed_by_broker()
 
 
-def test_bytes_after_a_request_are_not_taken_for_part_of_it(connection: Connection) -> None:
+def test_truncated_request_body_closes_the_connection(connection: Connection) -> None:
     """A truncated body, or one longer than the request, closes the connection and does nothing else."""
     connection.send_bytes(header(3, 1, body=struct.pack(">i", 1000)))
     assert connection.closed_by_broker()
@@ -106,7 +110,7 @@ def test_a_hundred_requests_in_one_write_are_answered_in_order(connection: Conne
 
 
 @pytest.mark.feature("pipelining")
-def test_answers_keep_the_order_of_requests_even_behind_a_long_poll(connection: Connection, topic: str) -> None:
+def test_responses_keep_request_order_after_a_long_poll(connection: Connection, topic: str) -> None:
     wait = fetch_request(topic, 0, max_wait_ms=1000, topic_id=id_of(connection, topic))
     first = connection.send(wait, 12)
     second = connection.send(message("ApiVersionsRequest")(), 0)
@@ -136,7 +140,7 @@ def test_an_append_wakes_a_waiting_fetch(connect: Connect, topic: str) -> None:
 
 
 @pytest.mark.feature("long poll")
-def test_a_fetch_with_nothing_to_give_waits_as_long_as_asked(connection: Connection, topic: str) -> None:
+def test_empty_fetch_waits_for_max_wait_ms(connection: Connection, topic: str) -> None:
     topic_id = id_of(connection, topic)
     # The first answers may come at once: a partition just made still has its first high watermark to tell.
     until(

@@ -63,7 +63,7 @@ def wrong_records(broker: SprawlServer, kind: str) -> list[bytes]:
 
 
 @pytest.mark.parametrize("kind", FORMATS)
-def test_librdkafka_learns_which_records_are_wrong(broker: SprawlServer, kind: str) -> None:
+def test_librdkafka_gets_invalid_record_for_schema_violations(broker: SprawlServer, kind: str) -> None:
     producer = Producer({"bootstrap.servers": broker.bootstrap, "enable.idempotence": True, "compression.type": "lz4"})
 
     def error_of(value: bytes | None, partition: int, headers: list[Any] | None = None) -> KafkaError | None:
@@ -85,7 +85,7 @@ def test_librdkafka_learns_which_records_are_wrong(broker: SprawlServer, kind: s
 
 
 @pytest.mark.needs("java")
-def test_java_learns_which_records_are_wrong(broker: SprawlServer) -> None:
+def test_java_producer_gets_invalid_record_for_schema_violations(broker: SprawlServer) -> None:
     records = [(kind, value) for kind in FORMATS for value in (*wrong_records(broker, kind), serialized(broker, kind))]
     dist = obtain()
     command = dist.command("SendBytes", options=dist.short_lived)

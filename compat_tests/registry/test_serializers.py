@@ -56,7 +56,7 @@ def test_records_of_each_format_are_read_back(registry: SchemaRegistryClient) ->
     assert "int32 books = 1;" in str(registry.get_latest_version("proto-value").schema.schema_str)
 
 
-def test_an_incompatible_schema_is_refused(registry: SchemaRegistryClient) -> None:
+def test_registering_an_incompatible_schema_returns_409(registry: SchemaRegistryClient) -> None:
     registry.register_schema("levels", Schema(json.dumps(AVRO), "AVRO"))
     changed = Schema(json.dumps(AVRO).replace('"int"', '"string"'), "AVRO")
     assert not registry.test_compatibility("levels", changed)

@@ -1,4 +1,4 @@
-"""Kafka's own tool and `sprawl-admin` manage ACLs on one broker; a client that has logged in feels them."""
+"""ACLs managed with kafka-acls and `sprawl-admin` are enforced for an authenticated client."""
 
 from __future__ import annotations
 

@@ -88,7 +88,7 @@ def test_kafka_python_produces_and_consumes_by_tls(secured: Secured) -> None:
 
 
 @pytest.mark.feature("TLS with client certificates", client="confluent")
-def test_a_client_without_a_certificate_is_refused(secured: Secured) -> None:
+def test_client_without_a_certificate_cannot_connect(secured: Secured) -> None:
     settings = {**confluent(secured), "log_level": 0}
     del settings["ssl.certificate.location"], settings["ssl.key.location"]
     with pytest.raises(KafkaException):

@@ -42,7 +42,9 @@ ERASED, KEPT = b"ada@example.org", b"grace@example.org"
 
 
 @pytest.mark.timeout(900)
-def test_three_brokers_follow_the_manual(s3_server: str, bucket: str, tmp_path: Path) -> None:
+def test_documented_upload_erasure_undelete_and_restore_work_on_a_real_store(
+    s3_server: str, bucket: str, tmp_path: Path
+) -> None:
     versioning = s3_server == "minio"
     asyncio.run(make_bucket(bucket, versioning=versioning))
     url = f"s3://{bucket}/kafka"

@@ -1,4 +1,4 @@
-"""A tier that is set up wrongly is named, with what to do; the broker serves, and loses nothing."""
+"""A misconfigured tier is reported with its fix, while the broker keeps serving and loses no records."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def works_without_its_tier(broker: Server) -> None:
     assert found == 100
 
 
-def test_wrong_credentials(
+def test_wrong_credentials_are_logged_and_the_broker_keeps_serving(
     start_broker: StartBroker, only_minio: Minio, bucket: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "not-the-secret")
@@ -64,13 +64,17 @@ def test_wrong_credentials(
     works_without_its_tier(broker)
 
 
-def test_a_bucket_that_is_not_there(start_broker: StartBroker, only_minio: Minio, tmp_path: Path) -> None:
+def test_missing_bucket_is_logged_and_the_broker_keeps_serving(
+    start_broker: StartBroker, only_minio: Minio, tmp_path: Path
+) -> None:
     broker = start_broker({**ENABLED, "sprawl.tier.url": "s3://no-such-bucket/a"})
     until_said(tmp_path, "no-such-bucket")
     works_without_its_tier(broker)
 
 
-def test_a_place_of_another_cluster(start_broker: StartBroker, tmp_path: Path) -> None:
+def test_tier_of_another_cluster_is_logged_and_the_broker_keeps_serving(
+    start_broker: StartBroker, tmp_path: Path
+) -> None:
     url = f"file://{tmp_path}/tier"
     first = start_broker({**ENABLED, "sprawl.tier.url": url})
     until("the cluster's name in its tier", (tmp_path / "tier" / "cluster.json").exists, 60)

@@ -1,4 +1,4 @@
-"""A node is lost with its disk; a new cluster is built from the bucket, and ordinary clients go on where they were."""
+"""After a node and its disk are lost, a cluster is restored from the bucket and clients resume from their offsets."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def restore(url: str, data: Path, *words: str) -> tuple[int, Any, str]:
 
 
 @pytest.mark.timeout(400, func_only=True)
-def test_a_cluster_is_built_again_from_its_bucket(lost: Server, tier_url: str, tmp_path: Path) -> None:
+def test_cluster_is_restored_from_its_bucket(lost: Server, tier_url: str, tmp_path: Path) -> None:
     make_topics(lost.bootstrap)
     sent = {("orders", index): produce(lost.bootstrap, "orders", index) for index in range(2)}
     produce(lost.bootstrap, "plain", 0)

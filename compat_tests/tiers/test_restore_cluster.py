@@ -1,4 +1,4 @@
-"""Three nodes are lost with their disks; three new ones are built from the bucket, and may lose the first again."""
+"""After three nodes and their disks are lost, a cluster is restored from the bucket and survives a node failure."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def admin(*words: str) -> tuple[int, Any, str]:
 
 
 @pytest.mark.timeout(500, func_only=True)
-def test_three_nodes_are_built_again(tmp_path: Path) -> None:
+def test_three_node_cluster_is_restored_from_its_bucket(tmp_path: Path) -> None:
     url = f"file://{tmp_path}/bucket"
     with Cluster(tmp_path / "cluster", {**SETTINGS, "sprawl.tier.url": url}) as cluster:
         topic = NewTopic("orders", PARTITIONS, 3, config=TIERED)

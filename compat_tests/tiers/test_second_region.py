@@ -1,4 +1,4 @@
-"""Two regions with a bucket each: one is lost, the cluster goes on in the other, and comes back.
+"""A cluster with a bucket in each of two regions fails over to the second region and back.
 
 The first region is a MinIO where there is one, and a directory otherwise. The second is a directory.
 """
@@ -121,7 +121,7 @@ def close_segments(bootstrap: str) -> None:
 
 
 @pytest.mark.timeout(600, func_only=True)
-def test_a_cluster_goes_on_in_the_second_region_and_comes_back(regions: tuple[Region, Region], tmp_path: Path) -> None:
+def test_cluster_fails_over_to_the_second_region_and_fails_back(regions: tuple[Region, Region], tmp_path: Path) -> None:
     west, east = regions
     with broker(tmp_path / "west-1", west, east) as first:
         make_topics(first.bootstrap)
