@@ -107,7 +107,7 @@ def kio_field(field: Any, value: Any) -> Any:
 @pytest.mark.parametrize(
     "cls", [cls for cls in TOP_LEVEL if cls.__name__ in {name for name, _ in KIO}], ids=lambda cls: cls.__name__
 )
-def test_kio_agrees(cls: type[Struct]) -> None:
+def test_encoding_matches_kio(cls: type[Struct]) -> None:
     rng = Random(cls.__name__)
     for version in versions_of(cls):
         path = KIO.get((cls.__name__, version))
@@ -166,7 +166,7 @@ def container_field(field: Any, value: Any, version: int) -> Any:
 @pytest.mark.parametrize(
     "cls", [cls for cls in TOP_LEVEL if cls.__name__ in KAFKA_PYTHON], ids=lambda cls: cls.__name__
 )
-def test_kafka_python_agrees(cls: type[Struct]) -> None:
+def test_encoding_matches_kafka_python(cls: type[Struct]) -> None:
     rng = Random(cls.__name__)
     struct = KAFKA_PYTHON[cls.__name__]
     for version in versions_of(cls):

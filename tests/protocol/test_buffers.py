@@ -27,7 +27,7 @@ def through_the_tail(batch):
 @pytest.mark.parametrize("claimed_ms", [NOW, NOW - 1])
 @pytest.mark.parametrize("size", [0, SMALL_BYTES - 80, SMALL_BYTES, 5 * SMALL_BYTES])
 @pytest.mark.parametrize("kind", [bytes, bytearray, memoryview, read_only_view])
-def test_each_kind_of_buffer_is_stored_alike(kind, size, claimed_ms):
+def test_stored_batch_is_identical_for_every_buffer_type(kind, size, claimed_ms):
     batch = build_batch([Record(0, NOW, b"k", b"v" * size)])
     checked_part = bytes(batch[16:])
     stamp_max_timestamp(batch, 0, read_header(batch), claimed_ms)

@@ -1,4 +1,4 @@
-"""The compiled functions hold to the interpreted tree: the same bytes, the same objects, the same refusals."""
+"""Compiled and interpreted codecs produce the same bytes, objects and errors."""
 
 from __future__ import annotations
 
@@ -60,7 +60,9 @@ def test_compiled_and_interpreted_agree_on_any_message(which: tuple[type[Struct]
 @pytest.mark.long
 @settings(max_examples=300)
 @given(st.sampled_from(EVERY_VERSION), st.integers(0, 2**64), st.data())
-def test_compiled_and_interpreted_refuse_alike(which: tuple[type[Struct], int], seed: int, data: st.DataObject) -> None:
+def test_compiled_and_interpreted_parsers_agree_on_corrupt_input(
+    which: tuple[type[Struct], int], seed: int, data: st.DataObject
+) -> None:
     cls, version = which
     spoiled = bytearray(message(Random(seed), cls, version).encode(version))
     for _ in range(data.draw(st.integers(1, 3))):
@@ -73,7 +75,7 @@ def test_compiled_and_interpreted_refuse_alike(which: tuple[type[Struct], int], 
 
 
 @pytest.mark.parametrize("tagged", [None, 0, 2])
-def test_rows_of_numbers_are_read_whether_or_not_one_has_a_tagged_field(tagged: int | None) -> None:
+def test_fixed_width_structs_round_trip_with_and_without_tagged_fields(tagged: int | None) -> None:
     rows = [FetchPartition(partition=at, fetch_offset=at << 33, partition_max_bytes=at) for at in range(3)]
     if tagged is not None:
         rows[tagged].high_watermark = 0

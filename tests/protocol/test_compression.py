@@ -1,4 +1,4 @@
-"""Codecs against independent libraries, and against data that lie."""
+"""Compression codecs, checked against independent libraries and malformed input."""
 
 from __future__ import annotations
 
@@ -138,7 +138,7 @@ def test_data_compressed_by_other_libraries_is_decompressed(
     assert decompress(codec, write(SAMPLES[name])) == SAMPLES[name]
 
 
-def test_any_buffer_may_be_given() -> None:
+def test_codecs_accept_any_buffer_type() -> None:
     data = SAMPLES["words"]
     for codec in CODECS:
         packed = bytes(compress(codec, memoryview(bytearray(data))))
@@ -146,7 +146,7 @@ def test_any_buffer_may_be_given() -> None:
             assert decompress(codec, wrapped) == data
 
 
-def test_lz4_blocks_are_independent_since_java_refuses_others() -> None:
+def test_lz4_blocks_are_independent_for_java_compatibility() -> None:
     for level in (None, 1, 12):
         packed = bytes(compress(Codec.LZ4, SAMPLES["words"] * 10, level))
         info = lz4.frame.get_frame_info(packed)
@@ -170,7 +170,7 @@ def test_lz4_frames_of_many_blocks_are_written_whole_at_every_level(level: int |
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_data_that_a_faulty_library_cuts_are_refused(codec: Codec, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_truncated_compressor_output_is_detected(codec: Codec, monkeypatch: pytest.MonkeyPatch) -> None:
     half = bytes(compress(codec, SAMPLES["words"][:15_000]))
     monkeypatch.setattr(compression, "_compressed", lambda *_: half)
     with raises_code(ErrorCode.UNKNOWN_SERVER_ERROR, codec.name.lower(), "cramjam"):
@@ -194,7 +194,7 @@ def test_gzip_level_minus_one_is_the_default() -> None:
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_data_are_read_whatever_their_ratio(codec: Codec) -> None:
+def test_highly_compressible_data_round_trips(codec: Codec) -> None:
     for data in (b"a" * 4 * MIB, b'{"level":"INFO","took":0}\n' * 200_000):
         packed = compress(codec, data)
         assert bytearray(decompress(codec, packed)) == data
@@ -209,7 +209,7 @@ def test_output_may_be_as_large_as_the_limit_and_not_larger(codec: Codec) -> Non
             decompress(codec, packed, size - 1)
 
 
-def test_cve_2023_34455_a_snappy_block_that_announces_four_gigabytes_is_refused() -> None:
+def test_cve_2023_34455_snappy_block_declaring_four_gigabytes_is_rejected() -> None:
     with pytest.raises(TooLargeError, match="4294967295"):
         decompress(Codec.SNAPPY, b"\xff\xff\xff\xff\x0f" + b"\x00a")
 
@@ -227,7 +227,7 @@ except TooLargeError:
 
 
 @pytest.mark.parametrize("codec", [Codec.GZIP, Codec.ZSTD])
-def test_cve_2023_34455_a_bomb_costs_little_memory(codec: Codec) -> None:
+def test_cve_2023_34455_decompression_bomb_uses_bounded_memory(codec: Codec) -> None:
     """A gibibyte in one member or frame, measured in a separate process without other allocations."""
     packed = _gibibyte_of_zeros(codec)
     result = subprocess.run(
@@ -250,7 +250,7 @@ def _gibibyte_of_zeros(codec: Codec) -> bytes:
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_data_cut_short_are_refused(codec: Codec) -> None:
+def test_decompress_rejects_truncated_input(codec: Codec) -> None:
     packed = bytes(compress(codec, SAMPLES["words"]))
     for length in (1, 5, 9, 15, 17, len(packed) // 2, len(packed) - 1):
         with pytest.raises(ProtocolError):
@@ -258,25 +258,25 @@ def test_data_cut_short_are_refused(codec: Codec) -> None:
 
 
 @pytest.mark.parametrize("codec", [codec for codec in CODECS if codec != Codec.GZIP])
-def test_bytes_behind_the_data_are_refused(codec: Codec) -> None:
+def test_decompress_rejects_trailing_bytes(codec: Codec) -> None:
     with pytest.raises(ProtocolError):
         decompress(codec, bytes(compress(codec, SAMPLES["words"])) + b"\0\0\0")
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_no_data_are_refused(codec: Codec) -> None:
+def test_decompress_rejects_empty_input(codec: Codec) -> None:
     with pytest.raises(ProtocolError):
         decompress(codec, b"")
 
 
 @pytest.mark.parametrize("size", [-1, 0, 1000])
-def test_a_snappy_block_of_impossible_length_is_refused(size: int) -> None:
+def test_decompress_rejects_an_invalid_snappy_block_length(size: int) -> None:
     with pytest.raises(ProtocolError, match=f"block declares {size}"):
         decompress(Codec.SNAPPY, b"\x82SNAPPY\x00" + struct.pack(">iii", 1, 1, size) + b"abc")
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_fuzz(codec: Codec) -> None:
+def test_fuzzed_input_decompresses_within_the_limit_or_raises_protocol_error(codec: Codec) -> None:
     """Mutated and made-up data: what comes out is right, or a `ProtocolError`, and never too large."""
     rng = random.Random(1)
     whole = [bytes(compress(codec, sample)) for sample in SAMPLES.values()]

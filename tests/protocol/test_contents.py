@@ -1,4 +1,4 @@
-"""The two ways to read what a broker must know of many records: both find the same, and refuse the same."""
+"""The loop and columnar record readers return the same results and reject the same input."""
 
 from __future__ import annotations
 
@@ -46,12 +46,12 @@ def expected(records: list[Record]) -> BatchesRead:
 
 @given(records=crafting.batches_of_records)
 @settings(max_examples=60)
-def test_times_and_missing_keys_are_found(records: list[Record]) -> None:
+def test_both_readers_find_timestamps_and_null_keys(records: list[Record]) -> None:
     if all(abs(record.timestamp - records[0].timestamp) < 2**63 for record in records):
         assert both(content(build_batch(records)), len(records)) == expected(records)
 
 
-def test_numbers_of_every_width_are_read() -> None:
+def test_varints_of_every_width_are_read() -> None:
     records = [
         Record(0, NOW + (1 << min(i, 30)) * (-1) ** i, b"k" * (i % 300) if i % 3 else None, b"v" * (i * 7 % 9000))
         for i in range(8300)
@@ -67,7 +67,7 @@ def test_varints_are_read_across_the_end_of_a_window() -> None:
         assert told(in_a_loop(content(build_batch(records)), 2)) == expected(records)
 
 
-def test_record_headers_are_passed() -> None:
+def test_both_readers_skip_record_headers() -> None:
     records = [
         Record(0, NOW + i, b"k", b"v", [("h" * j, None if j % 2 else bytes(j)) for j in range(i % 4)])
         for i in range(400)
@@ -77,7 +77,7 @@ def test_record_headers_are_passed() -> None:
     assert read_in_columns(data, len(records), gaps=False) is not None
 
 
-def test_compaction_leaves_gaps_between_offsets() -> None:
+def test_offset_gaps_are_accepted_only_if_allowed() -> None:
     data = NULLS + b"\x0c\x00\x06\x08\x01\x01\x00"
     assert both(data, 2, gaps=True) == ([0, 3], 0, 3, [0, 1], [0, 4])
     with pytest.raises(ProtocolError, match="record 1 has offset delta 4"):
@@ -111,13 +111,13 @@ MALFORMED = [
 
 
 @pytest.mark.parametrize(("data", "count", "why"), MALFORMED)
-def test_malformed_records_are_refused(data: bytes, count: int, why: str) -> None:
+def test_malformed_records_raise_protocol_error(data: bytes, count: int, why: str) -> None:
     with pytest.raises(ProtocolError, match=why):
         read_contents(memoryview(data), count)
 
 
 @pytest.mark.parametrize("data", [data for data, count, _ in MALFORMED if count == 1 and len(data) > 6])
-def test_a_malformed_record_among_many_is_named(data: bytes) -> None:
+def test_malformed_record_in_a_large_batch_raises_protocol_error(data: bytes) -> None:
     before = content(build_batch([Record(0, NOW, None, None)] * FEW_RECORDS))
     assert read_in_columns(before + data, FEW_RECORDS + 1, gaps=False) is None
     with pytest.raises(ProtocolError):
@@ -125,14 +125,14 @@ def test_a_malformed_record_among_many_is_named(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("headers", [varint(2**30), varint(60) + b"\x00\x01" * 60])
-def test_a_record_with_many_headers_costs_no_pass_for_each(headers: bytes) -> None:
+def test_columnar_reader_declines_a_record_with_many_headers(headers: bytes) -> None:
     """A producer could otherwise keep a core busy for hours with a few kilobytes."""
     before = content(build_batch([Record(0, NOW, None, None)] * FEW_RECORDS))
     record = b"\x00\x00" + varint(FEW_RECORDS) + b"\x01\x01" + headers
     assert read_in_columns(before + varint(len(record)) + record, FEW_RECORDS + 1, gaps=False) is None
 
 
-def test_fuzz() -> None:
+def test_both_readers_agree_on_fuzzed_records() -> None:
     """Damaged records: both read the same or nothing, and raise only `ProtocolError`."""
     rng = random.Random(1)
     taken = refused = 0

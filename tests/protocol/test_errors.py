@@ -23,12 +23,12 @@ def test_codes_have_no_gap():
 
 
 @pytest.mark.parametrize("theirs", list(KioErrorCode), ids=lambda code: code.name)
-def test_code_is_what_kio_knows(theirs):
+def test_error_code_matches_kio(theirs):
     ours = ErrorCode(theirs.value)
     assert (ours.name, ours.retriable) == (theirs.name.upper(), theirs.retriable)
 
 
-def test_codes_are_what_kafka_python_knows():
+def test_error_codes_match_kafka_python():
     theirs = {
         error.errno: RENAMED_BY_KAFKA_PYTHON.get(error.message, error.message)
         for _, error in inspect.getmembers(kafka.errors, inspect.isclass)
@@ -38,7 +38,7 @@ def test_codes_are_what_kafka_python_knows():
     assert {number: ErrorCode(number).name for number in theirs} == theirs
 
 
-def test_error_codes_unknown_to_reference_libraries():
+def test_newest_error_codes_have_their_numbers_and_are_not_retriable():
     assert ErrorCode.GROUP_DELETION_FAILED == 134
     assert ErrorCode.STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED == 135
     assert ErrorCode.CONTROLLER_ID_NOT_REGISTERED == 136
@@ -49,7 +49,7 @@ def test_success_is_not_retriable():
     assert not ErrorCode.NONE.retriable
 
 
-def test_api_error_tells_its_code_and_its_reason():
+def test_api_error_exposes_its_code_and_message():
     error = ApiError(ErrorCode.MESSAGE_TOO_LARGE, "2 MB where 1 MB is allowed")
     assert (error.code, error.message) == (ErrorCode.MESSAGE_TOO_LARGE, "2 MB where 1 MB is allowed")
     assert str(error) == "MESSAGE_TOO_LARGE: 2 MB where 1 MB is allowed"

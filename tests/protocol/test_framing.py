@@ -1,4 +1,4 @@
-"""Frames out of a byte stream however it is cut; what is refused before memory is spent on it; headers."""
+"""Frame reassembly from any split of a byte stream, length checks before allocation, and headers."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def test_any_split_of_the_stream_gives_the_same_frames(frames: list[bytes], cuts
     assert not reader.in_frame
 
 
-def test_a_stream_of_single_bytes() -> None:
+def test_frames_are_reassembled_from_single_bytes() -> None:
     frames = [b"", b"a", b"hello", bytes(300)]
     reader = FrameReader()
     assert [frame for byte in framed(frames) for frame in feed(reader, bytes([byte]))] == frames
@@ -93,7 +93,7 @@ def test_connections_may_share_one_scratch_buffer(frames: list[bytes], data: st.
     assert found == [frames] * 3
 
 
-def test_frames_keep_their_bytes_and_large_ones_may_be_written_to() -> None:
+def test_frames_survive_later_reads_and_large_ones_are_writable() -> None:
     reader = FrameReader()
     first, second = feed(reader, framed([b"first", b"s" * 8192]))
     large = feed(reader, framed([b"x" * 100_000]))[0]
@@ -105,7 +105,7 @@ def test_frames_keep_their_bytes_and_large_ones_may_be_written_to() -> None:
         assert not frame.readonly
 
 
-def test_a_frame_that_has_begun_is_told() -> None:
+def test_reader_reports_a_partial_frame() -> None:
     reader = FrameReader()
     assert not reader.in_frame
     for byte in framed([b"ab"])[:-1]:
@@ -119,12 +119,12 @@ def test_a_frame_that_has_begun_is_told() -> None:
 
 
 @pytest.mark.parametrize("size", [-1, -(2**31), 1001, 2**31 - 1])
-def test_a_length_out_of_bounds_is_refused_by_number(size: int) -> None:
+def test_invalid_frame_length_error_includes_the_length(size: int) -> None:
     with pytest.raises(ProtocolError, match=str(size)):
         feed(FrameReader(1000), struct.pack(">i", size))
 
 
-def test_the_limit_is_told() -> None:
+def test_oversized_frame_error_includes_the_limit() -> None:
     with pytest.raises(ProtocolError, match=r"1001 bytes exceeds the limit of 1000.*socket\.request\.max\.bytes"):
         feed(FrameReader(1000), struct.pack(">i", 1001))
     assert feed(FrameReader(1000), framed([bytes(1000)])) == [bytes(1000)]
@@ -152,13 +152,13 @@ def test_tls_is_recognised() -> None:
     ("answer", "named"),
     [(b"HTTP/1.1 400 Bad Request\r\n", "HTTP response"), (b"\x15\x03\x03\x00\x02\x02\x46", "TLS alert")],
 )
-def test_a_client_is_told_what_it_reached_instead_of_a_broker(answer: bytes, named: str) -> None:
+def test_non_kafka_response_error_identifies_the_protocol(answer: bytes, named: str) -> None:
     with pytest.raises(ProtocolError, match=named):
         feed(FrameReader(256 * 1024 * 1024), answer)
 
 
 @given(st.binary(max_size=200), st.lists(st.integers(0, 200), max_size=4))
-def test_noise_raises_nothing_but_protocol_error(noise: bytes, cuts: list[int]) -> None:
+def test_random_bytes_raise_only_protocol_error(noise: bytes, cuts: list[int]) -> None:
     reader = FrameReader(64)
     try:
         for piece in pieces(noise, cuts):
@@ -180,19 +180,19 @@ def peak_of(reader: FrameReader, data: bytes) -> int:
         tracemalloc.stop()
 
 
-def test_an_announced_frame_costs_nothing_until_it_arrives() -> None:
+def test_declared_frame_length_is_not_preallocated() -> None:
     reader = FrameReader(scratch=bytearray(SCRATCH_BYTES))
     assert peak_of(reader, struct.pack(">i", 100 * MIB)) < 2 * MIN_ROOM
 
 
-def test_an_arriving_frame_costs_a_multiple_of_what_has_arrived() -> None:
+def test_peak_frame_memory_is_proportional_to_received_bytes() -> None:
     for arrived in (1000, 20_000, 300_000):
         reader = FrameReader(scratch=bytearray(SCRATCH_BYTES))
         data = struct.pack(">i", 100 * MIB) + bytes(arrived)
         assert peak_of(reader, data) < (GROWTH + 4) * arrived + 2 * MIN_ROOM
 
 
-def test_the_beginning_of_a_frame_costs_as_much_as_has_arrived() -> None:
+def test_partial_frame_retains_only_the_received_bytes() -> None:
     reader = FrameReader(scratch=bytearray(SCRATCH_BYTES))
     tracemalloc.start()
     try:
@@ -202,7 +202,7 @@ def test_the_beginning_of_a_frame_costs_as_much_as_has_arrived() -> None:
         tracemalloc.stop()
 
 
-def test_a_refused_length_costs_nothing() -> None:
+def test_rejected_frame_length_allocates_no_buffer() -> None:
     reader = FrameReader(scratch=bytearray(SCRATCH_BYTES))
     tracemalloc.start()
     try:
@@ -217,7 +217,7 @@ def test_a_refused_length_costs_nothing() -> None:
 
 
 @pytest.mark.parametrize(("version", "tagged"), [(0, b""), (2, b""), (3, b"\0"), (5, b"\0")])
-def test_request_header_in_both_shapes(version: int, tagged: bytes) -> None:
+def test_flexible_and_non_flexible_request_headers_are_parsed(version: int, tagged: bytes) -> None:
     frame = struct.pack(">hhih", ApiKey.API_VERSIONS, version, 77, 4) + b"kcat" + tagged + b"body"
     header = parse_request_header(memoryview(frame))
     assert (header.api_key, header.api_version, header.correlation_id) == (ApiKey.API_VERSIONS, version, 77)
@@ -225,14 +225,14 @@ def test_request_header_in_both_shapes(version: int, tagged: bytes) -> None:
     assert frame[header.body :] == b"body"
 
 
-def test_request_header_without_client_id() -> None:
+def test_null_client_id_is_parsed() -> None:
     frame = struct.pack(">hhih", ApiKey.METADATA, 1, 5, -1) + b"body"
     header = parse_request_header(memoryview(frame))
     assert header.client_id is None
     assert frame[header.body :] == b"body"
 
 
-def test_a_client_id_in_latin_1_is_read_as_kafka_reads_it() -> None:
+def test_invalid_utf8_in_a_client_id_is_replaced_as_in_kafka() -> None:
     frame = struct.pack(">hhih", ApiKey.METADATA, 1, 5, 4) + "café".encode("latin-1")
     assert parse_request_header(memoryview(frame)).client_id == "caf\ufffd"
 
@@ -244,13 +244,13 @@ def test_tagged_fields_of_a_request_header_are_skipped() -> None:
 
 
 @pytest.mark.parametrize("kind", [bytes, memoryview])
-def test_a_header_with_the_largest_values(kind: type) -> None:
+def test_header_with_extreme_values_is_parsed(kind: type) -> None:
     frame = struct.pack(">hhih", ApiKey.METADATA, 9, -(2**31), 32767) + b"c" * 32767 + b"\0body"
     header = parse_request_header(kind(frame))
     assert (header.correlation_id, header.client_id, frame[header.body :]) == (-(2**31), "c" * 32767, b"body")
 
 
-def test_header_of_an_api_that_is_not_known() -> None:
+def test_header_with_an_unknown_api_key_is_parsed() -> None:
     header = parse_request_header(memoryview(struct.pack(">hhih", 9999, 42, 1, 2) + b"me"))
     assert (header.api_key, header.api_version, header.client_id) == (9999, 42, "me")
 
@@ -268,13 +268,13 @@ def test_header_of_an_api_that_is_not_known() -> None:
         struct.pack(">hhih", 3, 9, 1, 0) + b"\xff" * 12,
     ],
 )
-def test_a_damaged_request_header_is_refused(frame: bytes) -> None:
+def test_malformed_request_header_raises_protocol_error(frame: bytes) -> None:
     with pytest.raises(ProtocolError):
         parse_request_header(memoryview(frame))
 
 
 @pytest.mark.parametrize("version", range(HeartbeatRequest.MIN_VERSION, HeartbeatRequest.MAX_VERSION + 1))
-def test_a_framed_request_comes_back_whole(version: int) -> None:
+def test_framed_request_round_trips(version: int) -> None:
     request = HeartbeatRequest(group_id="g", generation_id=3, member_id="m")
     (frame,) = feed(FrameReader(), b"".join(frame_request(9, "client", request, version)))
     header = parse_request_header(frame)
@@ -282,14 +282,14 @@ def test_a_framed_request_comes_back_whole(version: int) -> None:
     assert HeartbeatRequest.parse(frame, version, header.body) == request
 
 
-def test_a_flexible_answer_has_tagged_fields_in_its_header_and_others_do_not() -> None:
+def test_only_flexible_response_headers_have_tagged_fields() -> None:
     answer = HeartbeatResponse(error_code=27)
     assert b"".join(frame_response(9, answer, 3)) == framed([struct.pack(">i", 9) + answer.encode(3)])
     assert b"".join(frame_response(9, answer, 4)) == framed([struct.pack(">ib", 9, 0) + answer.encode(4)])
 
 
 @pytest.mark.parametrize("version", range(ApiVersionsRequest.MAX_VERSION + 1))
-def test_api_versions_is_always_answered_with_the_old_header(version: int) -> None:
+def test_api_versions_response_always_uses_header_v0(version: int) -> None:
     answer = ApiVersionsResponse()
     assert b"".join(frame_response(1, answer, version)) == framed([struct.pack(">i", 1) + answer.encode(version)])
 

@@ -1,4 +1,4 @@
-"""Every request can be refused as a whole: with one code, or with a code for each thing that it asks for."""
+"""Every request can build an error response, with a top-level code or one code per item."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ CODE = 42
 
 
 @pytest.mark.parametrize("kind", [pytest.param(each, id=each.__name__) for each in REQUESTS.values()])
-def test_a_refusal_can_be_sent_in_every_version(kind):
+def test_error_response_is_encodable_in_every_version(kind):
     for version in versions_of(kind):
         request = message(Random(version), kind, version)
         response = request.error_response(version, CODE, "because")
@@ -37,12 +37,12 @@ def test_a_refusal_can_be_sent_in_every_version(kind):
             assert type(response).parse(sent, version).encode(version) == sent
 
 
-def test_only_these_have_versions_without_a_place_for_an_error():
+def test_only_metadata_and_describe_log_dirs_have_versions_without_an_error_field():
     cannot = {kind.__name__ for kind in REQUESTS.values() if not can_refuse(kind)}
     assert cannot == {"MetadataRequest", "DescribeLogDirsRequest"}
 
 
-def test_each_partition_of_a_produce_request_is_refused():
+def test_produce_error_response_covers_each_partition():
     partitions = [PartitionProduceData(index=index) for index in (3, 5)]
     request = ProduceRequest(acks=1, topic_data=[TopicProduceData(name="t", partition_data=partitions)])
     (topic,) = request.error_response(9, CODE).responses
@@ -50,12 +50,12 @@ def test_each_partition_of_a_produce_request_is_refused():
     assert (topic.name, found) == ("t", [(3, CODE, -1), (5, CODE, -1)])
 
 
-def test_a_producer_that_expects_no_response_gets_none():
+def test_produce_with_acks_0_has_no_error_response():
     assert ProduceRequest(acks=0).error_response(9, CODE) is None
 
 
 @pytest.mark.parametrize(("version", "whole"), [(6, 0), (7, CODE), (13, CODE)])
-def test_a_fetch_is_refused_by_partition_until_its_response_has_a_code_for_all(version, whole):
+def test_fetch_error_is_per_partition_in_versions_without_a_top_level_code(version, whole):
     request = FetchRequest(topics=[FetchTopic(topic="t", partitions=[FetchPartition(partition=2)])])
     response = request.error_response(version, CODE)
     by_partition = [
@@ -64,7 +64,7 @@ def test_a_fetch_is_refused_by_partition_until_its_response_has_a_code_for_all(v
     assert (response.error_code, by_partition) == (whole, [] if whole else [(2, CODE)])
 
 
-def test_topics_are_named_as_they_were_asked_for():
+def test_delete_topics_error_echoes_the_requested_names_and_ids():
     topic_id = UUID(int=7)
     by_id = DeleteTopicsRequest(topics=[DeleteTopicState(name=None, topic_id=topic_id)]).error_response(6, CODE, "no")
     assert [(each.name, each.topic_id, each.error_message) for each in by_id.responses] == [(None, topic_id, "no")]
@@ -72,7 +72,7 @@ def test_topics_are_named_as_they_were_asked_for():
     assert [(each.name, each.error_code) for each in by_name.responses] == [("a", CODE), ("b", CODE)]
 
 
-def test_committed_offsets_are_refused_by_partition_in_the_first_version_alone():
+def test_offset_fetch_error_is_per_partition_only_in_version_1():
     request = OffsetFetchRequest(group_id="g", topics=[TopicPartitionIndexes(name="t", partition_indexes=[1])])
     (topic,) = request.error_response(1, CODE).topics
     assert [(each.partition_index, each.error_code, each.committed_offset) for each in topic.partitions] == [
@@ -81,7 +81,7 @@ def test_committed_offsets_are_refused_by_partition_in_the_first_version_alone()
     assert request.error_response(2, CODE).error_code == CODE
 
 
-def test_a_coordinator_that_is_refused_has_no_address():
+def test_find_coordinator_error_has_no_address():
     old = FindCoordinatorRequest(key="g").error_response(3, CODE)
     assert (old.error_code, old.node_id, old.port) == (CODE, -1, -1)
     (new,) = FindCoordinatorRequest(coordinator_keys=["g"]).error_response(4, CODE).coordinators

@@ -42,7 +42,7 @@ def test_keys_times_and_tombstones_are_found(records: list[Record]) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("widest", [100, 20_000])
-def test_many_records_are_found_too(widest: int) -> None:
+def test_keys_and_tombstones_are_found_in_a_large_batch(widest: int) -> None:
     rng = random.Random(5)
     check(
         [
@@ -59,7 +59,7 @@ def test_many_records_are_found_too(widest: int) -> None:
 
 
 @pytest.mark.parametrize("count", [3, FEW_RECORDS + 3])
-def test_damaged_records_are_refused(count: int) -> None:
+def test_malformed_records_raise_protocol_error(count: int) -> None:
     data = content(build_batch([Record(0, NOW, b"key", b"value")] * count))
     for wrong in (data[:-1], data + b"\0", data[:4] + b"\x7f" + data[5:], b""):
         with pytest.raises(ProtocolError):

@@ -1,4 +1,4 @@
-"""Properties of all messages, whatever their fields: refusals, nulls, tags, views instead of copies, bounded memory.
+"""Properties of all messages: invalid input, nulls, tagged fields, zero-copy views and bounded memory.
 
 The memory a message takes is held to its size for every array of every message, filled with whatever elements take
 the most memory for the fewest bytes.
@@ -87,7 +87,7 @@ def refused(parse: Callable[[], object]) -> bool:
 
 
 @pytest.mark.parametrize("cls", TOP_LEVEL, ids=lambda cls: cls.__name__)
-def test_noise_raises_nothing_but_the_decoders_own_error(cls: type[Struct]) -> None:
+def test_parsing_random_bytes_raises_only_protocol_error(cls: type[Struct]) -> None:
     rng = Random(f"{cls.__name__} noise")
     for version in versions_of(cls):
         for size in (0, 1, 2, 7, 30, 300, 3000):
@@ -105,7 +105,7 @@ def test_a_version_that_is_not_served_is_neither_parsed_nor_built(cls: type[Stru
 
 @pytest.mark.long
 @pytest.mark.parametrize("which", EVERY_VERSION, ids=named)
-def test_no_message_ends_early_or_late(which: tuple[type[Struct], int]) -> None:
+def test_truncated_message_or_trailing_bytes_are_rejected(which: tuple[type[Struct], int]) -> None:
     cls, version = which
     data = message(Random(named(which)), cls, version, many=1).encode(version)
     assert refused(lambda: cls.parse(data + b"\0", version)), "one byte too many"
@@ -114,7 +114,7 @@ def test_no_message_ends_early_or_late(which: tuple[type[Struct], int]) -> None:
         assert refused(lambda end=end: cls.parse(data[:end], version)), f"{end} of {len(data)} bytes"  # type: ignore[misc]
 
 
-def test_a_field_that_a_version_does_not_have_is_not_left_out_silently() -> None:
+def test_encoding_a_field_that_the_version_lacks_raises_unsupported_field() -> None:
     HeartbeatRequest(group_id="g").encode(0)
     with pytest.raises(UnsupportedField, match="group_instance_id"):
         HeartbeatRequest(group_id="g", group_instance_id="i").encode(0)
@@ -129,7 +129,7 @@ def test_a_topic_by_name_survives_a_version_that_has_no_ids() -> None:
 
 
 @pytest.mark.parametrize("which", [w for w in EVERY_VERSION if w[0].is_flexible(w[1])], ids=named)
-def test_unknown_tagged_fields_are_passed_over(which: tuple[type[Struct], int]) -> None:
+def test_unknown_tagged_fields_are_skipped(which: tuple[type[Struct], int]) -> None:
     cls, version = which
     made = cls.parse(cls().encode(version), version)
     plain = made.encode(version)
@@ -142,7 +142,7 @@ def test_unknown_tagged_fields_are_passed_over(which: tuple[type[Struct], int]) 
         cls.parse(plain[:-1] + b"\2" + b"\x64\0" + b"\x64\0", version)
 
 
-def test_a_known_tagged_field_must_end_where_it_says() -> None:
+def test_tagged_field_with_a_wrong_length_is_rejected() -> None:
     data = FetchRequest(cluster_id="c").encode(12)
     at = data.index(b"\1\0\2\2c")
     assert FetchRequest.parse(data, 12).cluster_id == "c"
@@ -172,7 +172,7 @@ def test_null_and_empty_are_different_wherever_null_is_allowed() -> None:
     assert looked_at > 200
 
 
-def test_null_where_it_cannot_be_is_refused_on_both_sides() -> None:
+def test_null_in_a_non_nullable_field_fails_encoding_and_parsing() -> None:
     with pytest.raises((ValueError, AttributeError)):
         HeartbeatRequest(group_id=None).encode(0)  # type: ignore[arg-type]
     assert refused(lambda: HeartbeatRequest.parse(b"\xff\xff" + bytes(6), 0))
@@ -335,7 +335,7 @@ def test_no_message_takes_many_times_its_size_in_memory(cls: type[Struct]) -> No
     ],
     ids=lambda value: value.hex() if isinstance(value, bytes) else getattr(value, "__name__", f"v{value}"),
 )
-def test_megabytes_of_small_elements_take_megabytes(cls: type[Struct], version: int, element: bytes) -> None:
+def test_parsing_many_small_elements_uses_bounded_memory(cls: type[Struct], version: int, element: bytes) -> None:
     count = 1_000_000 // len(element)
     before = {LeaveGroupRequest: b"\0\0", SyncGroupRequest: b"\0\0\0\0\0\0\0\0"}.get(cls, b"")
     number = varint(count + 1) if cls.is_flexible(version) else count.to_bytes(4, "big")
@@ -348,7 +348,7 @@ def test_megabytes_of_small_elements_take_megabytes(cls: type[Struct], version: 
 
 
 @pytest.mark.parametrize("cls", [c for c in TOP_LEVEL if CROWDS[c]], ids=lambda c: c.__name__)
-def test_an_announced_array_that_cannot_be_is_refused_before_it_is_allocated(cls: type[Struct]) -> None:
+def test_impossible_array_length_is_rejected_before_allocation(cls: type[Struct]) -> None:
     for version, path in CROWDS[cls]:
         few = crowded(cls, version, path, Costly("", 0), 1)
         if len(path) > 1 or cls.is_flexible(version):
@@ -374,7 +374,7 @@ def varint(value: int) -> bytes:
 # -- what it costs --------------------------------------------------------------------------------------------
 
 
-def test_an_answer_may_tell_of_ten_thousand_partitions() -> None:
+def test_metadata_response_with_ten_thousand_partitions_is_parsed() -> None:
     partitions = [
         MetadataResponsePartition(partition_index=index, leader_id=1, replica_nodes=[1, 2, 3], isr_nodes=[1, 2, 3])
         for index in range(10_000)
@@ -384,7 +384,7 @@ def test_an_answer_may_tell_of_ten_thousand_partitions() -> None:
     assert len(read.topics[0].partitions) == 10_000
 
 
-def test_a_broker_may_be_asked_where_twenty_thousand_logs_end() -> None:
+def test_list_offsets_request_with_twenty_thousand_partitions_is_parsed() -> None:
     partitions = [ListOffsetsPartition(partition_index=index, timestamp=-1) for index in range(20_000)]
     question = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name="wide", partitions=partitions)])
     for version in versions_of(ListOffsetsRequest):

@@ -113,12 +113,12 @@ def test_timestamps_wrap_around_as_in_java() -> None:
     assert tuples(KafkaPythonBatch(bytes(data)))[0][1] == -(2**63)
 
 
-def test_a_batch_holds_a_record() -> None:
+def test_building_an_empty_batch_fails() -> None:
     with pytest.raises(ValueError, match="at least one"):
         build_batch([])
 
 
-def test_control_and_transactional_batches_say_so() -> None:
+def test_header_has_control_and_transactional_flags() -> None:
     header = read_header(batch(b"x", control=True, transactional=True, producer_id=1, producer_epoch=0))
     assert header.is_control
     assert header.is_transactional
@@ -127,7 +127,7 @@ def test_control_and_transactional_batches_say_so() -> None:
 # -- in the log --------------------------------------------------------------------------------------------------
 
 
-def test_a_stamp_leaves_the_checksum_right() -> None:
+def test_setting_base_offset_and_leader_epoch_keeps_the_crc_valid() -> None:
     data = bytearray(b"--") + batch(b"a", b"b")
     stamp(data, 2, 2**40, 9)
     header = read_header(data, 2)
@@ -136,7 +136,7 @@ def test_a_stamp_leaves_the_checksum_right() -> None:
 
 
 @pytest.mark.parametrize("codec", list(Codec))
-def test_log_append_time_is_every_records_time(codec: Codec) -> None:
+def test_log_append_time_applies_to_every_record(codec: Codec) -> None:
     data = bytearray(b"--") + build_batch(LISTED, compression=codec)
     header = read_header(data, 2)
     stamp_log_append_time(data, 2, header, NOW + 99)
@@ -150,7 +150,7 @@ def test_log_append_time_is_every_records_time(codec: Codec) -> None:
     assert {one.timestamp for one in theirs} == {NOW + 99}
 
 
-def test_headers_of_many_batches() -> None:
+def test_headers_of_concatenated_batches_are_parsed() -> None:
     parts = [batch(b"a"), batch(b"b", b"c", base_offset=1), batch(*[b"d"] * 100, base_offset=3)]
     data = b"".join(parts)
     found = headers(memoryview(data))
@@ -187,7 +187,7 @@ def header_with(**fields: int) -> BatchHeader:
 
 
 @pytest.mark.parametrize("length", [0, 1, 12, 16, 60, 61, 66])
-def test_a_header_or_batch_cut_short_is_refused(length: int) -> None:
+def test_truncated_batch_raises_protocol_error(length: int) -> None:
     with pytest.raises(ProtocolError):
         read_header(batch(b"x")[:length])
 
@@ -206,14 +206,14 @@ def test_a_header_or_batch_cut_short_is_refused(length: int) -> None:
         {"last_offset_delta": -1},
     ],
 )
-def test_a_header_that_cannot_be_is_refused(fields: dict[str, int]) -> None:
+def test_invalid_batch_header_raises_protocol_error(fields: dict[str, int]) -> None:
     with pytest.raises(ProtocolError):
         read_header(changed(batch(b"x"), **fields))
     with pytest.raises(ProtocolError):
         headers(batch(b"x") + changed(batch(b"x"), **fields))
 
 
-def test_any_flipped_bit_behind_the_checksum_is_found() -> None:
+def test_crc_detects_any_flipped_bit_in_its_range() -> None:
     data = batch(b"some value")
     header = read_header(data)
     for place in range(21, len(data)):
@@ -269,19 +269,19 @@ GOOD = content(batch(b"a", b"bb"))
     ],
 )
 @pytest.mark.parametrize("codec", [Codec.NONE, Codec.ZSTD])
-def test_damaged_records_are_refused(data: bytes, count: int, codec: Codec) -> None:
+def test_malformed_records_raise_protocol_error(data: bytes, count: int, codec: Codec) -> None:
     whole = changed(around(data, 1, codec), record_count=count)
     with pytest.raises(ProtocolError):
         list(records_of(whole))
 
 
-def test_an_unknown_codec_is_refused() -> None:
+def test_unknown_codec_raises_protocol_error() -> None:
     data = changed(batch(b"x"), attributes=5)
     with pytest.raises(ProtocolError, match="codec 5"):
         list(records_of(data))
 
 
-def test_what_a_batch_may_decompress_to_is_bounded() -> None:
+def test_decompressed_batch_size_is_limited() -> None:
     data = batch(bytes(100_000), compression=Codec.ZSTD)
     assert len(list(records_of(data))) == 1
     with pytest.raises(ProtocolError, match="limit of 50000"):
@@ -289,7 +289,7 @@ def test_what_a_batch_may_decompress_to_is_bounded() -> None:
 
 
 @given(st.binary(max_size=200))
-def test_noise_raises_nothing_but_protocol_error(noise: bytes) -> None:
+def test_random_bytes_raise_only_protocol_error(noise: bytes) -> None:
     for pos in (0, 7):
         with pytest.raises(ProtocolError):
             list(records_of(noise, pos))

@@ -56,7 +56,7 @@ def put(data: bytearray, at: int, value: bytes) -> bytearray:
 @pytest.mark.parametrize("codec", list(Codec))
 @given(records=crafting.batches_of_records)
 @settings(max_examples=20)
-def test_a_good_batch_is_taken(codec: Codec, records: list[Record]) -> None:
+def test_valid_batch_is_accepted(codec: Codec, records: list[Record]) -> None:
     data = build_batch(records, compression=codec)
     assert fields(read_produced(memoryview(data))) == fields(read_header(data))
 
@@ -116,13 +116,13 @@ def test_batches_of_ordinary_producers_are_accepted(data: bytearray) -> None:
         (changed(batch(b"x"), producer_id=5, producer_epoch=0), INVALID, "sequence -1"),
     ],
 )
-def test_invalid_produced_batch_is_refused_with_kafka_error_code(data: bytearray, code: ErrorCode, fact: str) -> None:
+def test_invalid_batch_returns_kafkas_error_code(data: bytearray, code: ErrorCode, fact: str) -> None:
     with raises_code(code, fact):
         read_produced(data)
 
 
 @given(st.binary(max_size=200))
-def test_noise_is_refused_with_an_api_error(noise: bytes) -> None:
+def test_random_bytes_raise_an_api_error(noise: bytes) -> None:
     with pytest.raises(ApiError):
         read_produced(noise)
 
@@ -131,7 +131,7 @@ def test_noise_is_refused_with_an_api_error(noise: bytes) -> None:
 
 
 @pytest.mark.parametrize("codec", list(Codec))
-def test_a_batch_with_a_right_header_stays_as_it_is(codec: Codec) -> None:
+def test_batch_with_a_correct_header_is_stored_unchanged(codec: Codec) -> None:
     data = batch(b"a", b"b", compression=codec)
     before = bytes(data)
     stored, header = check(data)
@@ -159,7 +159,7 @@ def test_records_are_stored_with_the_topics_codec(wanted: str, there: bytes | No
 
 
 @pytest.mark.parametrize("count", [5, 1000])
-def test_records_that_the_topic_does_not_take_are_named(count: int) -> None:
+def test_error_lists_the_records_that_violate_topic_rules(count: int) -> None:
     """KIP-467: `count` decides how they are read."""
     rules = Rules(compacts=True, message_timestamp_before_max_ms=1000, message_timestamp_after_max_ms=1000)
     records = [Record(at, NOW, b"k", b"v") for at in range(count)]
@@ -179,18 +179,18 @@ def refused(records: list[Record], rules: Rules) -> tuple[ErrorCode, tuple[int, 
     return refusal.value.code, refusal.value.wrong
 
 
-def test_if_very_many_records_are_wrong_all_are() -> None:
+def test_error_omits_record_indexes_if_too_many_are_invalid() -> None:
     assert refused([Record(0, NOW, None, b"")] * 10_001, Rules(compacts=True)) == (INVALID, ())
 
 
-def test_producers_times_do_not_count_where_the_brokers_are_stored() -> None:
+def test_log_append_time_skips_timestamp_validation() -> None:
     rules = Rules(log_append_time=True, message_timestamp_before_max_ms=1, message_timestamp_after_max_ms=1)
     check(build_batch([Record(0, 5, None, b""), Record(0, 2 * NOW, None, b"")]), rules)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("count", [1, 400])
-def test_damaged_batches_are_refused_and_unusual_ones_are_stored_in_the_usual_form(count: int) -> None:
+def test_corrupt_batches_are_rejected_and_unusual_ones_are_normalized(count: int) -> None:
     """compat_tests/admin/test_damaged_batches.py compares the same verdicts with those of Apache Kafka."""
     for trial in trial_batches(seed=1, count=count):
         try:
@@ -209,19 +209,19 @@ def test_stored_gzip_with_padding_is_read() -> None:
     assert [record.value for record in records_of(changed(data, batch_length=len(data) - 12))] == [b"value"]
 
 
-def test_malformed_records_are_refused() -> None:
+def test_malformed_records_return_invalid_record() -> None:
     for codec in (Codec.NONE, Codec.GZIP):
         with raises_code(ErrorCode.INVALID_RECORD, "record 0", "longer"):
             check(around(b"\x0d\x00\x00\x00\x01\x01\x00", 1, codec))
 
 
-def test_data_that_do_not_decompress_are_refused() -> None:
+def test_corrupt_compressed_data_returns_invalid_record() -> None:
     data = batch(b"value" * 100, compression=Codec.ZSTD)
     with raises_code(ErrorCode.INVALID_RECORD, "zstd", "damaged"):
         check(changed(data[:-3], batch_length=len(data) - 15))
 
 
-def test_records_that_become_too_large_are_refused_so_that_producers_divide_them(monkeypatch) -> None:
+def test_exceeding_the_decompression_limit_returns_message_too_large(monkeypatch) -> None:
     monkeypatch.setattr("sprawl_protocol.produced.MAX_DECOMPRESSED", 1000)
     data = batch(bytes(1001), compression=Codec.ZSTD)
     with raises_code(ErrorCode.MESSAGE_TOO_LARGE, "1000") as refusal:
@@ -244,12 +244,12 @@ def test_the_limit_of_decompressed_bytes_holds_for_each_compressed_record(compac
         assert refusal.value.code == INVALID
 
 
-def test_cve_2023_34455_a_bomb_of_zeros_is_refused() -> None:
+def test_cve_2023_34455_decompression_bomb_is_rejected() -> None:
     with raises_code(ErrorCode.INVALID_RECORD, "record 0", "length"):
         check(around(bytes(5 << 20), 1, Codec.ZSTD))
 
 
-def test_each_refused_record_has_its_own_reason() -> None:
+def test_each_invalid_record_has_its_own_error_message() -> None:
     records = [Record(0, NOW, b"k", b""), Record(0, 2 * NOW, b"k", b""), Record(0, NOW, None, b"")]
     for some, words in ((records, {1: "timestamp", 2: "no key"}), (records[::2], {1: "no key"})):
         with pytest.raises(RecordsRefused) as refusal:
@@ -258,7 +258,7 @@ def test_each_refused_record_has_its_own_reason() -> None:
         assert all(word in refusal.value.reasons[index] for index, word in words.items())
 
 
-def test_times_beyond_64_bits_are_refused() -> None:
+def test_timestamp_overflow_returns_invalid_timestamp() -> None:
     data = changed(build_batch([Record(0, 5, None, None), Record(1, 10, None, None)]), base_timestamp=2**63 - 1)
     with pytest.raises(ApiError) as refusal:
         check(data)

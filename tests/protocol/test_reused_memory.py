@@ -1,4 +1,4 @@
-"""The memory of large frames is used again, but never while somebody can still see it."""
+"""Buffers of large frames are reused, but never while a view of them exists."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from sprawl_protocol.framing import FrameReader, ReusedMemory
 SIZE = 300_000
 
 
-def test_memory_that_was_given_back_is_used_again() -> None:
+def test_released_buffer_is_reused() -> None:
     memory = ReusedMemory()
     first = memory.allocate(SIZE)
     memory.give_back(first)
@@ -18,7 +18,7 @@ def test_memory_that_was_given_back_is_used_again() -> None:
     assert memory.allocate(SIZE) is not first, "it is in use"
 
 
-def test_memory_with_a_view_is_not_used_again() -> None:
+def test_buffer_with_a_live_view_is_not_reused() -> None:
     memory = ReusedMemory()
     first = memory.allocate(SIZE)
     view = memoryview(first)[10:20]
@@ -29,7 +29,7 @@ def test_memory_with_a_view_is_not_used_again() -> None:
     assert memory.allocate(SIZE) is first
 
 
-def test_small_frames_do_not_take_large_memory() -> None:
+def test_small_frames_do_not_reuse_large_buffers() -> None:
     memory = ReusedMemory()
     first = memory.allocate(SIZE)
     memory.give_back(first)
@@ -37,7 +37,7 @@ def test_small_frames_do_not_take_large_memory() -> None:
     assert len(memory.allocate(1000)) == 1000
 
 
-def test_only_a_few_megabytes_wait() -> None:
+def test_buffer_pool_size_is_bounded() -> None:
     memory = ReusedMemory(8 * 1024 * 1024)
     taken = [memory.allocate(1024 * 1024) for _ in range(20)]
     for each in taken:
@@ -48,7 +48,7 @@ def test_only_a_few_megabytes_wait() -> None:
     assert memory.size <= 8 * 1024 * 1024
 
 
-def test_a_frame_in_reused_memory_shows_nothing_of_the_frame_before() -> None:
+def test_reused_buffer_leaks_no_bytes_of_the_previous_frame() -> None:
     memory = ReusedMemory()
     reader = FrameReader(allocate=memory.allocate)
     for filling, size in ((b"a", SIZE), (b"b", SIZE - 5000)):

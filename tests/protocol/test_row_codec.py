@@ -56,7 +56,7 @@ def test_codecs_agree_on_whole_and_damaged_messages(cls, version):
 
 
 @each_version
-def test_codecs_refuse_the_same_fields_of_other_versions(cls, version):
+def test_codecs_agree_on_fields_that_a_version_does_not_support(cls, version):
     rng = Random(version)
     for other in (cls.MIN_VERSION, 11, 12, cls.MAX_VERSION):
         made = message(rng, cls, other)
@@ -80,7 +80,7 @@ def test_codecs_refuse_the_same_fields_of_other_versions(cls, version):
         ("", "ends too early"),
     ],
 )
-def test_wrong_tagged_fields_are_refused(tags, refusal):
+def test_malformed_tagged_fields_raise_protocol_error(tags, refusal):
     with pytest.raises(ProtocolError, match=refusal):
         agreed_message(m.FetchRequest, 17, m.FetchRequest().encode(17)[:-1] + bytes.fromhex(tags))
 
@@ -104,7 +104,7 @@ def test_strings_have_a_limit_and_need_not_be_utf8():
         (64, lambda number: m.FetchRequest(topics=[m.FetchTopic(partitions=[m.FetchPartition(fetch_offset=number)])])),
     ],
 )
-def test_a_number_never_wraps(bits, request_with):
+def test_integer_overflow_raises_instead_of_wrapping(bits, request_with):
     cls, limit = type(request_with(0)), 1 << bits - 1
     for build in both_codecs(cls, 12, "build"):
         for number in (-limit, -113, limit - 1):  # mypyc signals errors with -113
@@ -114,7 +114,7 @@ def test_a_number_never_wraps(bits, request_with):
                 build(request_with(number))
 
 
-def test_codecs_have_the_same_budget_of_objects():
+def test_codecs_enforce_the_same_allocation_limit():
     maximum = 14_562
     for parse in both_codecs(m.ProduceRequest, 9, "parse"):
         assert len(parse(produce_request(*[None] * maximum).encode(9), 0, 0).topic_data[0].partition_data) == maximum
@@ -147,7 +147,7 @@ def test_a_large_frame_is_not_copied():
         assert peak < 100_000
 
 
-def test_large_records_of_any_type_are_passed_on():
+def test_large_record_buffers_of_any_type_are_not_copied():
     part_of_a_file = range(5000)  # it has only a length, too
     large = [bytes(2048), bytearray(2048), memoryview(bytes(2048)), part_of_a_file]
     for build in both_codecs(m.ProduceRequest, 12, "build"):
@@ -155,7 +155,7 @@ def test_large_records_of_any_type_are_passed_on():
         assert build(produce_request(bytearray(b"a"), memoryview(b"b"))) == [produce_request(b"a", b"b").encode(12)]
 
 
-def test_few_topic_ids_are_kept():
+def test_topic_id_cache_is_bounded():
     for number in range(5000):
         assert field_io.uuid_of(number.to_bytes(16)).int == number
     assert len(field_io._uuids) <= 4096

@@ -1,4 +1,4 @@
-"""Batches that follow each other: how far they are plainly in order."""
+"""Finds runs of consecutive batches with contiguous offsets."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_run_of_plain_batches_ends_before_irregular_batch(third: bytes, why: str
     assert in_a_row(data, 0, len(data), 10, EPOCH, 100) == (2 * SIZE, 14), why
 
 
-def test_a_row_ends_where_it_is_told_to() -> None:
+def test_run_of_batches_stops_at_the_offset_or_byte_limit() -> None:
     data = memoryview(b"".join(batch(base) for base in range(10, 20, 2)))
     assert in_a_row(data, 0, len(data), 10, EPOCH, 20) == (5 * SIZE, 20)
     assert in_a_row(data, 0, len(data), 10, EPOCH, 15) == (2 * SIZE, 14)

@@ -67,5 +67,5 @@ def test_other_encoding_errors_keep_their_type() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "-1", "²", "\u0663", " 1", "9" * 5000], ids=lambda text: ascii(text[:5]))
-def test_only_a_few_ascii_digits_are_a_whole_number(text: str) -> None:
+def test_whole_number_accepts_only_short_ascii_digit_strings(text: str) -> None:
     assert (whole_number(text), whole_number("007")) == (None, 7)

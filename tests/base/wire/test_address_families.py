@@ -38,7 +38,7 @@ async def page(host, port, header=b""):
 
 
 @pytest.mark.parametrize("everywhere", ["0.0.0.0", "::", ""])
-async def test_each_client_has_the_address_of_its_own_family(everywhere):
+async def test_dual_stack_port_reports_ipv4_and_ipv6_client_addresses(everywhere):
     server = StatusServer(RealNetwork(), {}, TellsTheClient())
     port = await server.start(everywhere, 0)
     for host in HOSTS if has_ipv6() else HOSTS[:1]:
@@ -46,7 +46,7 @@ async def test_each_client_has_the_address_of_its_own_family(everywhere):
     await server.stop()
 
 
-async def test_datagrams_are_exchanged_with_both_families():
+async def test_datagrams_are_exchanged_over_ipv4_and_ipv6():
     with closing(await RealNetwork().datagram("", 0)) as everywhere:
         for host in HOSTS if has_ipv6() else HOSTS[:1]:
             with closing(await RealNetwork().datagram(host, 0)) as peer:
@@ -57,7 +57,7 @@ async def test_datagrams_are_exchanged_with_both_families():
 
 
 @pytest.mark.parametrize("header", [b"", V2_SIGNATURE + b"\x20\0\0\0", b"PROXY TCP4 192.0.2.7 192.0.2.9 1 2\r\n"])
-async def test_the_header_of_a_health_check_is_skipped_and_not_believed(header):
+async def test_http_port_ignores_the_proxy_header_of_a_health_check(header):
     server = StatusServer(RealNetwork(), {}, TellsTheClient())
     port = await server.start("127.0.0.1", 0, ProxyGate(["127.0.0.1"]).skip_header)
     assert await page("127.0.0.1", port, header) == (200, "127.0.0.1")

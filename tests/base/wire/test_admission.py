@@ -41,7 +41,7 @@ class Client:
         self.closed = True
 
 
-async def test_cve_2022_34917_the_oldest_connections_without_a_login_make_room() -> None:
+async def test_cve_2022_34917_oldest_unauthenticated_connections_are_evicted() -> None:
     admission, clients = Admission(), [Client() for _ in range(1500)]
     for client in clients[:1000]:
         assert admission.enter(client)
@@ -52,7 +52,7 @@ async def test_cve_2022_34917_the_oldest_connections_without_a_login_make_room()
     assert [at for at, client in enumerate(clients) if client.closed] == list(range(250, 510))
 
 
-async def test_a_full_listener_lets_clients_wait_and_others_in() -> None:
+async def test_listener_connection_limit_queues_only_clients_of_that_listener() -> None:
     admission = Admission(lambda: Rules(total=3, listener=1))
     first, second, inside, last = Client(), Client(), Client(listener="INSIDE"), Client()
     assert all(admission.enter(client) for client in (first, second, inside, last))
@@ -63,7 +63,7 @@ async def test_a_full_listener_lets_clients_wait_and_others_in() -> None:
     assert (second.queued, last.queued) == (False, True)
 
 
-async def test_the_reason_why_clients_wait_is_told_while_they_do(caplog: pytest.LogCaptureFixture) -> None:
+async def test_connection_limit_is_reported_while_clients_are_queued(caplog: pytest.LogCaptureFixture) -> None:
     rules = Rules(total=1)
     rules.total_source = "half of the open file limit"
     admission = Admission(lambda: rules)
@@ -78,7 +78,7 @@ async def test_the_reason_why_clients_wait_is_told_while_they_do(caplog: pytest.
     assert (admission.full, admission.waiting) == ("", 0)
 
 
-async def test_a_changed_rate_ends_the_waiting_of_connections() -> None:
+async def test_raising_the_connection_rate_admits_queued_connections() -> None:
     class Slow(Rules):
         def listener_delay(self, _: str) -> float:
             return 3600.0 if self.rate_limits == 1 else 0.0
@@ -96,7 +96,7 @@ async def test_a_changed_rate_ends_the_waiting_of_connections() -> None:
     assert (client.queued, gone.queued) == (False, True)
 
 
-async def test_refused_connections_take_no_place_of_their_address() -> None:
+async def test_rejected_connections_do_not_count_toward_the_per_ip_limit() -> None:
     admission = Admission(lambda: Rules(address=1))
     served, refused, later = Client(), Client(), Client()
     assert admission.enter(served)

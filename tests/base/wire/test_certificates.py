@@ -84,7 +84,9 @@ async def test_a_new_certificate_is_used_without_a_restart(directory: Path, capl
         (CA.sign("broker", "localhost"), "ssl.allow.san.changes"),
     ],
 )
-async def test_another_subject_or_fewer_names_need_permission(directory: Path, other: Signed, setting: str) -> None:
+async def test_changed_subject_or_removed_san_requires_an_opt_in_setting(
+    directory: Path, other: Signed, setting: str
+) -> None:
     node = Node(directory)
     node.replace(other)
     assert setting in await node.refusal()
@@ -106,7 +108,7 @@ async def test_another_subject_or_fewer_names_need_permission(directory: Path, o
     ],
     ids=["expired", "not yet valid", "another key", "without its issuer", "empty", "half written"],
 )
-async def test_a_good_certificate_is_kept(
+async def test_invalid_renewal_keeps_the_current_certificate(
     content: Callable[[], Signed | str], words: str, directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     node = Node(directory)
@@ -129,7 +131,7 @@ async def test_a_good_certificate_is_kept(
     node.runtime.close()
 
 
-async def test_an_expired_certificate_makes_room_for_any_other(directory: Path) -> None:
+async def test_expired_certificate_can_be_replaced_by_another_expired_one(directory: Path) -> None:
     node = Node(directory)
     expired = CA.sign("broker", "localhost", "127.0.0.1", days=-0.5)
     node.listener._stores = TlsStores(read_key_store((expired.key_pem() + expired.certificate_pem).encode()), ())
@@ -140,7 +142,9 @@ async def test_an_expired_certificate_makes_room_for_any_other(directory: Path) 
     node.runtime.close()
 
 
-async def test_a_changed_setting_names_another_file(directory: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+async def test_keystore_location_can_change_only_within_its_directory(
+    directory: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     node = Node(directory)
     static, first = node.certificates.present(), node.shown()
     renewed = CA.sign("broker", "localhost", "127.0.0.1")
@@ -180,7 +184,7 @@ def test_client_certificates_are_required_requested_or_ignored(directory: Path) 
             principal(node, own)
 
 
-async def test_a_trust_store_may_hold_an_authority_without_its_root(directory: Path) -> None:
+async def test_truststore_accepts_an_intermediate_ca_without_its_root(directory: Path) -> None:
     issuing = Authority("Issuing CA", CA)
     ann = issuing.sign("ann").pem(directory / "ann.pem")
     trusted = issuing.file(directory / "issuing.pem")
@@ -206,13 +210,13 @@ async def test_a_trust_store_may_hold_an_authority_without_its_root(directory: P
         ({"ssl.keystore.key": "-----BEGIN SECRET-----"}, "remove one"),
     ],
 )
-def test_settings_that_cannot_work_are_refused_at_start(directory: Path, settings: dict[str, str], words: str) -> None:
+def test_invalid_tls_settings_fail_at_startup(directory: Path, settings: dict[str, str], words: str) -> None:
     with pytest.raises(ConfigError, match=words) as caught:
         Node(directory, **settings)
     assert "BEGIN SECRET" not in str(caught.value)
 
 
-def test_old_versions_of_tls_and_other_ciphers_are_refused(directory: Path) -> None:
+def test_handshake_uses_only_enabled_protocols_and_cipher_suites(directory: Path) -> None:
     node = Node(directory, ssl_enabled_protocols="TLSv1.2,TLSv1.1,TLSv1", ssl_cipher_suites=SUITE)
     server, _ = handshake(node.listener.context, trusting(CA))
     assert (server.version(), (server.cipher() or ("",))[0]) == ("TLSv1.2", "ECDHE-ECDSA-AES256-GCM-SHA384")
@@ -223,12 +227,12 @@ def test_old_versions_of_tls_and_other_ciphers_are_refused(directory: Path) -> N
 
 
 @pytest.mark.parametrize(("suites", "version"), [(SUITE, "TLSv1.2"), (f"{SUITE},{TLS_1_3}", "TLSv1.3")])
-def test_a_version_of_tls_without_a_listed_suite_is_off(directory: Path, suites: str, version: str) -> None:
+def test_tls_version_without_a_configured_cipher_suite_is_disabled(directory: Path, suites: str, version: str) -> None:
     server, _ = handshake(Node(directory, ssl_cipher_suites=suites).listener.context, trusting(CA))
     assert server.version() == version
 
 
-async def test_an_expired_authority_above_the_issuer_raises_no_alert(directory: Path) -> None:
+async def test_expired_ca_above_the_issuer_raises_no_alert(directory: Path) -> None:
     expired = Authority("Old root")
     expired.certificate = _expired(expired)
     issuing = Authority("Issuing CA", expired)
@@ -261,7 +265,7 @@ FOR_REVOCATIONS = x509.KeyUsage(False, False, False, False, False, False, True, 
         (FOR_SERVERS, "none", ""),
     ],
 )
-async def test_a_certificate_for_another_purpose_replaces_no_good_one(
+async def test_renewal_with_the_wrong_key_usage_is_rejected(
     usage: x509.ExtensionType, client_auth: str, words: str, directory: Path
 ) -> None:
     node = Node(directory, listeners="SSL://127.0.0.1:9093", ssl_client_auth=client_auth)
@@ -273,7 +277,7 @@ async def test_a_certificate_for_another_purpose_replaces_no_good_one(
 
 
 @pytest.mark.parametrize("place", ["trusted root", "second intermediate", "authority of clients"])
-async def test_the_earliest_end_of_the_chain_is_watched(place: str, directory: Path) -> None:
+async def test_earliest_expiry_in_the_certificate_chain_is_monitored(place: str, directory: Path) -> None:
     node = Node(directory, ssl_client_auth="required" if place == "authority of clients" else "none")
     ending = Authority("Ending", CA if place == "second intermediate" else None, days=5)
     issuing = Authority("Issuing CA", CA if place == "authority of clients" else ending)
@@ -286,7 +290,7 @@ async def test_the_earliest_end_of_the_chain_is_watched(place: str, directory: P
     assert node.certificates.earliest_expiring_cas() == {"SSL": "CN=Ending"}
 
 
-async def test_stores_with_which_nodes_would_refuse_each_other_are_refused(directory: Path) -> None:
+async def test_renewal_that_would_break_inter_broker_tls_is_rejected(directory: Path) -> None:
     node = Node(directory, listeners="SSL://127.0.0.1:9093", ssl_client_auth="required")
     namesake = Authority()
     namesake.file(directory / "ca.pem")
@@ -298,7 +302,7 @@ async def test_stores_with_which_nodes_would_refuse_each_other_are_refused(direc
     assert not await node.refusal()
 
 
-async def test_a_chain_with_the_former_key_of_its_issuer_is_refused(directory: Path) -> None:
+async def test_chain_with_a_mismatched_issuer_key_is_rejected(directory: Path) -> None:
     node, signed = Node(directory), Authority("Issuing CA", CA).sign("broker", "localhost", "127.0.0.1")
     node.file.write_text(signed.key_pem() + signed.certificate_pem + ISSUING.pem)
     assert "signed with a different key" in await node.refusal()

@@ -98,7 +98,7 @@ async def connected(broker: Broker, **options: float) -> AsyncIterator[KafkaClie
             await client.close()
 
 
-async def test_versions_are_settled_and_the_newest_common_one_is_used() -> None:
+async def test_client_negotiates_the_highest_common_api_version() -> None:
     broker = Broker()
     broker.versions[ApiKey.HEARTBEAT] = (0, 2)
     async with connected(broker) as client:
@@ -108,7 +108,7 @@ async def test_versions_are_settled_and_the_newest_common_one_is_used() -> None:
         assert broker.seen[-1].client_id == "sprawl"
 
 
-async def test_a_broker_that_knows_only_the_oldest_version_question_is_asked_again() -> None:
+async def test_client_falls_back_to_api_versions_v0() -> None:
     broker = Broker()
     broker.knows_flexible_versions = False
     async with connected(broker) as client:
@@ -117,7 +117,7 @@ async def test_a_broker_that_knows_only_the_oldest_version_question_is_asked_aga
         assert client.versions[ApiKey.HEARTBEAT].highest == HeartbeatRequest.MAX_VERSION
 
 
-async def test_what_the_broker_does_not_offer_is_not_sent() -> None:
+async def test_unsupported_request_fails_without_being_sent() -> None:
     broker = Broker()
     del broker.versions[ApiKey.DESCRIBE_CLUSTER]
     broker.versions[ApiKey.HEARTBEAT] = (90, 99)
@@ -129,7 +129,7 @@ async def test_what_the_broker_does_not_offer_is_not_sent() -> None:
         assert len(broker.seen) == 1
 
 
-async def test_requests_overlap_and_answers_find_their_askers() -> None:
+async def test_pipelined_responses_are_matched_to_their_requests() -> None:
     broker = Broker()
     held: list[FrameHeader] = []
 
@@ -157,7 +157,7 @@ async def test_request_encoded_ahead_gets_correlation_id_when_sent() -> None:
         assert len({header.correlation_id for header in broker.seen}) == len(broker.seen) == 3
 
 
-async def test_no_more_requests_are_on_their_way_than_allowed() -> None:
+async def test_client_respects_max_in_flight() -> None:
     broker = Broker()
     on_their_way: list[int] = []
     async with connected(broker, max_in_flight=2) as client:
@@ -173,7 +173,7 @@ async def test_no_more_requests_are_on_their_way_than_allowed() -> None:
         assert max(on_their_way) == 2
 
 
-async def test_a_late_answer_costs_the_connection() -> None:
+async def test_request_timeout_closes_the_connection() -> None:
     broker = Broker()
 
     async def never(header: FrameHeader, writer: asyncio.StreamWriter) -> None:
@@ -205,7 +205,7 @@ async def test_a_timeout_resets_the_connection_so_that_the_kernel_sends_nothing_
         assert isinstance(await ended, ConnectionResetError)
 
 
-async def test_a_short_timeout_counts_behind_a_long_one() -> None:
+async def test_short_timeout_fires_while_an_earlier_request_is_pending() -> None:
     broker = Broker()
     asked = asyncio.Event()
 
@@ -239,7 +239,7 @@ async def test_connection_closes_if_cancelled_request_is_never_answered() -> Non
         assert not client.connected
 
 
-async def test_a_lost_connection_fails_what_was_on_its_way() -> None:
+async def test_lost_connection_fails_in_flight_requests() -> None:
     broker = Broker()
 
     async def hang_up(header: FrameHeader, writer: asyncio.StreamWriter) -> None:
@@ -253,7 +253,7 @@ async def test_a_lost_connection_fails_what_was_on_its_way() -> None:
         assert not client.connected
 
 
-async def test_giving_up_on_a_request_leaves_the_others_alone() -> None:
+async def test_cancelling_a_request_does_not_affect_other_requests() -> None:
     broker = Broker()
     release = asyncio.Event()
 
@@ -274,7 +274,7 @@ async def test_giving_up_on_a_request_leaves_the_others_alone() -> None:
 
 
 @pytest.mark.parametrize("shift", [1, -1])
-async def test_an_answer_out_of_turn_ends_the_connection(shift: int) -> None:
+async def test_wrong_correlation_id_closes_the_connection(shift: int) -> None:
     broker = Broker()
 
     async def confuse(header: FrameHeader, writer: asyncio.StreamWriter) -> None:
@@ -291,7 +291,7 @@ async def test_an_answer_out_of_turn_ends_the_connection(shift: int) -> None:
 @pytest.mark.parametrize(
     "sent", [b"\x7f\xff\xff\xff", b"HTTP/1.1 400 Bad Request\r\n\r\n", b"\0\0\0\4\0\0\0\2", b"\0\0\0\6\0\0\0\2\xff\xff"]
 )
-async def test_an_answer_that_cannot_be_read_ends_the_connection(sent: bytes) -> None:
+async def test_malformed_response_closes_the_connection(sent: bytes) -> None:
     broker = Broker()
 
     async def babble(header: FrameHeader, writer: asyncio.StreamWriter) -> None:
@@ -303,7 +303,7 @@ async def test_an_answer_that_cannot_be_read_ends_the_connection(sent: bytes) ->
             await client.request(HeartbeatRequest(), timeout=5)
 
 
-async def test_produce_without_acknowledgement_waits_for_nothing() -> None:
+async def test_produce_with_acks_0_awaits_no_response() -> None:
     broker = Broker()
     arrived = asyncio.Event()
 
@@ -326,7 +326,7 @@ async def test_connect_to_stopped_broker_fails_with_its_address() -> None:
         await KafkaClient(RealRuntime()).connect("127.0.0.1", broker.port)
 
 
-async def test_not_a_kafka_broker() -> None:
+async def test_connecting_to_an_http_server_raises_a_client_error() -> None:
     async def web(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n")
         writer.close()
@@ -337,5 +337,5 @@ async def test_not_a_kafka_broker() -> None:
             await KafkaClient(RealRuntime()).connect("127.0.0.1", server.sockets[0].getsockname()[1])
 
 
-def test_the_first_question_is_version_3() -> None:
+def test_api_versions_v3_is_supported() -> None:
     assert ApiVersionsRequest.MIN_VERSION <= 3 <= ApiVersionsRequest.MAX_VERSION

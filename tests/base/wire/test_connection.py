@@ -1,4 +1,4 @@
-"""One connection, driven without a socket: order of answers, what overlaps, when reading stops."""
+"""One connection without a socket: response order, pipelining and backpressure."""
 
 from __future__ import annotations
 
@@ -158,7 +158,7 @@ def heartbeat(context: RequestContext, request: Any) -> Response:
     return HeartbeatResponse()
 
 
-async def test_answers_leave_in_the_order_of_requests() -> None:
+async def test_responses_are_sent_in_request_order() -> None:
     produces = Produces()
     harness = Harness({ApiKey.PRODUCE: produces}, ConnectionLimits())
     for correlation_id in (1, 2, 3):
@@ -195,7 +195,7 @@ async def test_requests_after_produce_wait_for_its_response() -> None:
     assert harness.transport.correlation_ids() == [1, 2, 3]
 
 
-async def test_reading_stops_while_too_much_is_unanswered() -> None:
+async def test_reading_pauses_at_the_limit_of_pipelined_requests() -> None:
     produces = Produces()
     harness = Harness({ApiKey.PRODUCE: produces}, ConnectionLimits(max_pipelined=2))
     harness.request(1, ProduceRequest(acks=-1), 9)
@@ -207,7 +207,7 @@ async def test_reading_stops_while_too_much_is_unanswered() -> None:
     assert harness.transport.reading
 
 
-async def test_reading_stops_while_the_node_is_over_its_budget() -> None:
+async def test_reading_pauses_while_request_memory_is_exhausted() -> None:
     produces = Produces()
     harness = Harness({ApiKey.PRODUCE: produces}, ConnectionLimits(), budget=10)
     harness.request(1, ProduceRequest(acks=-1), 9)
@@ -217,7 +217,7 @@ async def test_reading_stops_while_the_node_is_over_its_budget() -> None:
     assert harness.transport.reading
 
 
-async def test_a_client_that_does_not_read_gets_no_further_requests_started() -> None:
+async def test_write_backpressure_pauses_request_processing() -> None:
     harness = Harness({ApiKey.HEARTBEAT: heartbeat}, ConnectionLimits())
     harness.connection.pause_writing()
     harness.request(1, HeartbeatRequest(), 4)
@@ -257,7 +257,7 @@ async def test_health_checks_that_speak_http_do_not_fill_the_log(caplog: pytest.
     assert said[1].endswith("(3 times recently)")
 
 
-async def test_an_unknown_version_of_api_versions_is_answered_in_version_0() -> None:
+async def test_unsupported_api_versions_request_gets_a_v0_response() -> None:
     def api_versions(context: RequestContext, request: Any) -> Response:
         code = ErrorCode.UNSUPPORTED_VERSION if context.api_version > 5 else ErrorCode.NONE
         return ApiVersionsResponse(error_code=int(code))
@@ -279,7 +279,7 @@ async def test_a_client_that_is_too_old_is_logged_with_its_id_and_the_remedy(cap
     assert "supports versions 3 to 13. Upgrade its client library" in warning
 
 
-async def test_a_refusal_of_the_whole_request_is_answered_where_there_is_a_field_for_it() -> None:
+async def test_handler_error_is_returned_as_the_top_level_error_code() -> None:
     def reject(context: RequestContext, request: Any) -> Response:
         raise ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "not yet")
 
@@ -289,7 +289,7 @@ async def test_a_refusal_of_the_whole_request_is_answered_where_there_is_a_field
     assert struct.pack(">h", int(ErrorCode.COORDINATOR_NOT_AVAILABLE)) in harness.transport.sent
 
 
-async def test_a_failure_of_the_broker_is_answered_and_logged_with_the_request(
+async def test_handler_exception_is_logged_and_returns_unknown_server_error(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     def fail(context: RequestContext, request: Any) -> Response:
@@ -308,7 +308,7 @@ def begin(harness: Harness, size: int, arrived: int) -> None:
     harness.receive(struct.pack(">i", size) + bytes(arrived))
 
 
-async def test_a_request_over_a_slow_line_takes_as_long_as_it_takes() -> None:
+async def test_slowly_arriving_request_does_not_time_out() -> None:
     harness = Harness({ApiKey.HEARTBEAT: heartbeat}, ConnectionLimits(max_stall=30, max_idle=600))
     request = b"".join(frame_request(7, "test", HeartbeatRequest(group_id="g" * 1000), 4))
     for at in range(0, len(request), 10):
@@ -379,7 +379,7 @@ async def test_other_nodes_do_not_wait_for_the_memory_that_clients_hold() -> Non
     assert node.transport.reading
 
 
-async def test_answers_that_a_client_does_not_read_are_counted_until_it_has_read_them() -> None:
+async def test_unsent_responses_count_toward_response_memory() -> None:
     harness = Harness({ApiKey.HEARTBEAT: heartbeat}, ConnectionLimits())
     harness.transport.unread = 1
     harness.request(1, HeartbeatRequest(), 4)
@@ -409,7 +409,7 @@ async def test_client_that_stops_reading_is_disconnected_if_response_memory_is_s
     assert harness.transport.closed
 
 
-async def test_an_idle_client_is_cut_off_whatever_it_has_not_read() -> None:
+async def test_idle_connection_is_aborted_despite_unsent_responses() -> None:
     harness = Harness({ApiKey.HEARTBEAT: heartbeat}, ConnectionLimits(max_idle=60))
     harness.transport.unread = 5_000_000
     harness.request(1, HeartbeatRequest(), 4)
@@ -422,7 +422,7 @@ async def test_an_idle_client_is_cut_off_whatever_it_has_not_read() -> None:
     assert harness.transport.aborted, "to close would wait for the client to read"
 
 
-async def test_an_idle_client_is_closed_and_one_with_a_request_under_way_is_not() -> None:
+async def test_idle_timeout_skips_a_connection_with_an_in_flight_request() -> None:
     produces = Produces()
     harness = Harness({ApiKey.PRODUCE: produces}, ConnectionLimits(max_idle=60))
     harness.request(1, ProduceRequest(acks=-1), 9)
@@ -453,7 +453,7 @@ async def test_work_that_is_cancelled_before_it_begins_leaves_no_coroutine_behin
     assert (begun, inspect.getcoroutinestate(coroutine)) == ([], inspect.CORO_CLOSED)
 
 
-async def test_a_lost_connection_gives_its_memory_back_and_cancels_its_work() -> None:
+async def test_lost_connection_releases_its_memory_and_cancels_its_requests() -> None:
     cancelled = asyncio.Event()
 
     async def slow(context: RequestContext, request: Any) -> Response:
@@ -473,7 +473,7 @@ async def test_a_lost_connection_gives_its_memory_back_and_cancels_its_work() ->
     assert harness.lost == [harness.connection]
 
 
-async def test_a_client_that_hangs_up_in_the_same_turn_leaves_nothing_unawaited() -> None:
+async def test_immediate_disconnect_leaves_no_unawaited_coroutine() -> None:
     """A coroutine that is dropped before it has begun is a warning in the log, and an error in these tests."""
 
     async def answer(context: RequestContext, request: Any) -> Response:
@@ -487,7 +487,7 @@ async def test_a_client_that_hangs_up_in_the_same_turn_leaves_nothing_unawaited(
     gc.collect()
 
 
-async def test_answers_of_one_turn_leave_in_one_write_though_later_requests_still_wait() -> None:
+async def test_responses_of_one_loop_iteration_share_one_write() -> None:
     answers = [Later() for _ in range(6)]
     unanswered = iter(answers)
     harness = Harness({ApiKey.PRODUCE: lambda *_: next(unanswered)}, ConnectionLimits())
@@ -501,7 +501,7 @@ async def test_answers_of_one_turn_leave_in_one_write_though_later_requests_stil
     assert harness.transport.correlation_ids() == [0, 1, 2, 3, 4], "with few requests under way, it does not wait"
 
 
-def test_a_client_waits_for_the_longest_time_of_its_answers_and_no_longer() -> None:
+def test_connection_is_muted_for_the_longest_throttle_time() -> None:
     seconds = [1.0, 3.0, 2.0]
 
     async def produce(context: RequestContext, request: Any) -> Response:
@@ -523,7 +523,7 @@ def test_a_client_waits_for_the_longest_time_of_its_answers_and_no_longer() -> N
         world.run(main())
 
 
-async def test_a_throttled_client_goes_on_when_its_quota_changes() -> None:
+async def test_ending_throttling_unmutes_the_connection() -> None:
     def produce(context: RequestContext, request: Any) -> Response:
         context.connection.mute_seconds = 3600.0
         return ProduceResponse()
@@ -577,7 +577,7 @@ async def test_draining_connection_answers_pending_requests_and_closes() -> None
     assert harness.transport.closed
 
 
-async def test_bytes_behind_a_request_are_ignored() -> None:
+async def test_trailing_bytes_after_a_request_are_ignored() -> None:
     """librdkafka leaves three behind Metadata."""
     seen: list[object] = []
 
@@ -593,7 +593,7 @@ async def test_bytes_behind_a_request_are_ignored() -> None:
     assert not harness.transport.closed
 
 
-async def test_a_name_in_latin_1_is_read_as_kafka_reads_it() -> None:
+async def test_invalid_utf8_in_a_string_is_replaced_as_in_kafka() -> None:
     seen: list[str] = []
 
     def note(context: RequestContext, request: Any) -> Response:
@@ -607,7 +607,7 @@ async def test_a_name_in_latin_1_is_read_as_kafka_reads_it() -> None:
     assert seen == ["caf\ufffd"] * 2
 
 
-async def test_nothing_is_read_between_the_answer_to_a_node_and_tls() -> None:
+async def test_reading_pauses_during_the_tls_upgrade_of_a_peer_connection() -> None:
     harness: Harness
 
     def handler(context: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse:

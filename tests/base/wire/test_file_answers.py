@@ -1,4 +1,4 @@
-"""Connections get a transport for parts of files once a response needs it."""
+"""A connection creates its file transport when a response first contains a file region."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ async def test_encrypted_connections_need_no_transport_for_files() -> None:
     assert not consumer.made
 
 
-async def test_connections_that_cannot_send_files_get_records() -> None:
+async def test_connection_without_sendfile_uses_the_regular_transport() -> None:
     consumer = Consumer(possible=False)
     for correlation_id in (1, 2):
         consumer.harness.request(correlation_id, HeartbeatRequest(), 4)
@@ -74,7 +74,7 @@ async def test_connections_that_cannot_send_files_get_records() -> None:
     assert consumer.harness.transport.correlation_ids() == [1, 2]
 
 
-async def test_a_client_that_hangs_up_gets_its_files_first() -> None:
+async def test_client_eof_closes_the_file_transport_gracefully() -> None:
     consumer = Consumer()
     consumer.harness.request(1, HeartbeatRequest(), 4)
     assert consumer.harness.connection.eof_received(), "the loop must not close it"

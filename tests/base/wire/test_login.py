@@ -1,4 +1,4 @@
-"""Logins on a connection without a socket: what passes before them, how they fail, and how sessions end."""
+"""SASL on a connection without a socket: requests before authentication, failures and session expiry."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ async def test_a_request_before_login_closes_the_connection_unanswered() -> None
 
 
 @on_virtual_time
-async def test_a_client_that_skips_its_login_cannot_come_back_at_once() -> None:
+async def test_unauthenticated_request_closes_the_connection_after_a_delay() -> None:
     client = Client(limits=ConnectionLimits(linger=0.01).with_login(max_frame=65_536, seconds=10.0))
     assert await client.ask(MetadataRequest(), 12) is None
     assert (client.closed, client.harness.transport.reading) == (False, False)
@@ -164,7 +164,7 @@ async def test_after_login_a_request_may_be_large() -> None:
     assert not client.closed
 
 
-async def test_a_mechanism_that_is_off_is_refused_with_the_list_of_others() -> None:
+async def test_disabled_sasl_mechanism_is_rejected_with_the_enabled_ones_listed() -> None:
     client = Client()
     answer = await client.ask(SaslHandshakeRequest(mechanism="GSSAPI"), 1)
     assert (answer.error_code, answer.mechanisms) == (ErrorCode.UNSUPPORTED_SASL_MECHANISM, ["PLAIN"])
@@ -172,7 +172,7 @@ async def test_a_mechanism_that_is_off_is_refused_with_the_list_of_others() -> N
 
 
 @pytest.mark.parametrize("mechanism", [MECHANISM, GOSSIP_MECHANISM])
-async def test_clients_cannot_use_the_mechanisms_of_nodes_on_their_listener(mechanism: str) -> None:
+async def test_client_listener_rejects_inter_broker_sasl_mechanisms(mechanism: str) -> None:
     """CVE-2018-1288: a client must not pose as a replica. The listener of the nodes has another name here."""
     client = Client()
     answer = await client.ask(SaslHandshakeRequest(mechanism=mechanism), 1)
@@ -180,7 +180,7 @@ async def test_clients_cannot_use_the_mechanisms_of_nodes_on_their_listener(mech
     assert client.closed
 
 
-async def test_early_peer_login_is_refused_without_warning(caplog: pytest.LogCaptureFixture) -> None:
+async def test_early_peer_handshake_is_rejected_without_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     client = Client(delay=60.0, nodes_on="PLAINTEXT")
     answer = await client.ask(SaslHandshakeRequest(mechanism=GOSSIP_MECHANISM), 1)
     assert (answer.error_code, client.closed) == (ErrorCode.UNSUPPORTED_SASL_MECHANISM, True)
@@ -188,7 +188,7 @@ async def test_early_peer_login_is_refused_without_warning(caplog: pytest.LogCap
 
 
 @on_virtual_time
-async def test_wrong_credentials_are_answered_late_and_then_the_connection_closes() -> None:
+async def test_failed_authentication_responds_after_a_delay_and_closes_the_connection() -> None:
     client = Client(delay=0.01)
     client.harness.request(1, SaslHandshakeRequest(mechanism="PLAIN"), 1)
     await settle()
@@ -205,7 +205,7 @@ async def test_wrong_credentials_are_answered_late_and_then_the_connection_close
     assert client.asked == []
 
 
-async def test_a_client_is_told_how_long_its_session_lasts_and_is_closed_after_that() -> None:
+async def test_request_after_the_sasl_session_lifetime_closes_the_connection() -> None:
     client = Client(max_reauth_ms=5000)
     assert (await client.log_in()).session_lifetime_ms == 5000
     client.harness.connection.check_deadlines(client.harness.now + 4)
@@ -234,7 +234,7 @@ async def test_a_failed_login_ends_a_running_session() -> None:
     assert client.counted == ["PLAINTEXT PLAIN accepted", "PLAINTEXT PLAIN refused"]
 
 
-async def test_raw_tokens_follow_the_first_version_of_the_handshake() -> None:
+async def test_sasl_handshake_v0_uses_raw_tokens() -> None:
     client = Client()
     assert (await client.ask(SaslHandshakeRequest(mechanism="PLAIN"), 0)).error_code == 0
     client.harness.transport.sent.clear()
@@ -245,7 +245,7 @@ async def test_raw_tokens_follow_the_first_version_of_the_handshake() -> None:
     assert await client.ask(MetadataRequest(), 12) is not None
 
 
-async def test_a_wrong_raw_token_can_only_close() -> None:
+async def test_invalid_raw_sasl_token_closes_the_connection_without_a_response() -> None:
     client = Client()
     await client.ask(SaslHandshakeRequest(mechanism="PLAIN"), 0)
     client.harness.transport.sent.clear()
@@ -254,7 +254,7 @@ async def test_a_wrong_raw_token_can_only_close() -> None:
     assert (bytes(client.harness.transport.sent), client.closed) == (b"", True)
 
 
-async def test_the_time_for_a_login_begins_once_there_is_a_place_for_the_client() -> None:
+async def test_authentication_timeout_starts_when_the_connection_is_admitted() -> None:
     client = Client()
     connection = client.harness.connection
     connection.queued = True

@@ -1,4 +1,4 @@
-"""The budget for requests: bounded whatever arrives, and never a deadlock."""
+"""Request and response memory stays bounded and never deadlocks."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Sender:
 
 
 @given(st.lists(st.integers(1, 5000), min_size=1, max_size=40), st.integers(1, 6000), st.randoms(use_true_random=False))
-def test_every_request_arrives_and_the_budget_is_exceeded_by_one_at_most(
+def test_request_memory_never_deadlocks_and_overshoots_by_at_most_one_request(
     sizes: list[int], budget: int, rng: random.Random
 ) -> None:
     memory = RequestMemory(budget)
@@ -56,7 +56,7 @@ def test_every_request_arrives_and_the_budget_is_exceeded_by_one_at_most(
     assert not memory.contended
 
 
-def test_a_connection_that_is_lost_lets_the_next_one_go_on() -> None:
+def test_released_request_memory_is_granted_to_the_next_waiting_connection() -> None:
     memory = RequestMemory(100)
     first, second, third = (Sender(memory, 1000) for _ in range(3))
     granted: list[Sender] = []
@@ -70,7 +70,7 @@ def test_a_connection_that_is_lost_lets_the_next_one_go_on() -> None:
     assert granted == [third]
 
 
-def test_answers_get_smaller_the_more_memory_they_take() -> None:
+def test_response_size_limit_shrinks_as_response_memory_fills() -> None:
     memory = ResponseMemory(1000)
     assert memory.room == 500
     first, second = FetchedRecordsMemory(memory), FetchedRecordsMemory(memory)
@@ -102,7 +102,7 @@ async def test_records_are_granted_memory_in_the_order_of_their_requests() -> No
     assert (memory.taken, memory.exhausted) == (0, False)
 
 
-async def test_a_fetch_that_gives_up_leaves_its_memory_to_others() -> None:
+async def test_cancelled_fetch_releases_its_memory_reservation() -> None:
     memory = ResponseMemory(1000)
     memory.take(1000)
     gone, late, last = (FetchedRecordsMemory(memory) for _ in range(3))

@@ -1,4 +1,4 @@
-"""The channel between nodes, over real connections of this machine that are treated like those to another one."""
+"""Inter-broker encryption, over real local connections that are treated as remote."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ async def test_a_node_of_an_older_version_is_still_understood() -> None:
         assert connection.peer == ONE and not connection.certificate_hash
 
 
-async def test_encrypted_connection_without_cluster_secret_is_refused_as_node() -> None:
+async def test_peer_with_a_wrong_cluster_secret_is_rejected_over_tls() -> None:
     async with cluster() as nodes:
         with pytest.raises(PeerRefusedError, match="different cluster secrets"):
             await nodes.ask(bytes(32))
@@ -149,7 +149,7 @@ async def test_encrypted_connection_without_cluster_secret_is_refused_as_node() 
         assert not nodes.seen
 
 
-async def test_a_listener_that_has_got_tls_is_found_at_the_second_attempt(tmp_path: Path) -> None:
+async def test_peer_detects_a_changed_tls_mode_on_the_second_attempt(tmp_path: Path) -> None:
     async with cluster(certificates=tmp_path) as nodes:
         outdated = NodeEncryption(expected=lambda *_: False, own=nodes.encryption._listener_tls, is_local=elsewhere)
         with pytest.raises(ClientError):
@@ -162,7 +162,7 @@ async def test_a_listener_that_has_got_tls_is_found_at_the_second_attempt(tmp_pa
         assert (await nodes.ask(encryption=outdated)).peer == ONE
 
 
-async def test_several_lanes_find_a_listener_that_has_got_tls(tmp_path: Path) -> None:
+async def test_concurrent_failed_attempts_still_detect_a_switch_to_tls(tmp_path: Path) -> None:
     async with cluster(certificates=tmp_path) as nodes:
         outdated = NodeEncryption(expected=lambda *_: False, own=nodes.encryption._listener_tls, is_local=elsewhere)
         failed = await asyncio.gather(*(nodes.ask(encryption=outdated) for _ in range(2)), return_exceptions=True)
@@ -170,7 +170,7 @@ async def test_several_lanes_find_a_listener_that_has_got_tls(tmp_path: Path) ->
         assert (await nodes.ask(encryption=outdated)).peer == ONE
 
 
-async def test_a_node_that_died_during_a_connection_is_asked_in_the_same_way_after_its_restart() -> None:
+async def test_peer_crash_during_connect_does_not_switch_the_tls_mode() -> None:
     runtime, encryption = RealRuntime(), NodeEncryption(is_local=elsewhere)
     dying = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
     host, port = dying.sockets[0].getsockname()

@@ -1,4 +1,4 @@
-"""The pacer acts on a standing queue, and only on producers that gain by gathering."""
+"""Pacing starts only under a persistent queue, and delays only producers that benefit from larger batches."""
 
 import asyncio
 import itertools
@@ -48,7 +48,7 @@ class Node:
         return self.pacer.pause(sender.pace, self.now, self.now + answer_seconds, leader_pacing_round)
 
 
-def test_a_standing_queue_spreads_the_turns_of_producers_over_a_round():
+def test_persistent_queue_staggers_producers_over_the_pacing_round():
     node = Node(*(producer() for _ in range(4))).run(1, QUEUE)
     pauses = [node.pacer.pause(sender.pace, node.now, node.now, 0.0) for sender in node.producers]
     assert node.pacer.round > 4 * QUEUE
@@ -56,30 +56,30 @@ def test_a_standing_queue_spreads_the_turns_of_producers_over_a_round():
     assert node.pacer.pause(node.producers[3].pace, node.now, node.now, 0.0) == pauses[3], "one turn in a round"
 
 
-def test_a_flood_of_transactions_starts_no_round_for_other_producers():
+def test_transactional_load_does_not_start_pacing():
     node = Node(producer(is_transactional=True, cost=STEP * 0.8), producer(cost=STEP / 10)).run(1, QUEUE)
     assert node.pacer.round == 0
 
 
-def test_bursts_get_no_pauses():
+def test_short_bursts_do_not_start_pacing():
     node = Node(producer(), producer())
     for _ in range(20):
         assert node.run(INTERVAL_SECONDS, 10 * QUEUE).run(3 * INTERVAL_SECONDS, 0).pacer.round == 0
 
 
-def test_the_round_settles_where_the_queue_ends():
+def test_pacing_round_converges_to_the_length_that_drains_the_queue():
     node = Node(producer(), producer())
     rounds = [node.run(INTERVAL_SECONDS, 0.03 if node.pacer.round < 0.15 else 0.001).pacer.round for _ in range(300)]
     assert 0.1 < min(rounds[30:]) < max(rounds[30:]) < 0.25
 
 
-def test_pauses_have_a_limit_and_end_soon_after_the_queue():
+def test_pacing_round_is_capped_and_ends_after_the_queue_drains():
     node = Node(producer(), producer()).run(30, 5.0)
     assert node.pacer.round == LONGEST_ROUND
     assert node.run(5, 0).pacer.round == 0
 
 
-def test_the_first_request_after_a_silence_gets_no_pause():
+def test_pacing_resets_after_an_idle_period():
     node = Node(producer(), producer()).run(1, QUEUE)
     node.now += RELEASE_SECONDS
     assert node.run(STEP, 0).pacer.round == 0
@@ -90,30 +90,30 @@ def test_the_first_request_after_a_silence_gets_no_pause():
     [producer(cost=STEP / 100), producer(overlaps=False), producer(size=50 * 16_000), producer("kafka-python")],
     ids=["quiet", "waits for each answer", "full batches", "logs each pause"],
 )
-def test_a_producer_that_gains_nothing_gets_no_pause_beside_a_flood(sender):
+def test_producer_that_would_not_benefit_is_not_paced(sender):
     flood = producer()
     node = Node(producer(), flood, sender).run(1, QUEUE)
     assert node.pause(sender) == 0
     assert node.pause(flood) > 0
 
 
-def test_an_answer_that_waited_for_a_disk_or_a_store_has_no_pause():
+def test_response_already_delayed_by_storage_is_not_paced():
     node = Node(producer(), producer()).run(1, QUEUE)
     assert node.pause(node.producers[0], answer_seconds=node.pacer.round) == 0
 
 
-def test_a_queue_that_other_clients_cause_pauses_no_producer():
+def test_queue_caused_by_other_clients_does_not_start_pacing():
     assert Node(producer(cost=STEP / 10), producer("librdkafka", cost=STEP / 2)).run(5, QUEUE).pacer.round == 0
 
 
-def test_clients_follow_the_round_of_a_full_leader_although_relays_cost_more():
+def test_forwarding_broker_applies_the_leaders_pacing_round():
     node = Node(*(producer(cost=STEP / 100) for _ in range(2)), producer(is_relay=True)).run(1, 0)
     assert node.pause(node.producers[0]) == 0
     node.now += 1
     assert node.pause(node.producers[0], leader_pacing_round=0.2) > 0
 
 
-def test_the_setting_turns_everything_off():
+def test_disabled_pacer_delays_no_producer():
     flood = producer("librdkafka", has_backlog=True)
     node = Node(producer(), producer(), flood).run(1, QUEUE)
     node.pacer.is_enabled = lambda: False
@@ -121,25 +121,25 @@ def test_the_setting_turns_everything_off():
     assert node.pause(node.producers[0], leader_pacing_round=0.2) == 0
 
 
-def test_a_standing_backlog_counts_as_a_wait_in_the_socket():
+def test_persistent_backlog_counts_as_socket_delay():
     delay = Node(producer("librdkafka", has_backlog=True, size=50_000)).run(1.2, 0).pacer.take_delay()
     assert delay.paced_producers == 0
     assert 0.07 < delay.in_sockets < 0.14
 
 
-def test_a_silence_after_a_backlog_is_no_wait():
+def test_idle_time_after_a_backlog_does_not_count_as_socket_delay():
     node = Node(producer("librdkafka", has_backlog=True)).run(1, 0)
     node.pacer.take_delay()
     node.now += 3600
     assert node.run(STEP, 0).pacer.take_delay().in_sockets == 0
 
 
-def test_a_full_socket_of_a_minority_adds_nothing_to_the_usual_delay():
+def test_backlog_of_a_minority_of_producers_does_not_count_as_socket_delay():
     node = Node(producer("librdkafka", has_backlog=True), *(producer("librdkafka") for _ in range(3))).run(2, QUEUE)
     assert node.pacer.take_delay().in_sockets == 0
 
 
-def test_the_time_for_lone_batches_leaves_out_producers_that_gather():
+def test_single_batch_request_time_excludes_batching_producers():
     lone, paused = producer("librdkafka", batches=1, cost=STEP / 4), producer(batches=1)
     node = Node(lone, paused, producer("franz-go")).run(2, 0)
     assert node.pacer.take_delay().lone_batch_seconds == pytest.approx(0.5, abs=0.03)
@@ -174,7 +174,7 @@ class FloodedNode:
         return [response.throttle_time_ms for response in self.responses]
 
 
-async def test_a_pause_is_told_in_the_response_and_mutes_nothing():
+async def test_pacing_sets_throttle_time_without_muting_the_connection():
     node = FloodedNode()
     times = await node.throttle_times()
     assert not any(times[:30])
@@ -183,15 +183,15 @@ async def test_a_pause_is_told_in_the_response_and_mutes_nothing():
 
 
 @pytest.mark.parametrize("version", ["4.4.0", "4.10.1", "5.0.0-SNAPSHOT", "unknown"])
-async def test_a_java_client_that_may_log_each_pause_gets_none(version):
+async def test_java_client_that_may_log_each_throttle_is_not_paced(version):
     assert not any(await FloodedNode(version=version).throttle_times())
 
 
-async def test_transactions_get_no_pause():
+async def test_transactional_producer_is_not_paced():
     assert not any(await FloodedNode("booker").throttle_times())
 
 
-async def test_a_relay_gets_the_round_in_a_way_that_older_nodes_ignore():
+async def test_forwarding_broker_gets_the_pacing_round_as_negative_throttle_time():
     node = FloodedNode()
     for client in node.clients:
         client.connection.state.relay_resolver = client.connection.state.of_request

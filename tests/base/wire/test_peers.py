@@ -167,7 +167,7 @@ async def failure(work: Coroutine[Any, Any, object]) -> ClientError:
     return caught.value
 
 
-def test_other_nodes_get_in_where_clients_are_too_many() -> None:
+def test_peers_are_exempt_from_connection_limits() -> None:
     async def story(world: World) -> None:
         server = await world.serve()
         client = await KafkaClient(world.one.runtime).connect("two", PORT)
@@ -184,7 +184,7 @@ def test_other_nodes_get_in_where_clients_are_too_many() -> None:
     play(story)
 
 
-def test_nodes_know_each_other_and_may_ask_what_clients_may_not() -> None:
+def test_authenticated_peer_can_call_inter_broker_apis() -> None:
     async def story(world: World) -> None:
         server = await world.serve()
         async with world.peers() as peers:
@@ -219,7 +219,7 @@ def test_a_joining_node_learns_the_cluster_from_a_seed() -> None:
     ],
     ids=["secret", "cluster", "itself", "id"],
 )
-def test_both_sides_say_why_a_node_is_refused(
+def test_peer_authentication_failure_is_reported_on_both_sides(
     me: PeerIdentity, secret: bytes, reason: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def story(world: World) -> None:
@@ -236,7 +236,7 @@ def test_both_sides_say_why_a_node_is_refused(
     assert " failed: " in line
 
 
-def test_a_host_that_is_refused_again_and_again_does_not_fill_the_log(caplog: pytest.LogCaptureFixture) -> None:
+def test_repeated_peer_authentication_failures_are_rate_limited_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
     async def story(world: World) -> None:
         await world.serve()
         for number in range(20):
@@ -252,7 +252,7 @@ def test_a_host_that_is_refused_again_and_again_does_not_fill_the_log(caplog: py
     assert len(lines) == 2, lines
 
 
-def test_another_node_at_the_address_is_not_the_node_that_was_meant() -> None:
+def test_peer_with_an_unexpected_broker_id_is_rejected() -> None:
     async def story(world: World) -> None:
         server = await world.serve(me=identity(3))
         async with world.peers() as peers:
@@ -279,7 +279,7 @@ def test_clients_cannot_use_or_see_peer_apis() -> None:
     play(story)
 
 
-def test_clients_that_want_to_authenticate_hear_what_kafka_says_without_sasl() -> None:
+def test_sasl_on_a_plaintext_listener_returns_illegal_sasl_state() -> None:
     async def story(world: World) -> None:
         await world.serve()
         client = await KafkaClient(world.one.runtime).connect("two", PORT)
@@ -292,7 +292,7 @@ def test_clients_that_want_to_authenticate_hear_what_kafka_says_without_sasl() -
     play(story)
 
 
-def test_failed_peer_login_leaves_connection_with_client_rights(caplog: pytest.LogCaptureFixture) -> None:
+def test_failed_peer_authentication_grants_no_peer_permissions(caplog: pytest.LogCaptureFixture) -> None:
     async def story(world: World) -> None:
         server = await world.serve()
         client = await KafkaClient(world.one.runtime).connect("two", PORT)
@@ -312,7 +312,7 @@ def test_failed_peer_login_leaves_connection_with_client_rights(caplog: pytest.L
     play(story)
 
 
-def test_a_node_that_starts_answers_nodes_and_lets_clients_wait() -> None:
+def test_starting_node_serves_peers_and_holds_client_requests() -> None:
     async def story(world: World) -> None:
         server = await world.serve(closed=True)
         async with world.peers() as peers:
@@ -333,7 +333,7 @@ def test_a_node_that_starts_answers_nodes_and_lets_clients_wait() -> None:
     play(story)
 
 
-def test_starting_node_answers_peer_requests_on_same_connection_later() -> None:
+def test_peer_can_retry_on_the_same_connection_after_broker_not_available() -> None:
     async def story(world: World) -> None:
         server = await world.serve(closed=True)
         async with world.peers() as peers:
@@ -348,7 +348,7 @@ def test_starting_node_answers_peer_requests_on_same_connection_later() -> None:
     play(story)
 
 
-def test_requests_of_one_lane_share_a_connection_and_keep_their_order() -> None:
+def test_requests_on_one_channel_share_a_connection_and_keep_their_order() -> None:
     async def story(world: World) -> None:
         server = await world.serve()
         async with world.peers() as peers:
@@ -396,7 +396,7 @@ def test_pending_peer_request_does_not_block_other_lanes() -> None:
     play(story)
 
 
-def test_a_node_that_is_back_is_reached_again_and_what_was_lost_may_have_been_done() -> None:
+def test_peer_crash_leaves_the_request_outcome_unknown_and_restart_reconnects() -> None:
     async def story(world: World) -> None:
         server = await world.serve()
         server.let_go.clear()
@@ -430,7 +430,7 @@ def test_failed_peer_connection_is_retried_only_after_cool_down() -> None:
     play(story)
 
 
-def test_a_refusal_holds_for_longer_than_a_failure() -> None:
+def test_authentication_failure_backs_off_longer_than_connection_failure() -> None:
     async def story(world: World) -> None:
         await world.serve(me=identity(3))
         async with world.peers() as peers:
@@ -446,7 +446,7 @@ def test_a_refusal_holds_for_longer_than_a_failure() -> None:
     play(story)
 
 
-def test_a_node_that_moved_is_reached_where_it_is_now() -> None:
+def test_peer_connection_follows_an_address_change() -> None:
     async def story(world: World) -> None:
         old = await world.serve()
         moved = world.simulation.node("elsewhere")
@@ -463,7 +463,7 @@ def test_a_node_that_moved_is_reached_where_it_is_now() -> None:
     play(story)
 
 
-def test_a_node_without_an_address_is_not_asked() -> None:
+def test_request_to_a_peer_without_an_address_fails_unsent() -> None:
     async def story(world: World) -> None:
         del world.addresses[2]
         async with world.peers() as peers:

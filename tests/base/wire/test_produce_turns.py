@@ -1,4 +1,4 @@
-"""Producers share a budget for each turn of the event loop. Other requests do not wait for it."""
+"""Producers share a time budget per event loop iteration, which other requests bypass."""
 
 import asyncio
 
@@ -51,7 +51,7 @@ class Node:
         self.clients[connection].receive(b"".join(frame_request(1, name, ProduceRequest(acks=1), 9)) * count)
 
 
-async def test_heartbeat_overtakes_producers_which_take_turns():
+async def test_heartbeat_bypasses_the_round_robin_queue_of_producers():
     node = Node(3)
     node.flood(0, "a", 4)
     node.flood(1, "b", 2)
@@ -66,7 +66,7 @@ async def test_heartbeat_overtakes_producers_which_take_turns():
     assert all(client.transport.reading for client in node.clients)
 
 
-async def test_producer_that_disconnects_in_line_holds_up_no_other():
+async def test_disconnect_of_a_queued_producer_does_not_block_others():
     node = Node(3)
     for connection, name in enumerate("abc"):
         node.flood(connection, name, 1)
@@ -76,7 +76,7 @@ async def test_producer_that_disconnects_in_line_holds_up_no_other():
     assert node.served == ["a", "c"]
 
 
-async def test_long_turns_of_others_do_not_starve_producers(loop_time):
+async def test_slow_loop_iterations_do_not_starve_producers(loop_time):
     node = Node(1)
     node.flood(0, "a", 10)
     for _ in range(6):
@@ -85,7 +85,7 @@ async def test_long_turns_of_others_do_not_starve_producers(loop_time):
     assert len(node.served) == 7
 
 
-async def test_a_request_waits_from_its_arrival_to_its_start():
+async def test_queue_time_is_measured_from_arrival_to_processing():
     node = Node(2)
     node.flood(0, "a", 2)
     node.flood(1, "b", 1)
@@ -120,7 +120,7 @@ async def test_requests_that_pile_up_in_the_socket_count_as_waiting(requests_in_
     assert (turns.pacer.take_delay().in_sockets > 0) == piles_up
 
 
-async def test_the_pause_of_a_quota_is_no_wait_for_the_node():
+async def test_quota_throttle_time_does_not_count_as_queue_time():
     turns = ProduceTurns()
     client = Harness({ApiKey.PRODUCE: lambda *_: ProduceResponse()}, ConnectionLimits(), turns=turns)
     client.connection.state.mute_seconds = 5.0

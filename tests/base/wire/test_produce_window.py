@@ -22,7 +22,7 @@ FOREVER = 3600
 
 @pytest.mark.parametrize("latency", [0.004, 0.06], ids=["near followers", "distant followers"])
 @pytest.mark.parametrize("imports", [1, 4])
-def test_quiet_producer_stays_fast_and_imports_share_the_throughput(latency, imports):
+def test_light_producer_stays_fast_and_bulk_producers_share_the_throughput(latency, imports):
     async def story():
         broker = Broker(latency)
         quiet = broker.quiet_client()
@@ -45,7 +45,7 @@ def test_queue_of_other_leaders_does_not_enlarge_the_window():
     assert size.limit == HEAVY_BYTES
 
 
-def test_import_regains_its_throughput_after_a_distant_follower_joins():
+def test_bulk_producer_regains_throughput_after_a_distant_follower_joins():
     async def story():
         broker = Broker(0.004)
         broker.quiet_client()
@@ -60,7 +60,7 @@ def test_import_regains_its_throughput_after_a_distant_follower_joins():
     simulated(story)
 
 
-def test_lone_import_is_not_limited_even_if_it_starts_with_a_small_request():
+def test_sole_bulk_producer_is_not_limited_even_after_a_small_first_request():
     async def story():
         broker = Broker(0.004)
         heavy = broker.client(20_000, 1)
@@ -88,7 +88,7 @@ def test_limit_ends_after_the_quiet_producer_has_stopped():
     simulated(story)
 
 
-def test_follower_limits_its_imports_for_the_quiet_producers_of_a_leader():
+def test_follower_limits_bulk_producers_to_protect_the_leaders_light_producers():
     async def story():
         broker = Broker(0.004)
         heavy = broker.client(REQUEST, 10)
@@ -101,7 +101,7 @@ def test_follower_limits_its_imports_for_the_quiet_producers_of_a_leader():
 
 
 @pytest.mark.parametrize("other", ["diskless", "stuck", "disconnected"])
-def test_writer_that_waits_for_something_else_does_not_occupy_the_window(other):
+def test_diskless_stuck_or_disconnected_producer_does_not_occupy_the_window(other):
     async def story():
         broker = Broker(0.004)
         broker.quiet_client()
@@ -159,7 +159,7 @@ def test_application_below_its_share_never_waits(sizes_of, imports):
     assert simulated(lambda: worst_latency(True)) == pytest.approx(simulated(lambda: worst_latency(False)), abs=0.002)
 
 
-def test_imports_get_equal_bytes_whatever_their_request_size():
+def test_bulk_producers_get_equal_throughput_for_any_request_size():
     async def story():
         broker = Broker(0.004)
         broker.quiet_client()
@@ -184,7 +184,7 @@ def test_long_queue_drains_when_a_quiet_producer_starts():
     simulated(story)
 
 
-def test_switch_takes_effect_on_a_running_import():
+def test_toggling_the_window_applies_to_a_running_bulk_producer():
     async def story():
         broker = Broker(0.004)
         broker.quiet_client()
@@ -218,7 +218,7 @@ def test_closed_connection_leaves_the_queue():
     simulated(story)
 
 
-def test_new_connections_with_credit_cannot_starve_an_import():
+def test_new_connections_cannot_starve_a_bulk_producer():
     async def story():
         broker = Broker(0.004)
         broker.quiet_client()

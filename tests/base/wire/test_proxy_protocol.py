@@ -23,7 +23,9 @@ from tools.simulated_runtime import Simulation
     ],
 )
 @pytest.mark.parametrize("piece", [1, 5, 4096])
-async def test_a_header_is_read_in_any_pieces_and_no_byte_more(header: bytes, client: object, piece: int) -> None:
+async def test_fragmented_proxy_header_is_read_without_consuming_the_request(
+    header: bytes, client: object, piece: int
+) -> None:
     accepted = Arriving(header + b"request", piece)
     assert await ProxyGate(["10.0.0.0/8"]).client_of(accepted) == (client or accepted.peer)
     assert accepted.data == b"request"
@@ -44,7 +46,7 @@ async def test_a_header_is_read_in_any_pieces_and_no_byte_more(header: bytes, cl
         V2_SIGNATURE + b"\x21\x12\0\x0c" + bytes(12),
     ],
 )
-def test_an_invalid_header_is_refused(header: bytes) -> None:
+def test_invalid_proxy_header_raises_protocol_error(header: bytes) -> None:
     with pytest.raises(ProtocolError, match="PROXY"):
         parse_proxy_header(header)
 

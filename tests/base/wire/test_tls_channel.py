@@ -254,7 +254,7 @@ async def test_close_with_unread_requests_ends_with_a_clean_shutdown() -> None:
     assert transport.written == [b"last"] and transport.got_shutdown and transport.reading
 
 
-async def test_a_large_answer_leaves_in_pieces_over_several_turns_of_the_loop() -> None:
+async def test_large_response_is_written_in_chunks_over_several_loop_iterations() -> None:
     served = Served()
     channel, transport = opened(served)
     answer = [b"head", b"", bytes(3 * TURN_BYTES), b"tail"]
@@ -274,7 +274,7 @@ async def test_a_large_answer_leaves_in_pieces_over_several_turns_of_the_loop() 
     assert max(map(len, transport.written)) == PIECE_BYTES
 
 
-def test_the_socket_closes_although_the_client_overlooks_the_end_of_tls() -> None:
+def test_socket_is_aborted_if_the_client_ignores_close_notify() -> None:
     async def story() -> None:
         channel, transport = opened(Served())
         channel.pause_writing()
@@ -310,7 +310,7 @@ class PartOfFile:
         self.loaded = True
 
 
-async def test_parts_of_files_are_read_while_the_client_reads() -> None:
+async def test_file_regions_are_read_only_as_fast_as_the_client_receives() -> None:
     served = Served()
     channel, transport = opened(served)
     part = PartOfFile(bytes(3 * PIECE_BYTES))
@@ -325,13 +325,13 @@ async def test_parts_of_files_are_read_while_the_client_reads() -> None:
     assert b"".join(transport.written) == b"head" + bytes(3 * PIECE_BYTES) + b"tail"
 
 
-async def test_small_answers_are_joined() -> None:
+async def test_small_responses_are_coalesced_into_one_write() -> None:
     channel, transport = opened(Served())
     channel.writelines([b"a", b"b", b"c"])
     assert transport.written == [b"abc"]
 
 
-async def test_requests_before_the_end_of_a_connection_are_carried_out() -> None:
+async def test_requests_received_before_close_notify_are_processed() -> None:
     served = Served(busy=True)
     channel, transport = opened(served)
     channel.data_received(transport.encrypted(b"commit") + transport.close_notify())
@@ -348,7 +348,7 @@ async def test_requests_before_the_end_of_a_connection_are_carried_out() -> None
     assert idle.lost
 
 
-async def test_a_certificate_names_the_principal_or_admits_only_nodes() -> None:
+async def test_client_certificate_maps_to_a_principal_or_is_rejected() -> None:
     served = Served()
     opened(served)
     assert (served.principal, served.certificate_hash) == (Principal("User", "ann"), b"hash")
