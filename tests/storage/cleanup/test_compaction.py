@@ -1,4 +1,4 @@
-"""Compaction: what is left of a log, on the disk, for readers, and after a crash in the midst of it."""
+"""Log compaction: the records retained on disk, concurrent reads, and crash recovery."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ async def filled(log: Log, count: int, keys: int, seed: int = 1, **options: Code
 
 
 @pytest.mark.parametrize("codec", list(Codec))
-async def test_of_each_key_the_newest_record_is_left_at_its_offset(disk: Disk, codec: Codec) -> None:
+async def test_compaction_keeps_the_latest_record_of_each_key_at_its_offset(disk: Disk, codec: Codec) -> None:
     async with small(disk) as log:
         pairs = await filled(log, 600, 20, codec=codec)
         before = log.size_bytes
@@ -119,9 +119,7 @@ async def test_batches_of_many_records_are_compacted_too(disk: Disk, codec: Code
         assert min(times) > 0 and max(times) < 1000 + len(pairs)
 
 
-async def test_a_batch_that_is_too_large_to_be_looked_into_stays_whole(
-    disk: Disk, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_batch_too_large_to_decompress_is_kept_whole(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
     async def poll(batch: memoryview, header: BatchHeader, *rest: Any) -> Any:
         if header.base_offset == 2:
             raise TooLargeError
@@ -139,7 +137,7 @@ async def test_a_batch_that_is_too_large_to_be_looked_into_stays_whole(
         )
 
 
-async def test_offsets_follow_each_other_without_a_gap(disk: Disk) -> None:
+async def test_compacted_batches_cover_contiguous_offsets(disk: Disk) -> None:
     async with small(disk) as log:
         await filled(log, 600, 5)
         assert await compact(log)
@@ -182,7 +180,7 @@ async def test_timestamps_and_searches_by_time_stay_right(disk: Disk) -> None:
 
 
 @pytest.mark.parametrize("retention", [60_000, 2**63 - 1])
-async def test_a_tombstone_stays_for_its_time_and_then_goes(disk: Disk, retention: int) -> None:
+async def test_tombstone_is_kept_until_its_delete_horizon(disk: Disk, retention: int) -> None:
     async with small(disk, delete_retention_ms=str(retention)) as log:
         put(log, [(b"gone", b"value"), (b"kept", b"value")])
         put(log, [(b"gone", None)])
@@ -200,7 +198,7 @@ async def test_a_tombstone_stays_for_its_time_and_then_goes(disk: Disk, retentio
     assert pairs
 
 
-async def test_a_tombstone_past_its_horizon_is_left_out(disk: Disk) -> None:
+async def test_tombstone_is_removed_after_its_delete_horizon(disk: Disk) -> None:
     async with small(disk, delete_retention_ms="0") as log:
         put(log, [(b"gone", b"value")])
         put(log, [(b"gone", None)])
@@ -222,7 +220,7 @@ async def test_tombstones_of_tiered_logs_stay(disk: Disk) -> None:
         assert (await contents(log))[0] == (b"gone", None)
 
 
-async def test_records_without_a_key_go(disk: Disk) -> None:
+async def test_compaction_removes_records_without_a_key(disk: Disk) -> None:
     async with small(disk) as log:
         put(log, [(None, b"goes"), (b"k", b"stays")])
         await filled(log, 300, 3)
@@ -232,7 +230,7 @@ async def test_records_without_a_key_go(disk: Disk) -> None:
         assert found[1] == (b"k", b"stays")
 
 
-async def test_an_open_transaction_holds_compaction_back(disk: Disk) -> None:
+async def test_compaction_stops_at_an_open_transaction(disk: Disk) -> None:
     async with small(disk) as log:
         pairs = await filled(log, 300, 3)
         until = log.segments.active.base_offset
@@ -243,7 +241,7 @@ async def test_an_open_transaction_holds_compaction_back(disk: Disk) -> None:
         assert await contents(log) == newest(pairs, until)
 
 
-async def test_sequence_numbers_outlive_compaction_and_the_index(disk: Disk) -> None:
+async def test_producer_sequence_survives_compaction_and_index_loss(disk: Disk) -> None:
     async with small(disk) as log:
         for n in range(3):
             put(log, [(b"key0", b"x")], producer_id=9, producer_epoch=2, base_sequence=n)
@@ -258,7 +256,7 @@ async def test_sequence_numbers_outlive_compaction_and_the_index(disk: Disk) -> 
         assert log.producers[9].batches[-1].last_sequence == known.batches[-1].last_sequence == 2
 
 
-async def test_the_epoch_of_the_last_marker_outlives_compaction_and_the_index(disk: Disk) -> None:
+async def test_last_marker_epoch_survives_compaction_and_index_loss(disk: Disk) -> None:
     async with small(disk, delete_retention_ms="0") as log:
         put(log, [(b"key0", b"x")], transactional=True, producer_id=9, producer_epoch=2, base_sequence=0)
         view = memoryview(marker(9, 3, commit=True))
@@ -274,7 +272,7 @@ async def test_the_epoch_of_the_last_marker_outlives_compaction_and_the_index(di
         assert (log.producers[9].epoch, log.producers[9].batches) == (3, ()), "a late batch of epoch 2 is refused"
 
 
-async def test_an_index_that_lost_a_change_lists_no_transaction_without_its_marker(disk: Disk) -> None:
+async def test_restart_drops_stale_aborted_transactions_whose_marker_was_compacted(disk: Disk) -> None:
     """A consumer that was told of it would skip the producer's later records."""
     async with small(disk, delete_retention_ms="0") as log:
         put(log, [(b"key0", b"x")], transactional=True, producer_id=9, producer_epoch=0, base_sequence=0)
@@ -294,7 +292,7 @@ async def test_an_index_that_lost_a_change_lists_no_transaction_without_its_mark
         assert log.aborted_transactions(0, log.log_end_offset) == []
 
 
-async def test_leader_epochs_are_told_as_before(disk: Disk) -> None:
+async def test_compaction_preserves_leader_epochs(disk: Disk) -> None:
     async with small(disk, NO_MEMORY) as log:
         for epoch in range(6):
             for _ in range(15):
@@ -329,7 +327,7 @@ async def test_keys_that_do_not_fit_in_memory_wait_for_the_next_run(disk: Disk) 
             assert left[last] == pairs[last], "the newest of a key is never lost"
 
 
-async def test_younger_records_than_the_lag_are_left_alone(disk: Disk) -> None:
+async def test_records_within_min_compaction_lag_are_not_compacted(disk: Disk) -> None:
     async with small(disk, min_compaction_lag_ms="1000000") as log:
         pairs = await filled(log, 300, 3)
         for segment in log.segments:
@@ -342,7 +340,7 @@ async def test_younger_records_than_the_lag_are_left_alone(disk: Disk) -> None:
     ("age_ms", "settings", "waits"),
     [(HOUR_MS, {}, True), (25 * HOUR_MS, {}, False), (HOUR_MS, {"max_compaction_lag_ms": str(HOUR_MS // 2)}, False)],
 )
-async def test_compaction_waits_a_day_for_the_table_of_a_topic(
+async def test_compaction_waits_up_to_a_day_for_the_table_writer(
     disk: Disk, age_ms: int, settings: dict[str, str], waits: bool
 ) -> None:
     async with small(disk, **settings) as log:
@@ -373,7 +371,7 @@ async def test_compaction_stops_at_high_watermark(disk: Disk) -> None:
         assert found is not None and found.until == committed
 
 
-async def test_a_reader_goes_on_while_the_log_is_compacted(disk: Disk) -> None:
+async def test_reads_during_compaction_see_the_latest_records(disk: Disk) -> None:
     async with small(disk, NO_MEMORY) as log:
         pairs = await filled(log, 900, 20)
 
@@ -385,7 +383,7 @@ async def test_a_reader_goes_on_while_the_log_is_compacted(disk: Disk) -> None:
         await asyncio.gather(read(), compact(log))
 
 
-async def test_damage_in_a_segment_stops_compaction_and_is_told(disk: Disk) -> None:
+async def test_corrupt_segment_stops_compaction_and_marks_the_log_damaged(disk: Disk) -> None:
     async with small(disk) as log:
         await filled(log, 300, 3)
         await written(log)
@@ -445,7 +443,7 @@ async def test_recovery_completes_interrupted_segment_replacement(disk: Disk, in
     assert not list((disk.path / "orders-0").glob("*.cleaned"))
 
 
-async def test_records_that_take_the_place_of_compacted_ones_are_compacted_too(disk: Disk) -> None:
+async def test_records_appended_after_truncation_are_compacted(disk: Disk) -> None:
     async with small(disk) as log:
         for _ in range(2):
             await log.truncation.truncate_to(0)

@@ -1,7 +1,7 @@
-"""A log is compacted, and its process dies, or its machine, at every single step of that.
+"""Injects a process crash or power failure at every step of compaction.
 
-What the next start finds is sound: of each key the newest record at least, nothing that was not written, no offset
-missing, look-ups by offset and time right; and compaction goes on from there.
+The recovered log has at least the latest record of each key, no record that was never written, no missing offset, and
+correct lookups by offset and timestamp. Compaction then resumes.
 """
 
 from __future__ import annotations
@@ -148,7 +148,7 @@ async def lives(node: SimulatedNode, wire: Tripwire, book: Book, power: bool) ->
 
 
 @pytest.mark.long
-def test_a_node_that_dies_at_any_step_of_compaction() -> None:
+def test_log_recovers_from_a_crash_at_any_compaction_step() -> None:
     """Killed, or without power, in turns."""
     steps = at_every_step(lambda at: story(at, at, power=at % 2 == 1))
     assert steps > 15, "the wire is stretched where nothing happens"

@@ -1,4 +1,4 @@
-"""Compaction of transactions, after Kafka's: what consumers see stays, markers go last."""
+"""Transactions are compacted as in Kafka: committed values are preserved, and markers are removed last."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_consumers_see_the_same_after_compaction(seed: int) -> None:
         log.now_ms += rng.choice([0, RETENTION + 1])
 
 
-def test_aborted_records_go_and_shadow_nothing() -> None:
+def test_aborted_records_are_removed_and_do_not_supersede_committed_ones() -> None:
     log = MemoryLog()
     log.put(b"a", b"committed")
     first = log.put(b"a", b"aborted", producer_id=7, producer_epoch=0, base_sequence=0, transactional=True)
@@ -128,7 +128,7 @@ def test_a_marker_stays_until_its_transaction_has_no_batch_and_then_until_the_de
     assert log.markers == []
 
 
-def test_an_aborted_transaction_leaves_the_index_before_its_marker_goes() -> None:
+def test_aborted_transaction_leaves_the_index_before_its_marker_is_removed() -> None:
     log = MemoryLog()
     log.put(b"a", b"1", producer_id=7, producer_epoch=0, base_sequence=0, transactional=True)
     log.append(marker(7, 0, commit=False))

@@ -148,7 +148,7 @@ async def lives(node: SimulatedNode, wire: Tripwire, book: Book, power: bool) ->
 
 
 @pytest.mark.long
-def test_a_node_that_dies_at_any_step_of_compaction() -> None:
+def test_transactions_recover_from_a_crash_at_any_compaction_step() -> None:
     """Killed, or without power, in turns."""
     steps = at_every_step(lambda at: story(at, at, power=at % 2 == 1))
     assert steps > 15, "the wire is stretched where nothing happens"

@@ -30,18 +30,18 @@ def gone(
     )
 
 
-def test_without_limits_everything_stays() -> None:
+def test_unlimited_retention_deletes_nothing() -> None:
     assert gone(now=1 << 60) == 0
     assert gone([]) == 0
 
 
 @pytest.mark.parametrize(("ms", "count"), [(5_000, 0), (3_000, 0), (2_999, 1), (1_500, 2), (0, 3)])
-def test_by_time_a_segment_goes_once_its_newest_record_is_too_old(ms: int, count: int) -> None:
+def test_retention_ms_deletes_segments_by_their_newest_timestamp(ms: int, count: int) -> None:
     assert gone(ms=ms) == count
 
 
 @pytest.mark.parametrize(("size", "count"), [(1_000, 0), (400, 0), (301, 0), (300, 1), (299, 1), (100, 3), (0, 4)])
-def test_by_size_a_segment_goes_if_enough_is_left_without_it(size: int, count: int) -> None:
+def test_retention_bytes_deletes_a_segment_only_if_the_rest_reaches_the_limit(size: int, count: int) -> None:
     assert gone(size=size) == count
 
 
@@ -51,11 +51,11 @@ def test_retention_deletes_segments_below_log_start_offset(start: int, count: in
 
 
 @pytest.mark.parametrize(("committed", "count"), [(0, 0), (9, 0), (10, 1), (39, 3), (40, 4)])
-def test_nothing_goes_that_is_not_committed(committed: int, count: int) -> None:
+def test_retention_never_deletes_uncommitted_records(committed: int, count: int) -> None:
     assert gone(ms=0, size=0, now=1 << 60, committed=committed) == count
 
 
-def test_an_old_segment_behind_a_young_one_waits_for_it() -> None:
+def test_retention_stops_at_the_first_unexpired_segment() -> None:
     segments = [Kept(100, 9_000, 10), Kept(100, 1_000, 20)]
     assert gone(segments, ms=5_000, now=10_000, committed=20) == 0
     assert gone(segments, ms=5_000, now=15_000, committed=20) == 2

@@ -35,7 +35,7 @@ async def test_scrubber_finds_damage_in_unread_segment(disk: Disk) -> None:
         assert log.index.scrubbed_ms() == 0
 
 
-async def test_a_sound_log_is_not_gone_over_again_after_a_restart(disk: Disk) -> None:
+async def test_last_scrub_time_survives_a_restart(disk: Disk) -> None:
     async with disk.log(internal_segment_bytes="3000") as log:
         await filled(log)
         before = disk.runtime.clock.wall_ms()

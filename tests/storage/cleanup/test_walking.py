@@ -1,4 +1,4 @@
-"""Reads through segments: their pace, and whole batches from pieces."""
+"""Segment scans: I/O throttling, and reassembly of batches from chunks."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tools.simulated_runtime import Simulation
 SEGMENT = b"".join(build_batch([Record(0, 1000, None, b"x" * 50)], base_offset=offset) for offset in range(20))
 
 
-def test_the_pace_is_kept_on_average() -> None:
+def test_io_throttler_keeps_the_average_rate() -> None:
     async def story() -> None:
         pace, clock = IoThrottler(lambda: 1000.0), world.driver.runtime.clock
         began = clock.monotonic()
@@ -27,7 +27,7 @@ def test_the_pace_is_kept_on_average() -> None:
         world.run(story())
 
 
-def test_a_pace_far_too_slow_can_be_corrected_meanwhile() -> None:
+def test_raising_the_io_rate_shortens_a_pending_wait() -> None:
     async def story() -> None:
         rate = 1.0
         pace, clock = IoThrottler(lambda: rate), world.driver.runtime.clock
@@ -61,12 +61,12 @@ async def test_batches_may_span_pieces(size):
     assert await offsets_in(in_pieces(SEGMENT, size)) == list(range(20))
 
 
-async def test_segment_that_ends_within_a_batch_is_refused():
+async def test_segment_ending_inside_a_batch_raises_protocol_error():
     with pytest.raises(ProtocolError, match="ends within a batch"):
         await offsets_in([SEGMENT[:-1]])
 
 
-async def test_damaged_header_is_refused_before_the_rest_is_read():
+async def test_corrupt_header_fails_before_the_rest_is_read():
     pieces = in_pieces(bytes(100) + SEGMENT, 100)
     with pytest.raises(ProtocolError, match="magic 0"):
         await offsets_in(pieces)

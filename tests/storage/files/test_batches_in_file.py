@@ -40,7 +40,7 @@ def found_by(log: Log, offset: int, until: int = RECORDS) -> BatchesInFile | Non
 
 
 @pytest.mark.parametrize("segment_bytes", ["3000", "1000000"])
-async def test_places_have_the_batches_of_one_leader_epoch(disk: Disk, segment_bytes: str) -> None:
+async def test_file_range_contains_batches_of_one_leader_epoch(disk: Disk, segment_bytes: str) -> None:
     async with old_log(disk, internal_segment_bytes=segment_bytes) as log:
         places = [(offset, found_by(log, offset)) for offset in range(RECORDS)]
         found = [(offset, place, b"".join(place.read())) for offset, place in places if place is not None]
@@ -52,7 +52,7 @@ async def test_places_have_the_batches_of_one_leader_epoch(disk: Disk, segment_b
             assert len(data) <= 2 * BYTES
 
 
-async def test_places_end_where_the_reader_may_see_no_more(disk: Disk) -> None:
+async def test_file_range_ends_at_the_read_limit(disk: Disk) -> None:
     async with old_log(disk) as log:
         places = [(until, found_by(log, 0, until)) for until in range(RECORDS)]
         ends = [(until, place.end) for until, place in places if place is not None]
@@ -75,7 +75,7 @@ async def test_reading_ends_before_damaged_batches(disk: Disk, at_once: int, mon
         assert not list(place._replace(path="gone").read())
 
 
-async def test_deleted_records_have_no_place(disk: Disk) -> None:
+async def test_deleted_records_have_no_file_range(disk: Disk) -> None:
     async with old_log(disk) as log:
         log.start.advance(10)
         assert found_by(log, 9) is None

@@ -1,4 +1,4 @@
-"""Partition directories: claimed for good before anything says so, and at no cost where they were claimed before."""
+"""Claiming a partition directory is durable, and claiming it again needs no writes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_a_claimed_directory_survives_a_power_failure(seed: int) -> None:
         assert read_metadata(node.runtime.files, PATH) == TOPIC
 
 
-def test_a_directory_that_was_claimed_before_waits_for_no_disk() -> None:
+def test_claiming_a_directory_again_performs_no_writes() -> None:
     with Simulation(1) as world:
         files = Noting(world.node("a").runtime.files)
         files.make_dirs("/data")
@@ -59,7 +59,7 @@ def test_directory_of_deleted_topic_with_same_name_is_moved_away() -> None:
         assert len(files.list("/data")) == 2
 
 
-def test_partitions_of_a_topic_with_the_longest_name_never_want_the_same_new_name():
+def test_renamed_directories_stay_unique_for_the_longest_topic_name():
     """Threads rename them at the same time, so neither sees the other's new name."""
     names = set()
     for partition in (0, 99_999):

@@ -13,7 +13,7 @@ assigned = st.lists(st.tuples(st.integers(0, 20), st.integers(0, 5)), max_size=3
 """Epochs, and how many records are appended under each."""
 
 
-def test_a_newer_epoch_begins_where_it_first_writes() -> None:
+def test_only_a_newer_epoch_gets_a_start_offset() -> None:
     epochs = LeaderEpochs()
     assert epochs.latest == -1
     assert epochs.assign(2, 0)
@@ -31,7 +31,7 @@ def test_an_epoch_that_wrote_nothing_is_superseded() -> None:
 
 
 @pytest.mark.parametrize(("offset", "epoch"), [(0, 2), (9, 2), (10, 3), (24, 3), (25, 7), (1_000, 7), (-1, -1)])
-def test_the_epoch_of_an_offset(offset: int, epoch: int) -> None:
+def test_epoch_lookup_returns_the_epoch_of_an_offset(offset: int, epoch: int) -> None:
     assert LeaderEpochs(THREE).epoch_of(offset) == epoch
 
 
@@ -49,19 +49,19 @@ def test_the_epoch_of_an_offset(offset: int, epoch: int) -> None:
     ],
     ids=["first", "middle", "unknown after 3", "unknown before 7", "latest", "newer", "older than all", "none"],
 )
-def test_where_an_epoch_ended(asked: int, answered: tuple[int, int]) -> None:
+def test_end_offset_lookup_returns_the_end_of_the_requested_epoch(asked: int, answered: tuple[int, int]) -> None:
     """A follower that asks is told up to where its log can be the same as this one."""
     assert LeaderEpochs(THREE).end_offset_for(asked, 40) == answered
 
 
-def test_without_epochs_no_end_is_known() -> None:
+def test_end_offset_is_undefined_without_epochs() -> None:
     assert LeaderEpochs().end_offset_for(0, 40) == (-1, -1)
 
 
 @pytest.mark.parametrize(
     ("offset", "left"), [(100, THREE), (26, THREE), (25, THREE[:2]), (11, THREE[:2]), (10, THREE[:1]), (0, ())]
 )
-def test_epochs_behind_the_cut_are_forgotten(offset: int, left: tuple[tuple[int, int], ...]) -> None:
+def test_truncate_end_removes_later_epochs(offset: int, left: tuple[tuple[int, int], ...]) -> None:
     epochs = LeaderEpochs(THREE)
     assert epochs.before(offset) == left
     assert epochs.entries == THREE, "asking changes nothing"
@@ -73,13 +73,13 @@ def test_epochs_behind_the_cut_are_forgotten(offset: int, left: tuple[tuple[int,
     ("offset", "left"),
     [(0, THREE), (5, ((2, 5), *THREE[1:])), (10, THREE[1:]), (12, ((3, 12), (7, 25))), (99, ((7, 99),))],
 )
-def test_the_epoch_that_the_start_moves_into_begins_there(offset: int, left: tuple[tuple[int, int], ...]) -> None:
+def test_truncate_start_raises_the_first_epochs_offset(offset: int, left: tuple[tuple[int, int], ...]) -> None:
     epochs = LeaderEpochs(THREE)
     epochs.truncate_start(offset)
     assert epochs.entries == left
 
 
-def test_a_start_before_all_epochs_changes_nothing() -> None:
+def test_truncate_start_before_the_first_epoch_changes_nothing() -> None:
     epochs = LeaderEpochs([(4, 10)])
     epochs.truncate_start(3)
     assert epochs.entries == ((4, 10),)
@@ -105,7 +105,7 @@ def test_every_record_keeps_the_epoch_that_wrote_it(history: list[tuple[int, int
     assert LeaderEpochs(epochs.entries).entries == epochs.entries
 
 
-def test_epochs_that_wrote_nothing_give_way_to_an_older_one_that_did() -> None:
+def test_assigning_an_older_epoch_replaces_newer_empty_epochs() -> None:
     """Two leaders were elected and deposed before they had a record; the log goes on with one's of before."""
     epochs = LeaderEpochs([(2, 0), (3, 37), (5, 40)])
     assert epochs.assign(4, 40)

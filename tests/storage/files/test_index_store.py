@@ -1,4 +1,4 @@
-"""The store of the index fails for want of room, and is mended once there is some."""
+"""The index store fails on a full disk and can be reopened once there is space."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ async def here(work: Callable[[], None]) -> None:
     work()
 
 
-def test_a_store_that_failed_to_flush_is_opened_anew() -> None:
+def test_index_store_can_be_reopened_after_a_failed_flush() -> None:
     disk = Disk()
 
     async def story() -> None:
@@ -108,7 +108,7 @@ def test_a_broken_store_does_not_keep_a_node_from_stopping() -> None:
     assert not disk.stores[0].open
 
 
-def test_a_store_that_is_behind_gets_one_position_for_each_mebibyte() -> None:
+def test_lagging_index_store_gets_one_entry_per_mebibyte() -> None:
     disk = Disk()
     index = LogIndex(IndexStore(disk.open, here), b"log")
 

@@ -1,4 +1,4 @@
-"""Batches whose records would hold up the event loop are looked into in a thread."""
+"""Batches that would block the event loop are inspected in a thread."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from sprawl_protocol.records import Record, build_batch, read_header
         (1, 1_000_000, Codec.ZSTD, True),
     ],
 )
-async def test_only_large_batches_are_looked_into_in_a_thread(
+async def test_only_large_batches_are_inspected_in_a_thread(
     count: int, size: int, codec: Codec, in_a_thread: bool
 ) -> None:
     asked = 0

@@ -46,7 +46,7 @@ def refusal(some: ProducerStates, header: BatchHeader) -> ErrorCode:
     return refused.value.code
 
 
-def test_a_producer_that_is_not_known_may_begin_anywhere() -> None:
+def test_unknown_producer_can_start_at_any_sequence() -> None:
     assert ProducerStates().check(batch(77, epoch=3)) is None
 
 
@@ -65,7 +65,7 @@ def test_sequences_wrap_around() -> None:
     assert some.check(batch(2)) is None
 
 
-def test_batches_after_a_wrap_around_are_new_also_for_a_producer_that_began_with_0() -> None:
+def test_batches_after_sequence_wraparound_are_not_duplicates() -> None:
     """They were taken for the first batches of the epoch, and dropped."""
     some = states(batch(0), *(batch(LAST_SEQUENCE - n) for n in range(REMEMBERED_BATCHES - 1, -1, -1)))
     for sequence in range(REMEMBERED_BATCHES + 1):
@@ -74,7 +74,7 @@ def test_batches_after_a_wrap_around_are_new_also_for_a_producer_that_began_with
         some.update(batch(sequence), 1_000)
 
 
-def test_a_repeated_batch_is_answered_with_its_first_place() -> None:
+def test_duplicate_batch_returns_its_original_offsets() -> None:
     some = states(*(batch(2 * n, offset=100 + 2 * n, count=2) for n in range(REMEMBERED_BATCHES)))
     for n in range(REMEMBERED_BATCHES):
         found = some.check(batch(2 * n, count=2, offset=999))
@@ -90,7 +90,7 @@ def test_a_sequence_before_the_last_five_batches_is_out_of_order() -> None:
         assert refusal(some, old) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
 
-def test_the_same_sequence_with_another_number_of_records_is_no_repetition() -> None:
+def test_same_sequence_with_a_different_record_count_is_out_of_order() -> None:
     assert refusal(states(batch(0, count=2)), batch(0, count=3)) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
 
@@ -138,7 +138,7 @@ def note(some: ProducerStates, header: BatchHeader, marker: TransactionMarker | 
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_changes_in_place_are_taken_back_exactly_and_reach_no_copy(seed: int) -> None:
+def test_rollback_matches_replay_and_does_not_affect_copies(seed: int) -> None:
     def replayed(end: int) -> ProducerStates:
         again = ProducerStates()
         for header, marker in history[:end]:
@@ -172,7 +172,7 @@ def test_changes_in_place_are_taken_back_exactly_and_reach_no_copy(seed: int) ->
         assert copy.unstable.open == expected.unstable.open
 
 
-def test_a_state_that_is_restored_is_not_taken_back() -> None:
+def test_rollback_does_not_revert_restored_state() -> None:
     some = states(batch(0))
     some.update(batch(1), 1_000)
     other = states(batch(7, producer=3))
@@ -183,13 +183,13 @@ def test_a_state_that_is_restored_is_not_taken_back() -> None:
     assert len(other[3].batches) == 1, "the other does not change with it"
 
 
-def test_batches_without_a_producer_are_not_noted() -> None:
+def test_batches_without_a_producer_id_create_no_state() -> None:
     some = ProducerStates()
     some.observe(batch(-1, producer=-1, epoch=-1), b"", 0, 1_000)
     assert len(some) == 0
 
 
-def test_silent_producers_expire_unless_a_batch_of_theirs_waits() -> None:
+def test_idle_producers_expire_unless_they_have_an_uncommitted_batch() -> None:
     some = states(batch(0, producer=1, time=1_000), batch(0, producer=2, time=5_000), batch(0, producer=3, time=1))
     some.update(batch(1, producer=3), 1)
     some.expire(6_000, 5_000)
@@ -201,7 +201,7 @@ def test_silent_producers_expire_unless_a_batch_of_theirs_waits() -> None:
     assert sorted(known(some)) == [2]
 
 
-def test_producers_of_single_records_are_forgotten_early_but_the_latest_and_steady_ones_stay() -> None:
+def test_older_single_batch_producers_expire_early() -> None:
     steady = [batch(sequence, offset=sequence, producer=1, time=1) for sequence in range(REMEMBERED_BATCHES)]
     some = states(*steady, *(batch(0, offset=number, producer=number, time=1) for number in range(10, 3010)))
     some.expire(600_001, 86_400_000)
@@ -210,7 +210,7 @@ def test_producers_of_single_records_are_forgotten_early_but_the_latest_and_stea
     assert sorted(known(some)) == [1, *range(2010, 3010)]
 
 
-def test_a_flood_of_producers_displaces_only_silent_ones_without_a_transaction() -> None:
+def test_producer_limit_evicts_only_idle_producers_without_a_transaction() -> None:
     in_transaction = batch(0, producer=1)
     in_transaction.attributes |= TRANSACTIONAL
     some = states(in_transaction, batch(0, producer=2), batch(0, producer=3))
@@ -227,7 +227,7 @@ def test_a_flood_of_producers_displaces_only_silent_ones_without_a_transaction()
     assert all(10 + number in some for number in range(MAX_PRODUCERS + 2000, 2 * MAX_PRODUCERS))
 
 
-def test_a_producer_whose_time_was_not_noted_counts_as_heard_of_now() -> None:
+def test_missing_last_seen_time_defaults_to_now() -> None:
     """Earlier versions noted the records' time, which may be missing."""
     some = ProducerStates()
     some.update(batch(0), -1)
@@ -237,7 +237,7 @@ def test_a_producer_whose_time_was_not_noted_counts_as_heard_of_now() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(0, 2**63 - 1), st.integers(0, 3), st.integers(1, 4)), max_size=30))
-def test_a_dump_is_read_back_as_it_was(history: list[tuple[int, int, int]]) -> None:
+def test_producer_snapshot_round_trips(history: list[tuple[int, int, int]]) -> None:
     some = states(
         *(
             batch(n, offset=n * 10, producer=producer % 7 or producer, epoch=epoch, count=count, time=n)

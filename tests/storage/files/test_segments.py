@@ -1,4 +1,4 @@
-"""Segments in order, and when the next one begins; batches out of the bytes of one."""
+"""Segment lookup, rolling and deletion, and reading batches from a segment."""
 
 from __future__ import annotations
 
@@ -56,13 +56,13 @@ def in_bytes(
         ("log-start-offset", None),
     ],
 )
-def test_segment_files_are_known_by_their_names(name: str, base: int | None) -> None:
+def test_base_offset_is_parsed_from_the_segment_file_name(name: str, base: int | None) -> None:
     assert base_offset_of(name) == base
     if base is not None:
         assert file_name(base) == name
 
 
-def test_which_segment_holds_an_offset(tmp_path: Path) -> None:
+def test_segment_lookup_finds_the_segment_of_an_offset(tmp_path: Path) -> None:
     segments = segments_at(tmp_path, 10, 20, 30)
     assert [segments.index_for_offset(offset) for offset in (0, 10, 19, 20, 29, 30, 99)] == [0, 0, 0, 1, 1, 2, 2]
     assert segments.active.base_offset == 30
@@ -84,7 +84,7 @@ def test_which_segment_holds_an_offset(tmp_path: Path) -> None:
     ],
     ids=["fits", "too large", "last offset there is", "too many offsets", "in time", "too late", "old"],
 )
-def test_when_a_batch_begins_a_new_segment(
+def test_segment_rolls_at_its_size_time_or_offset_limit(
     tmp_path: Path, size: int, last_offset: int, timestamp: int, full: bool
 ) -> None:
     limits = config(internal_segment_bytes="1000", segment_ms="1000")
@@ -95,7 +95,7 @@ def test_when_a_batch_begins_a_new_segment(
     assert segments.is_full(limits, 100, size, last_offset, timestamp) == full
 
 
-def test_a_segment_ends_by_age_without_a_further_record_unless_it_is_empty(tmp_path: Path) -> None:
+def test_idle_segment_rolls_by_age_unless_it_is_empty(tmp_path: Path) -> None:
     limits = config(segment_ms="1000")
     segments = segments_at(tmp_path, 0)
     assert not segments.is_old(limits, 100, 1 << 50)
@@ -104,7 +104,7 @@ def test_a_segment_ends_by_age_without_a_further_record_unless_it_is_empty(tmp_p
     assert segments.is_old(limits, 100, 5_901)
 
 
-def test_segments_taken_out_leave_their_files_marked(tmp_path: Path) -> None:
+def test_removed_segment_files_get_the_deleted_suffix(tmp_path: Path) -> None:
     segments = segments_at(tmp_path, 0, 10, 20)
     assert [one.base_offset for one in segments.take_first(2)] == [0, 10]
     assert [one.base_offset for one in segments] == [20]
@@ -121,7 +121,7 @@ def test_removing_later_segments_deletes_unlisted_files_too(tmp_path: Path) -> N
     assert [path.name for path in tmp_path.iterdir()] == [file_name(0)]
 
 
-def test_the_newest_timestamp_and_the_first_batch_that_has_it_are_noted(tmp_path: Path) -> None:
+def test_segment_tracks_its_max_timestamp_and_the_first_batch_with_it(tmp_path: Path) -> None:
     (segment,) = segments_at(tmp_path, 0)
     for base, time in ((0, 500), (2, 900), (4, 900), (6, 100)):
         data = build_batch([Record(0, time, None, b"")])
@@ -145,7 +145,7 @@ def test_the_newest_timestamp_and_the_first_batch_that_has_it_are_noted(tmp_path
         (2, 2, 10_000, 0, 0),
     ],
 )
-def test_whole_batches_from_the_one_that_holds_the_offset(
+def test_read_returns_whole_batches_starting_at_the_requested_offset(
     tmp_path: Path, offset: int, until: int, room: int, begin: int, end: int
 ) -> None:
     found = in_bytes(tmp_path, ALL, offset, until, room)
@@ -155,7 +155,7 @@ def test_whole_batches_from_the_one_that_holds_the_offset(
         assert found.position == begin * SIZE
 
 
-def test_a_batch_that_was_not_read_whole_tells_its_size(tmp_path: Path) -> None:
+def test_partial_batch_read_reports_the_bytes_needed(tmp_path: Path) -> None:
     assert in_bytes(tmp_path, ALL[: SIZE + 30], 2).needed_bytes == 61, "not even a header was read"
     found = in_bytes(tmp_path, ALL[: SIZE + 70], 2)
     assert (found.position, found.needed_bytes, len(found.data)) == (SIZE, SIZE, 0)
@@ -172,7 +172,7 @@ def test_read_at_end_of_segment_requests_no_bytes(tmp_path: Path) -> None:
     [0, 7, 8, 15, 16, 17, 30, SIZE - 1],
     ids=["high offset", "low offset", "length", "epoch", "magic", "checksum", "header", "records"],
 )
-def test_a_damaged_batch_is_told_by_its_place(tmp_path: Path, at: int) -> None:
+def test_corrupt_batch_error_includes_its_position(tmp_path: Path, at: int) -> None:
     spoiled = bytearray(ALL)
     spoiled[SIZE + at] ^= 0xFF
     assert bytes(in_bytes(tmp_path, bytes(spoiled), 0).data) == FIRST
@@ -182,7 +182,7 @@ def test_a_damaged_batch_is_told_by_its_place(tmp_path: Path, at: int) -> None:
 
 
 @pytest.mark.parametrize(("bit", "after"), [(1, True), (2, True), (4, True), (1, False), (2, False), (4, False)])
-def test_a_base_offset_that_turned_over_is_found_out_by_its_neighbours(tmp_path: Path, bit: int, after: bool) -> None:
+def test_corrupt_base_offset_is_detected_from_adjacent_batches(tmp_path: Path, bit: int, after: bool) -> None:
     """Both if the read begins with this batch, and if it begins before."""
     spoiled = bytearray(ALL)
     spoiled[SIZE + 7] ^= bit
@@ -190,7 +190,7 @@ def test_a_base_offset_that_turned_over_is_found_out_by_its_neighbours(tmp_path:
         in_bytes(tmp_path, bytes(spoiled if after else spoiled[SIZE:]), 2, position=0 if after else SIZE)
 
 
-def test_a_gap_is_shown_once_the_batch_behind_it_is_seen(tmp_path: Path) -> None:
+def test_offset_gap_is_accepted_only_if_the_next_batch_confirms_it(tmp_path: Path) -> None:
     data = a_batch(0) + a_batch(3)
     of = data + a_batch(5, 1)
     assert bytes(in_bytes(tmp_path, of, 2, of=of).data) == of[SIZE:]

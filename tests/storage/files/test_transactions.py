@@ -43,7 +43,7 @@ def aborted(log: Log, start: int = 0, until: int | None = None) -> list[tuple[in
 
 
 @pytest.mark.parametrize("commit", [True, False])
-def test_a_marker_is_read_as_it_was_built(commit: bool) -> None:
+def test_transaction_marker_round_trips(commit: bool) -> None:
     marker = TransactionMarker(commit, 7)
     data = build_marker(marker, 4_000, 3, 1_000)
     header = read_header(data)
@@ -96,7 +96,7 @@ async def test_last_stable_offset_waits_for_marker_replication_after_restart(dis
         assert log.last_stable_offset(log.log_end_offset) == marker + 1
 
 
-async def test_aborted_transactions_are_found_by_what_they_overlap(disk: Disk) -> None:
+async def test_aborted_transactions_are_found_by_offset_range(disk: Disk) -> None:
     async with disk.log() as log:
         begin(log, 1)  # 0
         begin(log, 2)  # 1
@@ -171,7 +171,7 @@ async def test_aborted_transactions_missing_in_index_are_written_again(disk: Dis
         assert aborted(log) == [(1, 0, 1)]
 
 
-async def test_a_cut_opens_transactions_again(disk: Disk) -> None:
+async def test_truncating_a_marker_reopens_its_transaction(disk: Disk) -> None:
     async with disk.log() as log:
         begin(log, 1)
         end(log, 1, commit=False)
@@ -192,7 +192,7 @@ async def test_a_cut_opens_transactions_again(disk: Disk) -> None:
         assert (len(log.aborted), log.last_stable_offset(90)) == (0, 90)
 
 
-async def test_sequences_begin_anew_only_after_a_marker_that_raised_the_epoch(disk: Disk) -> None:
+async def test_sequence_resets_only_after_a_marker_that_bumps_the_epoch(disk: Disk) -> None:
     async with disk.log() as log:
         begin(log, 1, count=3)
         end(log, 1, commit=True)
@@ -204,7 +204,7 @@ async def test_sequences_begin_anew_only_after_a_marker_that_raised_the_epoch(di
         assert log.producers.check(sent(1, 0, epoch=1)) is None
 
 
-async def test_the_sequence_of_an_aborted_batch_is_no_duplicate(disk: Disk) -> None:
+async def test_retry_of_an_aborted_batch_returns_unknown_producer_id(disk: Disk) -> None:
     async with disk.log() as log:
         begin(log, 1, 0)
         end(log, 1, commit=True)
@@ -220,7 +220,7 @@ async def test_the_sequence_of_an_aborted_batch_is_no_duplicate(disk: Disk) -> N
         assert refusal(log, sent(1, 1)) is ErrorCode.UNKNOWN_PRODUCER_ID
 
 
-async def test_a_plain_batch_of_a_producer_with_an_open_transaction_is_refused(disk: Disk) -> None:
+async def test_non_transactional_batch_in_an_open_transaction_is_rejected(disk: Disk) -> None:
     async with disk.log() as log:
         begin(log, 1)
         plain = sent(1, 1)
@@ -255,7 +255,7 @@ def test_an_open_transaction_never_expires() -> None:
     assert 1 not in some
 
 
-def test_a_dump_without_transactions_is_one_that_earlier_versions_read() -> None:
+def test_producer_snapshot_without_transactions_uses_the_old_format() -> None:
     some = ProducerStates()
     plain = sent(1, 0)
     plain.attributes = 0
@@ -385,7 +385,7 @@ def test_compaction_forgets_transactions_with_their_markers() -> None:
     assert some.ended_at(3) is None
 
 
-def test_an_ended_transaction_inside_a_later_one_changes_no_minimum() -> None:
+def test_nested_ended_transaction_is_merged_into_the_enclosing_one() -> None:
     some = UnstableTransactions({1: 5, 2: 7})
     some.end(2, 9)
     some.end(1, 10)

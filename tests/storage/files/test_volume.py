@@ -51,7 +51,7 @@ def test_background_work_runs_in_slices(machine, jobs, with_producers, starts):
     assert timeline(machine, jobs, with_producers=with_producers) == pytest.approx(starts, abs=1)
 
 
-def test_an_import_does_not_starve_background_work():
+def test_bulk_produce_does_not_starve_background_io():
     policy = SlicePolicy()
     policy.record_produced(40 * SLICE_BYTES, now=0.3)
     assert policy.end_slice(0.3, now=0.3) == (0.05, 10 * SLICE_BYTES)
@@ -105,7 +105,7 @@ def test_pressure_counts_only_queues_of_the_volume(machine, first_sync, sync, bu
     assert machine.run(story()) == pytest.approx(pressure, abs=0.05)
 
 
-def test_rotation_that_lacks_cpu_is_not_blamed_on_the_volume():
+def test_cpu_bound_wal_rotation_does_not_count_as_volume_pressure():
     volume = Volume(lambda: 60.0)
     volume.record_rotation_wait(started_at=0)
     assert volume.pressure(loop_busy=0.2) == pytest.approx(0.8)

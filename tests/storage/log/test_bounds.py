@@ -40,7 +40,7 @@ def halve(path):
 
 @pytest.mark.parametrize("has_index", [True, False])
 @pytest.mark.parametrize("segment", range(4))
-async def test_missing_segment_is_damage_at_every_start_after_a_reboot(filled, segment, has_index):
+async def test_missing_segment_marks_the_log_damaged_on_every_startup(filled, segment, has_index):
     filled.segments[segment].unlink()
     others = {path: path.read_bytes() for path in filled.segments}
     if not has_index:
@@ -77,7 +77,7 @@ async def test_log_is_intact_again_once_its_files_are_restored(filled):
         assert (log.damaged, await offsets(log)) == (None, list(range(16)))
 
 
-async def test_missing_folder_is_damage_at_every_start(filled):
+async def test_missing_directory_marks_the_log_damaged_on_every_startup(filled):
     shutil.rmtree(filled.path / "orders-0")
     filled.forget_index()
     for _ in range(2):
@@ -102,7 +102,7 @@ async def test_replica_that_moves_away_and_back_starts_empty(filled):
         assert (log.damaged, log.log_end_offset) == (None, 0)
 
 
-async def test_segment_that_is_lost_while_its_topic_is_deleted_is_damage(filled):
+async def test_segment_lost_from_a_deleted_topic_is_detected_on_undelete(filled):
     async with filled.manager() as manager:
         await manager.keep(await manager.open(TOPIC_ID, "orders", 0, config()))
     min(filled.path.glob("orders-0*/*.log")).unlink()
@@ -112,7 +112,7 @@ async def test_segment_that_is_lost_while_its_topic_is_deleted_is_damage(filled)
 
 @pytest.mark.parametrize("content", [None, b"", b"7\n", b"1\n"])
 @pytest.mark.parametrize("name", ["log-start-offset", "log-start-in-tier"])
-async def test_recorded_start_overrules_the_start_files(filled, name, content):
+async def test_recorded_bounds_override_the_start_offset_files(filled, name, content):
     async with filled.log() as log:
         await log.start.drop_segments(2, tiered=True)
         log.start.advance(3)
@@ -162,7 +162,7 @@ async def test_torn_write_spares_the_only_intact_copy_of_the_bounds(filled, copy
     assert [log.end for log in after_restart] == [16]
 
 
-async def test_retention_of_an_earlier_release_is_not_damage(filled):
+async def test_segment_deleted_by_an_earlier_release_is_not_reported_as_damage(filled):
     for removed_at_its_start in filled.path.glob("*-delete"):
         shutil.rmtree(removed_at_its_start)
     filled.segments[0].unlink()

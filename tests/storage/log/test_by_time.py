@@ -1,4 +1,4 @@
-"""Records of one batch by their time; those of large batches without holding up the event loop."""
+"""Timestamp lookup within one batch, without blocking the event loop on large batches."""
 
 from __future__ import annotations
 
@@ -43,12 +43,12 @@ async def test_timestamp_lookup_uses_log_append_time() -> None:
     assert await first_record(batch, header, 5, 3, Thread()) == TimestampMatch(3, 9_000, -1)
 
 
-async def test_batches_without_records_have_none() -> None:
+async def test_timestamp_lookup_finds_nothing_in_an_empty_batch() -> None:
     batch = memoryview(empty_batch(5, 9, 1))
     assert await first_record(batch, read_header(batch), 0, 0, Thread()) is None
 
 
-async def test_a_batch_that_cannot_be_read_counts_as_a_whole() -> None:
+async def test_timestamp_lookup_in_an_unreadable_batch_uses_its_max_timestamp() -> None:
     batch = memoryview(around(bytes(50), 3))
     header = read_header(batch)
     assert await first_record(batch, header, 0, 1, Thread()) == TimestampMatch(1, header.max_timestamp, -1)

@@ -29,7 +29,7 @@ from tools.simulated_runtime import NodeDownError, SimulatedNode, Simulation
 QUICK = SETTINGS.__class__(1 << 20, 0, 1, 86_400_000)
 
 
-async def test_the_newest_record_is_found_although_a_newer_one_was_deleted(disk: Disk) -> None:
+async def test_max_timestamp_lookup_ignores_deleted_records(disk: Disk) -> None:
     async with disk.log() as log:
         append(log, timestamp=9_000)
         append(log, timestamp=1_000)
@@ -169,7 +169,7 @@ def test_records_of_failed_sync_are_rewritten_after_power_failure() -> None:
             world.run(story(world.node("broker")))
 
 
-def test_a_segment_whose_name_did_not_reach_the_disk_is_not_written_to_in_vain() -> None:
+def test_records_stay_durable_after_a_failed_directory_fsync_on_roll() -> None:
     async def story(node: SimulatedNode) -> None:
         boots: list[str] = []
 

@@ -49,7 +49,7 @@ async def test_nothing_is_durable_before_the_sync_in_fsync_mode(disk: Disk) -> N
         assert log.durable_offset == 1
 
 
-async def test_appends_of_one_turn_are_one_write(disk: Disk) -> None:
+async def test_appends_in_one_loop_iteration_share_one_write(disk: Disk) -> None:
     async with disk.log() as log:
         file = Faulty(log)
         for _ in range(5):
@@ -58,7 +58,7 @@ async def test_appends_of_one_turn_are_one_write(disk: Disk) -> None:
         assert file.writes == [5]
 
 
-async def test_what_left_memory_is_read_from_disk(disk: Disk) -> None:
+async def test_evicted_records_are_read_from_disk(disk: Disk) -> None:
     small = SETTINGS.__class__(10_000, 0, 300_000, 86_400_000)
     async with disk.log(small) as log:
         for _ in range(200):
@@ -78,7 +78,7 @@ async def test_a_batch_larger_than_the_limit_is_returned_only_if_it_is_the_first
         assert (await log.reader.read(0, 100, 2, minimum_one=False)).size == 0
 
 
-async def test_a_batch_larger_than_the_limit_comes_from_disk_too(disk: Disk) -> None:
+async def test_oversized_first_batch_is_also_returned_from_disk(disk: Disk) -> None:
     async with disk.log() as log:
         append(log, size=300_000)
         append(log, size=10)
@@ -88,7 +88,7 @@ async def test_a_batch_larger_than_the_limit_comes_from_disk_too(disk: Disk) -> 
         assert await offsets(log) == [0, 1]
 
 
-async def test_reads_stop_at_the_bound(disk: Disk) -> None:
+async def test_read_stops_at_the_upper_offset_bound(disk: Disk) -> None:
     async with disk.log() as log:
         for _ in range(4):
             append(log)
@@ -100,7 +100,7 @@ async def test_reads_stop_at_the_bound(disk: Disk) -> None:
 
 
 @pytest.mark.parametrize("offset", [-1, 3, 100])
-async def test_an_offset_outside_of_the_log_is_refused(disk: Disk, offset: int) -> None:
+async def test_read_outside_the_log_returns_offset_out_of_range(disk: Disk, offset: int) -> None:
     async with disk.log() as log:
         append(log, 2)
         await written(log)
@@ -149,7 +149,7 @@ async def test_records_not_yet_written_are_found_by_time(disk: Disk) -> None:
         assert await log.reader.offset_for_timestamp(1) == (0, 7_000, 0)
 
 
-async def test_log_append_time_replaces_the_producers(disk: Disk) -> None:
+async def test_log_append_time_overrides_the_producer_timestamp(disk: Disk) -> None:
     async with disk.log(message_timestamp_type="LogAppendTime") as log:
         append(log, 2, timestamp=1)
         await written(log)
@@ -159,7 +159,7 @@ async def test_log_append_time_replaces_the_producers(disk: Disk) -> None:
         assert header.log_append_time
 
 
-async def test_the_start_moves_and_stays_moved(disk: Disk) -> None:
+async def test_advanced_log_start_offset_survives_a_restart(disk: Disk) -> None:
     async with disk.log() as log:
         for _ in range(5):
             append(log)
@@ -173,7 +173,7 @@ async def test_the_start_moves_and_stays_moved(disk: Disk) -> None:
         assert await log.reader.offset_for_timestamp(0) == (3, 1_000, 0)
 
 
-async def test_a_full_disk_refuses_takes_back_and_resumes(disk: Disk) -> None:
+async def test_full_disk_rolls_back_the_append_and_writes_resume_later(disk: Disk) -> None:
     async with disk.log() as log:
         append(log, producer_id=9, producer_epoch=0, base_sequence=0)
         await written(log)
@@ -210,7 +210,7 @@ async def test_records_acknowledged_from_memory_are_written_once_disk_has_space(
         assert log.written_offset == 1
 
 
-async def test_a_failed_sync_is_the_end_of_the_log(disk: Disk) -> None:
+async def test_failed_fsync_fails_the_log(disk: Disk) -> None:
     async with disk.manager() as manager:
         log = await manager.open(TOPIC_ID, "orders", 0, config(sprawl_durability="fsync"))
         Faulty(log).syncing = broken_disk
@@ -224,7 +224,7 @@ async def test_a_failed_sync_is_the_end_of_the_log(disk: Disk) -> None:
         assert refused.value.code is ErrorCode.KAFKA_STORAGE_ERROR
 
 
-async def test_nothing_of_an_older_leader_epoch_is_appended(disk: Disk) -> None:
+async def test_append_with_an_older_leader_epoch_is_rejected(disk: Disk) -> None:
     async with disk.log() as log:
         append(log, epoch=7)
         with raises_code(ErrorCode.KAFKA_STORAGE_ERROR, "orders-0", "epoch 7", "epoch 6"):
@@ -233,7 +233,7 @@ async def test_nothing_of_an_older_leader_epoch_is_appended(disk: Disk) -> None:
         append(log, epoch=7)
 
 
-async def test_persistent_read_error_is_damage(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_persistent_read_error_marks_the_log_damaged(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
     async with disk.log() as log:
         append(log)
         await written(log)
@@ -260,7 +260,7 @@ def checkpoints(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return written
 
 
-async def test_a_producer_outlives_a_restart_after_its_file_was_dated_by_a_wrong_clock(disk: Disk) -> None:
+async def test_producer_state_survives_a_restart_despite_a_wrong_file_mtime(disk: Disk) -> None:
     now_ms = time.time_ns() // 1_000_000
     async with disk.log() as log:
         append(log, producer_id=7, producer_epoch=0, base_sequence=0, timestamp=now_ms)
@@ -273,7 +273,7 @@ async def test_a_producer_outlives_a_restart_after_its_file_was_dated_by_a_wrong
         assert 7 in log.producers, "its next record could be a duplicate"
 
 
-async def test_a_log_of_many_producers_writes_a_checkpoint_once_a_restart_would_take_as_long(
+async def test_checkpoint_of_many_producers_is_deferred_until_enough_bytes_are_appended(
     disk: Disk, checkpoints: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sprawl.storage.log.checkpoints._DEFERRAL_MIN_PRODUCERS", 1)
@@ -307,7 +307,7 @@ async def test_a_checkpoint_is_written_again_only_after_the_log_has_changed(disk
         assert not log.checkpoints.is_current, "it names the former start"
 
 
-async def test_records_that_arrive_during_a_checkpoint_outlive_a_stop(disk: Disk) -> None:
+async def test_records_appended_during_a_checkpoint_survive_a_shutdown(disk: Disk) -> None:
     """Records of durability `memory` are only in memory until enough has gathered, or the node stops."""
     async with disk.manager() as logs:
         log = await logs.open(TOPIC_ID, "orders", 0, config(sprawl_durability="memory"))
@@ -321,7 +321,7 @@ async def test_records_that_arrive_during_a_checkpoint_outlive_a_stop(disk: Disk
         assert log.log_end_offset == 2
 
 
-async def test_an_error_of_its_owner_does_not_keep_a_log_from_syncing(disk: Disk) -> None:
+async def test_callback_exception_does_not_stop_fsync(disk: Disk) -> None:
     def fail() -> None:
         raise LookupError("a fault of the owner")
 

@@ -1,10 +1,9 @@
-"""A log on a simulated machine beside a list: whatever is done to both, and however the process ends, they agree.
+"""Compares a log on a simulated host with a list model, under random operations and crashes.
 
-One seed is one story of several lives. In each the log is opened, compared as a whole, and then random things are done
-to it: batches appended, read and looked up by time, segments rolled, checkpoints made, the start moved by retention
-and DeleteRecords, the end cut off, everything begun anew. Two producers write in transactions. A life ends with a clean
-stop, kill -9 or a power failure, also in the middle of any of these. `SPRAWL_MODEL_SEEDS` (6) says how many stories are
-told for each durability.
+Each seed runs several process lifetimes. Each opens the log, compares it in full, and applies random operations:
+appends, reads, timestamp lookups, segment rolls, checkpoints, retention, DeleteRecords, truncation and resets. Two
+producers write transactions. A lifetime ends with a clean shutdown, kill -9 or a power failure, possibly during an
+operation. `SPRAWL_MODEL_SEEDS` (6) sets the number of seeds for each durability mode.
 """
 
 from __future__ import annotations

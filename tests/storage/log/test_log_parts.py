@@ -1,4 +1,4 @@
-"""Consumers get batches that were written lately as parts of the segment file."""
+"""Recently written batches are served to consumers as regions of the segment file."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def damage(path: str) -> None:
     os.utime(path, (time.time() + 1, time.time() + 1))  # clocks of file systems are coarse
 
 
-async def test_parts_hold_whole_batches(disk: Disk) -> None:
+async def test_file_regions_contain_whole_batches(disk: Disk) -> None:
     async with disk.log() as log:
         append(log, 40)
         offset = 0
@@ -68,7 +68,7 @@ async def test_files_that_another_process_changed_are_verified(disk: Disk) -> No
         assert refused.value.code is ErrorCode.KAFKA_STORAGE_ERROR
 
 
-async def test_truncated_and_deleted_records_are_in_no_log_part(disk: Disk) -> None:
+async def test_file_regions_exclude_truncated_and_deleted_records(disk: Disk) -> None:
     async with disk.log() as log:
         append(log, 20)
         await log.make_stable()

@@ -1,4 +1,4 @@
-"""Reading a log's files: places remembered, places looked up, times, and segments that go meanwhile."""
+"""Reads from segment files: cached positions, offset and timestamp lookups, and concurrent segment deletion."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ async def test_every_offset_is_found_however_sparse_the_index(disk: Disk, interv
             assert (await files.read(offset, 1, 80, True)).next_offset == offset // 2 * 2 + 2
 
 
-async def test_a_reader_that_goes_on_looks_nothing_up(disk: Disk) -> None:
+async def test_sequential_reads_need_only_one_index_lookup(disk: Disk) -> None:
     async with disk.log(index_interval_bytes="500") as log:
         files = await filled(log)
         counted = Counted(files)
@@ -87,7 +87,7 @@ async def test_log_reader_remembers_limited_number_of_positions(disk: Disk) -> N
         assert len(files._cached_positions) == 64
 
 
-async def test_a_read_ends_with_its_segment_and_the_next_goes_on_behind(disk: Disk) -> None:
+async def test_read_stops_at_the_segment_boundary(disk: Disk) -> None:
     async with disk.log(**SMALL) as log:
         files = await filled(log)
         second = log.segments[1].base_offset
@@ -96,7 +96,7 @@ async def test_a_read_ends_with_its_segment_and_the_next_goes_on_behind(disk: Di
         assert (await files.read(second, 1 << 20, 80, True)).next_offset == log.segments[2].base_offset
 
 
-async def test_a_read_while_segments_go_is_begun_anew(disk: Disk) -> None:
+async def test_invalidated_read_fails_and_can_be_retried(disk: Disk) -> None:
     async with disk.log(**SMALL) as log:
         files = await filled(log)
         slow = Slow(log.segments[0].file)
@@ -111,7 +111,7 @@ async def test_a_read_while_segments_go_is_begun_anew(disk: Disk) -> None:
 
 
 @pytest.mark.parametrize("interval", ["0", "500", "1000000"])
-async def test_every_time_is_found_however_sparse_the_index(disk: Disk, interval: str) -> None:
+async def test_timestamp_lookup_works_at_any_index_interval(disk: Disk, interval: str) -> None:
     async with disk.log(internal_segment_bytes="2000", index_interval_bytes=interval) as log:
         files = await filled(log)
         for n in range(40):
@@ -124,7 +124,7 @@ async def test_every_time_is_found_however_sparse_the_index(disk: Disk, interval
         assert await files.first_at_or_after(39_002, 0) is None
 
 
-async def test_times_out_of_order_give_the_first_record_that_is_late_enough(disk: Disk) -> None:
+async def test_timestamp_lookup_handles_out_of_order_timestamps(disk: Disk) -> None:
     async with disk.log(**SMALL, segment_ms=str(1 << 40)) as log:
         for time in (5_000, 1_000, 9_000, 2_000, 9_000, 3_000) * 5:
             append(log, timestamp=time)
@@ -150,7 +150,7 @@ async def test_an_empty_log_has_no_newest_record(disk: Disk) -> None:
         assert (await files.read(0, 1_000, 10, True)).size == 0
 
 
-async def test_in_a_gap_before_records_that_are_only_in_memory_these_come(disk: Disk) -> None:
+async def test_read_in_an_offset_gap_returns_the_next_in_memory_batch(disk: Disk) -> None:
     async with disk.log(sprawl_durability="memory") as log:
         append(log)
         await log.make_stable()

@@ -1,4 +1,4 @@
-"""Parts of segments that were written lately."""
+"""Positions and file regions of recently written batches."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def write(places: RecentPositions, to: Segment, batches: int, size: int, now_ms:
         to.next_offset += 10
 
 
-def test_a_part_leads_from_one_place_to_another() -> None:
+def test_file_region_spans_recorded_positions() -> None:
     places, file = RecentPositions(), segment()
     write(places, file, 100, 64 * KB)
     part = places.part(0, 1024 * KB, ALL, 0)
@@ -35,7 +35,7 @@ def test_a_part_leads_from_one_place_to_another() -> None:
     assert (part.position, part.size, part.next_offset) == (1024 * KB, 768 * KB, 280)
 
 
-def test_only_readable_records_are_in_a_part() -> None:
+def test_file_region_ends_at_the_read_limit() -> None:
     places, file = RecentPositions(), segment()
     write(places, file, 8, 256 * KB)
     assert places.part(0, ALL, 9, 0) is None
@@ -46,7 +46,7 @@ def test_only_readable_records_are_in_a_part() -> None:
         assert part.next_offset <= until
 
 
-def test_parts_begin_at_places_only() -> None:
+def test_file_region_starts_only_at_a_recorded_position() -> None:
     places, file = RecentPositions(), segment()
     write(places, file, 40, 64 * KB)
     assert places.part(10, ALL, ALL, 0) is None
@@ -56,7 +56,7 @@ def test_parts_begin_at_places_only() -> None:
     assert RecentPositions().next_after(0) is None
 
 
-def test_a_part_ends_with_its_segment() -> None:
+def test_file_region_ends_at_the_segment_boundary() -> None:
     places, first = RecentPositions(), segment()
     write(places, first, 3, 256 * KB)
     second = segment(30)
@@ -70,7 +70,7 @@ def test_a_part_ends_with_its_segment() -> None:
     assert part.segment is second
 
 
-def test_old_batches_are_read_and_verified() -> None:
+def test_old_batches_are_not_served_as_file_regions() -> None:
     places, file = RecentPositions(), segment()
     write(places, file, 4, 256 * KB, now_ms=MINUTE)
     assert places.part(0, ALL, ALL, 6 * MINUTE) is not None
@@ -78,7 +78,7 @@ def test_old_batches_are_read_and_verified() -> None:
     assert places.part(0, ALL, ALL, 0) is None, "the clock was set back"
 
 
-def test_the_oldest_places_are_forgotten() -> None:
+def test_oldest_positions_are_evicted() -> None:
     places, file = RecentPositions(), segment()
     write(places, file, 3000, 256 * KB)
     assert places.part(0, ALL, ALL, 0) is None
@@ -87,7 +87,7 @@ def test_the_oldest_places_are_forgotten() -> None:
     assert places.part(29_990, ALL, ALL, 0) is None
 
 
-def test_a_slow_log_does_not_gather_places_that_are_too_old_to_be_used() -> None:
+def test_expired_positions_are_dropped_on_a_low_traffic_log() -> None:
     recent, segment = RecentPositions(), Segment(0, None, size=1000 << 20, next_offset=1000)
     for minute in range(1000):
         recent.observe(segment, minute, minute << 20, minute * 60_000)

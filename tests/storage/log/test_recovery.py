@@ -47,7 +47,7 @@ async def test_a_killed_process_loses_nothing_that_was_written(disk: Disk) -> No
 
 
 @pytest.mark.parametrize("junk", [b"\0" * 50, bytes(range(256))])
-async def test_a_torn_tail_is_cut(disk: Disk, junk: bytes) -> None:
+async def test_recovery_truncates_a_torn_tail(disk: Disk, junk: bytes) -> None:
     async with disk.log() as log:
         for _ in range(5):
             append(log)
@@ -78,7 +78,7 @@ async def test_recovery_truncates_invalid_tail_if_power_failure_is_unknown(disk:
         await manager.close()
 
 
-async def test_half_a_batch_at_the_end_is_cut(disk: Disk) -> None:
+async def test_recovery_truncates_a_partial_last_batch(disk: Disk) -> None:
     async with disk.log() as log:
         for _ in range(5):
             append(log)
@@ -91,7 +91,7 @@ async def test_half_a_batch_at_the_end_is_cut(disk: Disk) -> None:
         assert append(log) == 4
 
 
-async def test_damage_before_other_batches_is_marked_and_nothing_is_cut(disk: Disk) -> None:
+async def test_mid_segment_corruption_marks_the_log_damaged_without_truncation(disk: Disk) -> None:
     async with disk.log() as log:
         for _ in range(10):
             append(log, size=1_000)
@@ -133,7 +133,7 @@ async def test_a_wrong_base_offset_is_found_though_no_checksum_covers_it(disk: D
         assert await offsets(log) == list(range(number * 2))
 
 
-async def test_a_reader_is_not_shown_offsets_of_elsewhere(disk: Disk) -> None:
+async def test_read_fails_on_a_corrupt_base_offset(disk: Disk) -> None:
     async with disk.log() as log:
         for _ in range(10):
             append(log)
@@ -159,7 +159,7 @@ async def test_damage_after_a_clean_stop_is_found_by_the_reader(disk: Disk) -> N
             append(log)
 
 
-async def test_the_end_cut_off_after_a_clean_stop_is_no_torn_tail(disk: Disk) -> None:
+async def test_shortened_segment_after_a_clean_shutdown_marks_the_log_damaged(disk: Disk) -> None:
     async with disk.log() as log:
         for _ in range(10):
             append(log, size=1_000)
@@ -171,7 +171,7 @@ async def test_the_end_cut_off_after_a_clean_stop_is_no_torn_tail(disk: Disk) ->
 
 
 @pytest.mark.parametrize("lost", [slice(-1, None), slice(1, None)], ids=["last", "all later"])
-async def test_a_missing_segment_is_damage(disk: Disk, lost: slice) -> None:
+async def test_missing_segment_marks_the_log_damaged(disk: Disk, lost: slice) -> None:
     async with disk.log(internal_segment_bytes="5000") as log:
         for _ in range(20):
             append(log, size=1_000)
@@ -184,7 +184,7 @@ async def test_a_missing_segment_is_damage(disk: Disk, lost: slice) -> None:
 
 
 @pytest.mark.parametrize("how", ["deleted", "damaged", "stale"])
-async def test_the_index_is_derived_anew(disk: Disk, how: str) -> None:
+async def test_missing_stale_or_corrupt_index_is_rebuilt(disk: Disk, how: str) -> None:
     index = disk.path / "index.rocksdb"
     async with disk.log(internal_segment_bytes="20000") as log:
         for n in range(30):
@@ -266,7 +266,7 @@ async def test_deleted_records_leave_the_disk_under_any_cleanup_policy(disk: Dis
 
 @pytest.mark.parametrize("which", [0, 2, 4], ids=["first", "amidst", "last"])
 @pytest.mark.parametrize(("at", "bit"), [(7, 1), (7, 2), (7, 8), (15, 1), (15, 32), (11, 1), (11, 64), (40, 1)])
-async def test_a_bit_that_turned_over_while_the_node_was_down_is_damage_and_nothing_is_cut(
+async def test_bit_flip_while_offline_marks_the_log_damaged_without_truncation(
     disk: Disk, which: int, at: int, bit: int
 ) -> None:
     """Also in the fields that the checksum does not cover: base offset, length, leader epoch."""
@@ -289,9 +289,7 @@ async def test_a_bit_that_turned_over_while_the_node_was_down_is_damage_and_noth
         assert path.stat().st_size == len(data)
 
 
-async def test_a_log_is_the_same_however_few_batches_are_read_in_a_turn(
-    disk: Disk, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_recovery_in_small_steps_restores_the_same_state(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sprawl.storage.log.recovery._BATCHES_PER_ITERATION", 3)
     async with disk.log(internal_segment_bytes="2000") as log:
         for n in range(40):
@@ -304,7 +302,7 @@ async def test_a_log_is_the_same_however_few_batches_are_read_in_a_turn(
         assert (log.epochs.entries, log.producers[3].batches[-1].base_sequence) == (epochs, 39)
 
 
-async def test_a_log_that_was_closed_in_order_is_neither_synced_nor_noted_again(
+async def test_open_after_a_clean_shutdown_skips_fsync_and_index_writes(
     disk: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with disk.log() as log:
@@ -337,7 +335,7 @@ async def test_a_log_that_was_closed_in_order_is_neither_synced_nor_noted_again(
 @pytest.mark.parametrize(
     "text", [b"", b"{", b"[1]", b'{"orders-0": "3"}', b'{"orders-0": 2}', b'{"orders-0": 400}', b"\xff"]
 )
-async def test_a_note_of_a_clean_shutdown_that_does_not_fit_changes_nothing(disk: Disk, text: bytes) -> None:
+async def test_invalid_clean_shutdown_file_is_ignored_and_removed(disk: Disk, text: bytes) -> None:
     async with disk.log() as log:
         append(log, 3)
     (disk.path / "clean-shutdown").write_bytes(text)
@@ -346,7 +344,7 @@ async def test_a_note_of_a_clean_shutdown_that_does_not_fit_changes_nothing(disk
         assert not (disk.path / "clean-shutdown").exists(), "it counts once"
 
 
-async def test_an_epoch_of_the_last_batch_that_has_not_begun_is_damage(disk: Disk) -> None:
+async def test_future_leader_epoch_in_the_last_batch_marks_the_log_damaged(disk: Disk) -> None:
     """No batch behind it vouches for that epoch, and no checksum covers it. The partition's epoch tells."""
     async with disk.log() as log:
         for _ in range(3):
@@ -412,7 +410,7 @@ async def test_a_start_after_a_kill_reads_only_the_end_of_the_log(
 
 @pytest.mark.usefixtures("noted_often")
 @pytest.mark.parametrize("why", ["a copy", "a power failure", "a failed sync"])
-async def test_a_start_verifies_everything_that_was_not_synced_after(
+async def test_recovery_verifies_all_unsynced_data_after_a_power_failure_fsync_error_or_copy(
     why: str, disk: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if why != "a copy":
@@ -462,7 +460,7 @@ async def test_segments_of_a_killed_process_are_synced_later_unless_they_are_del
         assert all(segment.synced == segment.size for segment in log.segments)
 
 
-async def test_too_many_open_files_are_no_damage_of_the_index(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_too_many_open_files_does_not_discard_the_index(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
     async with disk.manager():
         pass
     before = (disk.path / INDEX_DIRECTORY / "IDENTITY").read_bytes()
@@ -479,7 +477,7 @@ async def test_too_many_open_files_are_no_damage_of_the_index(disk: Disk, monkey
         assert (disk.path / INDEX_DIRECTORY / "IDENTITY").read_bytes() == before
 
 
-async def test_a_replica_that_returns_after_its_log_was_set_aside_begins_anew(disk: Disk) -> None:
+async def test_replica_starts_empty_after_its_log_was_set_aside(disk: Disk) -> None:
     async with disk.log() as log:
         append(log, 5)
         await written(log)

@@ -56,7 +56,7 @@ async def test_replicated_batches_become_durable_by_configured_mode(disk: Disk, 
         assert file.writes == ([] if durability == "memory" else [2])
 
 
-async def test_a_batch_that_does_not_follow_is_refused_and_changes_nothing(disk: Disk) -> None:
+async def test_non_contiguous_batch_is_rejected_without_changing_the_log(disk: Disk) -> None:
     async with disk.log() as log:
         replicate(log, (0, 5, 0))
         for wrong in ([(4, 2, 0)], [(6, 2, 0)], [(5, 3, 1), (7, 1, 1)], [(5, 3, 1), (5, 3, 1)]):
@@ -89,7 +89,7 @@ async def test_gaps_of_a_compacted_log_stay(disk: Disk) -> None:
 
 
 @pytest.mark.parametrize("crashed", [False, True])
-async def test_segments_have_no_gaps_between_them_though_batches_have(disk: Disk, crashed: bool) -> None:
+async def test_segments_stay_contiguous_despite_offset_gaps(disk: Disk, crashed: bool) -> None:
     async with disk.log(internal_segment_bytes="1000") as log:
         for base in range(0, 400, 10):
             replicate(log, (base, 2, 0), after_gap=True)
@@ -117,7 +117,7 @@ async def test_a_durable_batch_after_a_gap_survives_a_crash(disk: Disk, durabili
         assert await offsets(log) == [0, 1, 2, 3, 4, 9]
 
 
-async def test_a_gap_before_the_last_batch_is_not_believed_before_it_was_durable(disk: Disk) -> None:
+async def test_recovery_treats_a_gap_before_a_non_durable_last_batch_as_damage(disk: Disk) -> None:
     """Its base offset may be damaged, and the leader still has the batch."""
     async with disk.log() as log:
         replicate(log, (0, 5, 0))
@@ -135,7 +135,7 @@ async def test_a_gap_before_the_last_batch_is_not_believed_before_it_was_durable
         assert log.damaged is None
 
 
-async def test_producers_are_known_where_the_leader_took_them(disk: Disk) -> None:
+async def test_follower_builds_producer_state_from_replicated_batches(disk: Disk) -> None:
     async with disk.log() as log:
         replicate(log, (0, 2, 0), (2, 2, 0), producer=7)
         assert [batch.base_offset for batch in log.producers[7].batches] == [0, 2]
@@ -145,7 +145,7 @@ async def test_producers_are_known_where_the_leader_took_them(disk: Disk) -> Non
         assert duplicate.base_offset == 2
 
 
-async def test_a_sequence_that_the_leader_took_is_not_doubted(disk: Disk) -> None:
+async def test_follower_does_not_validate_producer_sequences(disk: Disk) -> None:
     """A leader whose producer state had expired takes any sequence; its followers still have the state."""
     async with disk.log() as log:
         replicate(log, (0, 2, 0), producer=7)
@@ -167,7 +167,7 @@ async def test_replicated_batch_is_rolled_back_if_disk_is_full(disk: Disk) -> No
             replicate(log, (2, 2, 4))
 
 
-async def test_a_leader_goes_on_where_it_followed(disk: Disk) -> None:
+async def test_new_leader_appends_after_its_replicated_batches(disk: Disk) -> None:
     async with disk.log() as log:
         replicate(log, (0, 2, 0), (2, 2, 1))
         assert append(log, 2, epoch=2) == 4
@@ -176,7 +176,7 @@ async def test_a_leader_goes_on_where_it_followed(disk: Disk) -> None:
         assert log.epochs.entries == ((0, 0), (1, 2), (2, 4))
 
 
-async def test_small_memory_changes_nothing(disk: Disk) -> None:
+async def test_offset_gaps_are_readable_with_a_small_memory_budget(disk: Disk) -> None:
     small = SETTINGS.__class__(2_000, 0, 300_000, 86_400_000)
     async with disk.log(small, internal_segment_bytes="3000", index_interval_bytes="0") as log:
         for base in range(0, 600, 6):
@@ -187,7 +187,7 @@ async def test_small_memory_changes_nothing(disk: Disk) -> None:
             assert await offsets(log, offset) == [each for each in kept if each >= offset]
 
 
-async def test_a_leader_that_gave_way_before_it_wrote_follows_one_of_an_older_epoch(disk: Disk) -> None:
+async def test_deposed_leader_without_writes_replicates_batches_of_an_older_epoch(disk: Disk) -> None:
     async with disk.log() as log:
         replicate(log, (0, 5, 2))
         log.epochs.assign(3, 5)

@@ -16,7 +16,7 @@ async def test_a_request_resumes_once_and_after_all_changes():
     assert seen == [[True, True, True]]
 
 
-async def test_a_round_without_a_block_ends_with_the_turn():
+async def test_callback_added_outside_a_round_runs_in_the_next_loop_iteration():
     node_round, resumed = Round(), []
     node_round.add(lambda: resumed.append(1))
     node_round.add(lambda: node_round.add(lambda: resumed.append(2)))
@@ -27,7 +27,7 @@ async def test_a_round_without_a_block_ends_with_the_turn():
     assert resumed == [1, 2]
 
 
-async def test_a_bug_in_one_request_is_reported_and_spares_the_others():
+async def test_exception_in_one_callback_is_reported_and_the_others_run():
     node_round, resumed, reported = Round(), [], []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: reported.append(context["exception"]))
     with node_round:

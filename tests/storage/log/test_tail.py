@@ -65,14 +65,14 @@ def test_reading_begins_with_the_batch_that_holds_the_offset(size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [SMALL, LARGE])
-def test_in_a_gap_between_batches_the_next_one_comes(size: int) -> None:
+def test_read_in_an_offset_gap_returns_the_next_batch(size: int) -> None:
     tail = tail_of((10, 5), (30, 5), size=size)
     assert bases(tail, 20) == [30]
     assert bases(tail, 12) == [10, 30]
 
 
 @pytest.mark.parametrize("size", [SMALL, LARGE])
-def test_reading_stops_before_the_bound(size: int) -> None:
+def test_read_stops_at_the_upper_offset_bound(size: int) -> None:
     tail = tail_of((10, 5), (15, 5), (20, 5), size=size)
     assert bases(tail, 10, until=20) == [10, 15]
     assert bases(tail, 10, until=16) == [10, 15], "a batch that begins below it"
@@ -80,7 +80,7 @@ def test_reading_stops_before_the_bound(size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [SMALL, LARGE])
-def test_reading_stops_at_the_size_but_for_the_first(size: int) -> None:
+def test_only_the_first_batch_may_exceed_max_bytes(size: int) -> None:
     tail = tail_of((0, 1), (1, 1), (2, 1), size=size)
     assert bases(tail, 0, room=2 * size) == [0, 1]
     assert bases(tail, 0, room=3 * size - 1) == [0, 1]
@@ -88,7 +88,7 @@ def test_reading_stops_at_the_size_but_for_the_first(size: int) -> None:
     assert bases(tail, 0, room=10, minimum_one=False) == []
 
 
-def test_reads_are_those_of_a_plain_list_of_batches() -> None:
+def test_tail_reads_match_a_list_model() -> None:
     rng = random.Random(1)
     for _ in range(200):
         tail, batches, end = Tail(large()), [], rng.randrange(5)
@@ -127,7 +127,7 @@ def test_a_small_part_of_a_large_buffer_is_copied_and_a_large_part_is_not() -> N
     assert [kept.data.obj is buffer for kept in tail.unwritten()] == [False, True]
 
 
-def test_small_batches_give_the_garbage_collector_nothing_to_do() -> None:
+def test_small_batches_create_few_gc_tracked_objects() -> None:
     tail = Tail(large())
     before = len(gc.get_objects())
     for base in range(10_000):
@@ -135,7 +135,7 @@ def test_small_batches_give_the_garbage_collector_nothing_to_do() -> None:
     assert len(gc.get_objects()) < before + 1_000
 
 
-def test_over_budget_the_oldest_of_all_logs_go_first() -> None:
+def test_eviction_removes_the_oldest_batches_across_all_logs() -> None:
     budget = large()
     one, two = Tail(budget), Tail(budget)
     for base in range(4):
@@ -165,7 +165,7 @@ def test_log_tail_never_evicts_unwritten_batches(size: int) -> None:
 
 
 @pytest.mark.parametrize("size", [SMALL, LARGE])
-def test_a_cut_drops_batches_that_hold_anything_behind_it(size: int) -> None:
+def test_truncation_drops_batches_that_extend_past_the_offset(size: int) -> None:
     budget = large()
     tail = tail_of((0, 5), (5, 5), (10, 5), size=size, budget=budget)
     tail.truncate(12)
@@ -181,7 +181,7 @@ def test_a_cut_drops_batches_that_hold_anything_behind_it(size: int) -> None:
     assert budget.used == 0
 
 
-def test_readers_keep_what_they_read_before_a_cut() -> None:
+def test_truncation_does_not_alter_buffers_already_read() -> None:
     tail = tail_of((0, 1), (1, 1))
     found = tail.find(0, 2, 1_000, True)
     assert found is not None
@@ -191,7 +191,7 @@ def test_readers_keep_what_they_read_before_a_cut() -> None:
     assert bases(tail, 0) == [0, 7]
 
 
-def test_records_are_unwritten_after_a_cut() -> None:
+def test_batch_appended_after_truncation_is_not_evicted_before_it_is_written() -> None:
     budget = MemoryBudget(0)
     tail = tail_of((0, 1), (1, 1), budget=budget)
     tail.truncate(1)
@@ -200,7 +200,7 @@ def test_records_are_unwritten_after_a_cut() -> None:
     assert bases(tail, 1) == [1]
 
 
-def test_batches_that_a_cut_dropped_do_not_hold_up_eviction() -> None:
+def test_truncated_batches_do_not_block_eviction() -> None:
     budget = MemoryBudget(0)
     one, other = Tail(budget), Tail(budget)
     append(one, 0, written=False)
@@ -210,7 +210,7 @@ def test_batches_that_a_cut_dropped_do_not_hold_up_eviction() -> None:
     assert (one.start_offset, other.start_offset, budget.used) == (None, None, 0)
 
 
-def test_a_compacted_file_replaces_the_records_in_memory() -> None:
+def test_compacted_offsets_are_dropped_from_the_tail() -> None:
     tail = tail_of((0, 1), (1, 1), (2, 1))
     tail.forget_before(2)
     assert (tail.start_offset, bases(tail, 1), bases(tail, 2)) == (2, None, [2])
@@ -219,7 +219,7 @@ def test_a_compacted_file_replaces_the_records_in_memory() -> None:
     assert bases(tail, 1) == [1]
 
 
-def test_memory_for_the_next_requests_is_part_of_the_budget() -> None:
+def test_pooled_request_buffers_count_toward_the_budget() -> None:
     size = 100 * 1024
     frames = ReusedMemory(3 * size)
     budget = MemoryBudget(10 * size, frames)
@@ -233,7 +233,7 @@ def test_memory_for_the_next_requests_is_part_of_the_budget() -> None:
     assert tail.start_offset == 24
 
 
-def test_pieces_that_compaction_has_dropped_do_not_pile_up_within_the_budget() -> None:
+def test_compacted_batches_do_not_accumulate_in_the_eviction_queue() -> None:
     budget = large()
     tail = Tail(budget)
     for offset in range(1000):
@@ -243,7 +243,7 @@ def test_pieces_that_compaction_has_dropped_do_not_pile_up_within_the_budget() -
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_the_files_get_each_batch_once_whatever_the_steps(seed):
+def test_each_batch_is_written_once_under_random_operations(seed):
     rng, tail = random.Random(seed), Tail(large())
     waiting, logged, end = [], 0, 0
     for _ in range(300):

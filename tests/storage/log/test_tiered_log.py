@@ -1,4 +1,4 @@
-"""A log whose older part has left the disk for the cloud tier: where it begins, here and there."""
+"""Log start offset, local start offset and retention of a tiered log."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def fill(log: Log, count: int = 10) -> None:
     await written(log)
 
 
-async def test_segments_that_leave_for_the_tier_do_not_move_the_logs_start(disk: Disk) -> None:
+async def test_dropping_tiered_segments_keeps_the_log_start_offset(disk: Disk) -> None:
     async with disk.log() as log:
         await fill(log)
         await log.start.drop_segments(2, tiered=True)
@@ -170,7 +170,7 @@ def test_leader_epochs_from_tier_precede_local_epochs() -> None:
     assert empty.entries == ((1, 0), (2, 10))
 
 
-async def test_retention_waits_a_day_for_the_table_of_a_topic(disk: Disk) -> None:
+async def test_retention_waits_up_to_a_day_for_the_table_writer(disk: Disk) -> None:
     async with disk.manager(SETTINGS) as manager:
         log = await manager.open(TOPIC_ID, "orders", 0, config(retention_ms="1000"))
         await fill(log)

@@ -1,4 +1,4 @@
-"""A log cut to what its leader has, or begun anew where the leader's begins."""
+"""Log truncation, and reset to the leader's log start offset."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ async def test_segment_is_truncated_in_a_thread_while_the_log_rejects_appends(
 
 
 @pytest.mark.parametrize("offset", range(0, 42, 3))
-async def test_the_cut_is_between_batches_and_any_offset_can_be_read_then(disk: Disk, offset: int) -> None:
+async def test_truncation_rounds_down_to_a_batch_boundary(disk: Disk, offset: int) -> None:
     async with disk.log(internal_segment_bytes="1000", index_interval_bytes="0") as log:
         await filled(log)
         await log.truncation.truncate_to(offset)
@@ -88,7 +88,7 @@ async def test_the_cut_is_between_batches_and_any_offset_can_be_read_then(disk: 
             assert await offsets(log, start) == list(range(start, end + 10))
 
 
-async def test_gaps_are_cut_at_the_batch_before(disk: Disk) -> None:
+async def test_truncation_in_an_offset_gap_ends_at_the_previous_batch(disk: Disk) -> None:
     async with disk.log() as log:
         replicate(log, (0, 5, 0), (10, 5, 1), (30, 5, 2))
         await written(log)
@@ -100,7 +100,7 @@ async def test_gaps_are_cut_at_the_batch_before(disk: Disk) -> None:
         assert log.log_end_offset == 5
 
 
-async def test_a_cut_behind_the_end_takes_only_epochs_that_wrote_nothing(disk: Disk) -> None:
+async def test_truncation_past_the_log_end_removes_only_empty_epochs(disk: Disk) -> None:
     async with disk.log() as log:
         await filled(log, 5)
         log.epochs.assign(7, 10)
@@ -131,7 +131,7 @@ async def test_truncation_removes_unwritten_batches(disk: Disk, durability: str,
         assert await offsets(log) == list(range(offset))
 
 
-async def test_nothing_is_appended_while_the_log_is_cut(disk: Disk) -> None:
+async def test_appends_are_rejected_during_truncation(disk: Disk) -> None:
     async with disk.log() as log:
         await filled(log)
         cutting = asyncio.create_task(log.truncation.truncate_to(10))
@@ -188,7 +188,7 @@ async def test_timestamp_lookup_works_after_truncation(disk: Disk, segment_bytes
 
 
 @pytest.mark.parametrize("known", ["checkpoint before", "checkpoint behind", "segments", "nothing"])
-async def test_producers_are_as_they_were_at_the_cut(disk: Disk, known: str) -> None:
+async def test_truncation_restores_the_producer_state_at_that_offset(disk: Disk, known: str) -> None:
     def send(log: Log, n: int) -> None:
         append(log, 1, producer_id=n % 3, producer_epoch=n // 24, base_sequence=n % 24 // 3)
 
@@ -216,7 +216,7 @@ async def test_producers_are_as_they_were_at_the_cut(disk: Disk, known: str) -> 
         assert found == expected
 
 
-async def test_a_cut_at_or_before_the_start_leaves_nothing(disk: Disk) -> None:
+async def test_truncation_at_or_below_the_log_start_empties_the_log(disk: Disk) -> None:
     for offset in (3, 9):
         async with disk.log() as log:
             await log.truncation.reset_to(0)
@@ -233,7 +233,7 @@ async def test_a_cut_at_or_before_the_start_leaves_nothing(disk: Disk) -> None:
 
 @pytest.mark.parametrize("offset", [0, 13, 40, 1_000_000])
 @pytest.mark.parametrize("start", [0, 21])
-async def test_a_log_begun_anew_is_empty_there(disk: Disk, offset: int, start: int) -> None:
+async def test_reset_leaves_an_empty_log_at_the_given_offset(disk: Disk, offset: int, start: int) -> None:
     async with disk.log(internal_segment_bytes="1000") as log:
         await filled(log, producer_id=3, producer_epoch=0, base_sequence=0)
         log.start.advance(start)
@@ -253,7 +253,7 @@ async def test_a_log_begun_anew_is_empty_there(disk: Disk, offset: int, start: i
 
 @pytest.mark.parametrize("segment", [0, 1])
 @pytest.mark.parametrize("lower", [0, 3])
-async def test_a_damaged_log_is_sound_without_the_damaged_part(disk: Disk, segment: int, lower: int) -> None:
+async def test_truncating_the_corrupt_range_clears_the_damage(disk: Disk, segment: int, lower: int) -> None:
     async with disk.log(internal_segment_bytes="5000") as log:
         for _ in range(12):
             append(log, size=1_000)
@@ -279,7 +279,7 @@ async def test_a_damaged_log_is_sound_without_the_damaged_part(disk: Disk, segme
         assert await offsets(log) == list(range(end + 1))
 
 
-async def test_damage_that_a_reader_finds_is_repaired_with_little_loss(disk: Disk) -> None:
+async def test_damage_found_by_a_read_is_cleared_by_truncating_at_the_corrupt_batch(disk: Disk) -> None:
     async with disk.log(index_interval_bytes="0") as log:
         for _ in range(10):
             append(log, size=1_000)
@@ -296,7 +296,7 @@ async def test_damage_that_a_reader_finds_is_repaired_with_little_loss(disk: Dis
         assert await offsets(log) == list(range(7))
 
 
-async def test_damage_found_by_the_cut_itself_stops_it(disk: Disk) -> None:
+async def test_truncation_fails_if_it_finds_earlier_damage(disk: Disk) -> None:
     async with disk.log(index_interval_bytes="0") as log:
         for _ in range(10):
             append(log, size=1_000)
@@ -309,7 +309,7 @@ async def test_damage_found_by_the_cut_itself_stops_it(disk: Disk) -> None:
         assert (log.damaged, log.log_end_offset) == (None, 5)
 
 
-async def test_missing_segments_are_repaired(disk: Disk) -> None:
+async def test_truncating_at_a_missing_segment_clears_the_damage(disk: Disk) -> None:
     async with disk.log(internal_segment_bytes="5000") as log:
         for _ in range(20):
             append(log, size=1_000)
@@ -326,7 +326,7 @@ async def test_missing_segments_are_repaired(disk: Disk) -> None:
         assert await offsets(log) == list(range(5))
 
 
-async def test_a_log_that_cannot_be_cut_is_as_before(disk: Disk) -> None:
+async def test_index_failure_during_truncation_leaves_the_log_unchanged(disk: Disk) -> None:
     async with disk.manager() as manager:
         log = await manager.open(TOPIC_ID, "orders", 0, config())
         await filled(log)
@@ -339,7 +339,7 @@ async def test_a_log_that_cannot_be_cut_is_as_before(disk: Disk) -> None:
         assert append(log) == 40
 
 
-async def test_a_failing_disk_is_the_end_of_the_log(disk: Disk) -> None:
+async def test_disk_error_during_truncation_fails_the_log(disk: Disk) -> None:
     async with disk.manager() as manager:
         log = await manager.open(TOPIC_ID, "orders", 0, config())
         await filled(log)
@@ -366,7 +366,7 @@ async def test_truncation_clears_remembered_reader_positions(disk: Disk) -> None
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_readers_of_the_disk_meet_a_cut_without_harm(seed: int) -> None:
+def test_disk_reads_concurrent_with_truncation_stay_consistent(seed: int) -> None:
     async def work(node: SimulatedNode) -> None:
         manager = LogManager(node.runtime, "/data", TINY)
         await manager.start()

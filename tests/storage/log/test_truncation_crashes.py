@@ -1,8 +1,7 @@
-"""A follower's log is cut, or begun anew, and goes on; its process dies, or its machine, at every single step of that.
+"""Injects a process crash or power failure at every step of a follower's truncation or reset and its next appends.
 
-What the next start finds must be the log as it was up to some point, or the new one up to some point, without a gap,
-without a record of the one behind a record of the other; with the epochs, producer states and aborted transactions that
-belong to it.
+The recovered log must be a prefix of either the old or the new log, without gaps or a mix of both, and with the
+matching leader epochs, producer states and aborted transactions.
 """
 
 from __future__ import annotations
@@ -286,11 +285,11 @@ def at_every_step(run: Callable[[int], bool]) -> int:
 
 
 @pytest.mark.parametrize("course", COURSES, ids=lambda course: course.name)
-def test_a_process_killed_at_any_step(course: Course) -> None:
+def test_log_recovers_from_a_kill_at_any_truncation_step(course: Course) -> None:
     steps = at_every_step(lambda at: story(course, at, at, power=False))
     assert steps > 20, "the wire is stretched where nothing happens"
 
 
 @pytest.mark.parametrize("course", COURSES, ids=lambda course: course.name)
-def test_a_power_failure_at_any_step(course: Course) -> None:
+def test_log_recovers_from_a_power_failure_at_any_truncation_step(course: Course) -> None:
     at_every_step(lambda at: story(course, at, at, power=True))

@@ -116,7 +116,7 @@ def test_durability_disk_waits_for_no_sync_and_survives_a_kill(machine, synced):
     assert machine.run(read()) == [0, 1, 2, 3]
 
 
-def test_segment_has_logged_batches_within_a_second(machine):
+def test_wal_batches_reach_the_segment_within_a_second(machine):
     async def story():
         (log,) = await machine.start_warm()
         size = log.size_bytes
@@ -181,7 +181,7 @@ def test_partition_that_cannot_be_replayed_keeps_its_records_until_there_is_room
 
 
 @pytest.mark.parametrize(("position", "damaged"), [(150, [True, False]), (40, [True, True])], ids=["batch", "row"])
-def test_damage_marks_logs_until_they_are_repaired(machine, position, damaged):
+def test_wal_corruption_marks_logs_damaged_until_they_are_repaired(machine, position, damaged):
     async def write():
         first, second = await machine.start_warm(2)
         await machine.append_one_by_one(first, 2)
@@ -205,7 +205,7 @@ def test_damage_marks_logs_until_they_are_repaired(machine, position, damaged):
         machine.restart(power_failed=True)
 
 
-def test_damage_does_no_harm_if_the_segment_has_the_batch(machine):
+def test_wal_corruption_is_harmless_if_the_segment_has_the_batch(machine):
     async def write():
         (log,) = await machine.start_warm()
         await machine.append_one_by_one(log, 2)
@@ -242,7 +242,7 @@ DAMAGES = {
 
 @pytest.mark.parametrize("power_failed", [False, True], ids=["kill", "power"])
 @pytest.mark.parametrize("damage", DAMAGES)
-def test_damage_closes_the_logs_that_may_lack_records_and_no_others(machine, damage, power_failed):
+def test_wal_corruption_affects_only_logs_that_may_lack_records(machine, damage, power_failed):
     async def write():
         whole, fresh = await machine.start_warm(2)
         await machine.append_one_by_one(whole, 2)
@@ -277,7 +277,7 @@ def test_missing_file_of_an_earlier_release_is_noticed(machine):
 
 
 @pytest.mark.parametrize("is_deleted", [True, False], ids=["deleted", "emptied"])
-def test_entries_of_a_lost_segment_can_be_kept(machine, is_deleted):
+def test_salvage_recovers_wal_entries_of_a_lost_segment(machine, is_deleted):
     async def write():
         (log,) = await machine.start_warm()
         await machine.append_one_by_one(log, 2)
@@ -301,7 +301,7 @@ def test_entries_of_a_lost_segment_can_be_kept(machine, is_deleted):
     assert machine.run(lose_and_salvage()) == ([range(1), range(3, 4)], None, [1, 2, 4, 5])
 
 
-def test_segment_that_ends_before_its_entries_is_damage(machine):
+def test_segment_that_ends_before_its_wal_entries_marks_the_log_damaged(machine):
     async def write():
         (log,) = await machine.start_warm()
         await machine.append_one_by_one(log, 1)
@@ -348,7 +348,7 @@ def test_frame_that_a_quota_cut_short_is_never_replayed(machine, monkeypatch, po
     assert machine.run(read()) == [(None, [0, 1, 2])] * 2
 
 
-def test_next_lap_takes_frames_after_one_was_refused(machine, synced):
+def test_failed_wal_write_switches_to_the_next_wal_segment(machine, synced):
     async def story():
         (log,) = await machine.start_warm()
         disk = machine.node.disk
@@ -376,11 +376,11 @@ def positions(data, boot=None):
     return [entry.position for entry in contents.entries.get(KEY, ())], contents.unreadable
 
 
-def test_frames_of_an_earlier_lap_are_ignored():
+def test_stale_frames_in_a_reused_wal_segment_are_ignored():
     assert positions(frame(0) + frame(7, salt=b"earlier!")) == ([0], None)
 
 
-def test_torn_frame_is_no_damage_unless_a_later_one_says_that_it_was_synced():
+def test_torn_frame_is_damage_only_if_a_later_frame_marks_it_synced():
     size = len(frame(0))
     assert positions(frame(0) + bytes(size) + frame(14, synced=size)) == ([0, 14], None)
     assert positions(frame(0) + bytes(size) + frame(14, synced=2 * size))[1] == f"{LAP} is damaged at byte {size}"
@@ -392,11 +392,11 @@ def test_without_a_power_failure_only_the_last_write_can_be_torn():
     assert positions(bytes(size) + frame(7), boot=7)[1] == f"{LAP} is damaged at byte 0"
 
 
-def test_missing_file_is_damage():
+def test_missing_wal_segment_is_detected():
     assert read_wal_segments([(LAP, frame(0))], None).unreadable == f"the WAL segment adjacent to {LAP} is missing"
 
 
-def test_lighter_load_leaves_no_record_of_a_busy_lap_and_the_files_keep_their_size(machine):
+def test_reused_wal_segments_are_zeroed_and_keep_their_size(machine):
     def files():
         return [inode.synced_data() for inode in machine.node.disk.names.below(LAPS)]
 
