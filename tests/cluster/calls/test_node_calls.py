@@ -1,4 +1,4 @@
-"""Calls between nodes carry their user and their types, and name the nodes without an answer."""
+"""Calls between nodes are typed, propagate the user, and report unresponsive nodes."""
 
 from __future__ import annotations
 
@@ -71,17 +71,17 @@ def calls() -> NodeCalls:
     return Network().nodes[1]
 
 
-async def test_all_nodes_answer_for_the_user_or_are_named(calls: NodeCalls) -> None:
+async def test_broadcast_runs_as_the_user_and_lists_unresponsive_nodes(calls: NodeCalls) -> None:
     answers = await calls.ask(GREET, HELLO, ALICE)
     assert (list(answers.by_node), answers.silent) == ([1, 2], [3, 4])
     assert answers.rows() == [Greeting("hello, User:alice 10.0.0.1")] * 2
 
 
-async def test_a_node_asks_in_its_own_name_without_a_user(calls: NodeCalls) -> None:
+async def test_call_without_a_user_runs_as_the_node_principal(calls: NodeCalls) -> None:
     assert await calls.ask_controller(DECIDE, HELLO) == [Greeting("hello, Node:1")]
 
 
-async def test_a_denial_is_no_silence(calls: NodeCalls) -> None:
+async def test_broadcast_raises_authorization_failures(calls: NodeCalls) -> None:
     with raises_code(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "User:bob"):
         await calls.ask(GREET, HELLO, BOB, nodes=[2])
 
@@ -95,19 +95,19 @@ async def test_a_denial_is_no_silence(calls: NodeCalls) -> None:
         (2, NodeCall[Word, int]("greet"), HELLO, ErrorCode.UNKNOWN_SERVER_ERROR, ["response", "'greet'"]),
     ],
 )
-async def test_a_refusal_comes_back_in_words(
+async def test_remote_error_keeps_its_code_and_message(
     calls: NodeCalls, node: int, call: NodeCall[Any, Any], query: object, code: ErrorCode, facts: list[str]
 ) -> None:
     with raises_code(code, *facts):
         await calls.ask_node(node, call, query)
 
 
-def test_a_node_that_starts_is_not_called_too_old() -> None:
+def test_starting_node_returns_broker_not_available() -> None:
     with raises_code(ErrorCode.BROKER_NOT_AVAILABLE):
         opened_answer(GREET, EnvelopeResponse(error_code=int(ErrorCode.BROKER_NOT_AVAILABLE)))
 
 
-async def test_a_node_without_metadata_answers_only_the_calls_that_need_none() -> None:
+async def test_node_without_metadata_serves_only_calls_that_need_none() -> None:
     network, early = Network(), NodeCall[Word, list[Greeting]]("early", needs_metadata=False)
     calls, starting = network.nodes[1], network.nodes[2]
     starting.serve(early, greet)

@@ -32,7 +32,7 @@ def losses(released: object, present: object, path: str) -> Iterator[str]:
         yield f"{path}: {released!r} is now {present!r}"
 
 
-async def test_released_queries_and_answers_pass_through_their_types(tmp_path: Path) -> None:
+async def test_released_requests_and_responses_round_trip(tmp_path: Path) -> None:
     bucket = (tmp_path / "bucket").as_uri()
     async with watched(tmp_path, remote_log_storage_system_enable="true", sprawl_tier_url=bucket) as world:
         calls = world.built[0].metadata.calls
@@ -47,7 +47,7 @@ async def test_released_queries_and_answers_pass_through_their_types(tmp_path: P
     assert {call.name for call in calls.served.values()} == {released["call"] for released in RELEASED}
 
 
-async def test_the_first_releases_exchange_lags_with_three_values(tmp_path: Path) -> None:
+async def test_lag_call_keeps_the_three_field_format_of_early_releases(tmp_path: Path) -> None:
     async with watched(tmp_path) as world:
         services = world.built[0]
         services.monitoring.history.lags = {"billing": GroupLag(5, None, unknown=1)}

@@ -27,7 +27,7 @@ from tests.cluster.controller.placed import at, placed, then
 from tests.cluster.controller.world import Spread
 
 
-def test_blanks_around_a_value_are_not_kept() -> None:
+def test_whitespace_around_a_config_value_is_stripped() -> None:
     changes = [
         ConfigChange("share.isolation.level", ConfigOperation.SET, "read_committed "),
         ConfigChange("share.renew.acknowledge.enable", ConfigOperation.SET, " true"),
@@ -39,7 +39,7 @@ def test_blanks_around_a_value_are_not_kept() -> None:
 @pytest.mark.parametrize(
     ("name", "value"), [("share.key.order.mode", "strict"), ("share.release.backoff.mode", "fixed")]
 )
-def test_no_group_gets_an_order_that_an_older_broker_would_ignore(name: str, value: str) -> None:
+def test_share_order_and_backoff_configs_require_all_brokers_to_be_upgraded(name: str, value: str) -> None:
     brokers = {number: BrokerImage(number, (), None, 0, fenced=False, incarnation=NO_ID) for number in (1, 2)}
     brokers[1] = replace(brokers[1], features=REGISTERED)
     image, target = MetadataImage("c", brokers=brokers), ConfigTarget(ConfigKind.GROUP, "mails")
@@ -61,7 +61,7 @@ def test_window_switch_requires_all_brokers_to_be_upgraded() -> None:
 
 
 @pytest.mark.parametrize("creates", [True, False])
-def test_no_topic_gets_a_setting_at_which_a_broker_of_the_first_version_would_stop(creates: bool) -> None:
+def test_topic_config_unknown_to_the_first_release_requires_upgraded_brokers(creates: bool) -> None:
     def changed(name: str, levels: tuple[int, int]) -> bool:
         old = {"metadata.version": levels}
         brokers = {number: replace(each, features=old) for number, each in placed().brokers.items()}
@@ -97,7 +97,7 @@ DELAY_TOPIC = {"sprawl.deliver.to": "target", "retention.ms": "-1", "retention.b
     [{}, {"sprawl.link": "old"}, {"sprawl.link.promoted": "old:7", "sprawl.link.begun": "5"}, DELAY_TOPIC],
     ids=["ordinary", "mirror", "promoted", "delay topic"],
 )
-def test_a_topic_takes_the_settings_that_describe_it(own: dict[str, str]) -> None:
+def test_described_topic_configs_can_be_applied_unchanged(own: dict[str, str]) -> None:
     image = with_topic(own)
     entries = TopicDescriptions(ClusterSettings(BrokerConfig(), 1)).of_topic(image, "t")
     described = {entry.name: entry.value for entry in entries}
@@ -114,7 +114,7 @@ def special(image: MetadataImage, topic: str) -> dict[str, str]:
     return {name: value for name, value in own.items() if name.startswith(("sprawl.link", "sprawl.deliver"))}
 
 
-def test_other_resources_take_the_defaults_that_describe_them() -> None:
+def test_described_group_metrics_and_broker_defaults_can_be_applied_unchanged() -> None:
     image, settings = with_topic({}), ClusterSettings(BrokerConfig(), 1)
     for target, entries in {
         ConfigTarget(ConfigKind.GROUP, "g"): describe_group(settings, image, "g"),

@@ -67,9 +67,7 @@ def test_a_broker_is_fenced_until_it_is_unfenced() -> None:
     ],
     ids=["other cluster", "too old", "knows nothing", "second with its id", "started again", "another"],
 )
-def test_broker_registration_is_accepted_or_refused_with_error_code(
-    registration: BrokerRegistration, code: ErrorCode | None
-) -> None:
+def test_broker_registration_is_validated(registration: BrokerRegistration, code: ErrorCode | None) -> None:
     image = alive(IMAGE, FIRST)
     if code is None:
         assert brokers.register(image, registration, rules)
@@ -79,11 +77,11 @@ def test_broker_registration_is_accepted_or_refused_with_error_code(
     assert refusal.value.code is code
 
 
-def test_a_registration_that_is_sent_twice_is_one() -> None:
+def test_repeated_registration_is_idempotent() -> None:
     assert brokers.register(alive(IMAGE, FIRST), FIRST, rules) == []
 
 
-def test_an_old_epoch_is_refused() -> None:
+def test_unfence_rejects_a_stale_epoch_or_unregistered_broker() -> None:
     image = alive(IMAGE, FIRST)
     for broker, epoch, code in ((1, 3, ErrorCode.STALE_BROKER_EPOCH), (9, 3, ErrorCode.BROKER_ID_NOT_REGISTERED)):
         with pytest.raises(ApiError) as refusal:
@@ -130,7 +128,7 @@ def unclean(topic: TopicImage) -> LeadershipRules:
     return LeadershipRules(1, unclean_elections=True)
 
 
-def test_what_a_fenced_broker_led_is_led_by_one_in_sync() -> None:
+def test_fencing_moves_leadership_to_an_isr_member() -> None:
     image = cluster(
         ([1, 2, 3], 1, [1, 2], []), ([1, 2, 3], 2, [1, 2, 3], []), ([1, 2], 1, [1], []), ([2, 3], 2, [2], [])
     )
@@ -163,7 +161,7 @@ def test_an_unclean_election_is_held_only_where_the_topic_allows_it() -> None:
     assert image.topics["t"].partitions[0].recovering
 
 
-def test_a_broker_that_starts_again_leads_in_new_epochs_where_it_is_alone() -> None:
+def test_restarted_sole_replica_leads_in_a_new_epoch() -> None:
     image = cluster(([1, 2], 1, [1, 2], []), ([1], 1, [1], []), ([1, 2], 2, [1, 2], []))
     again = replace(FIRST, incarnation=UUID(int=500), directories=(disk(1),))
     image = then(image, brokers.register(image, again, rules))
@@ -173,7 +171,7 @@ def test_a_broker_that_starts_again_leads_in_new_epochs_where_it_is_alone() -> N
     assert image.topics["t"].partitions[1].leader_epoch == 6
 
 
-def test_a_broker_with_a_new_disk_has_nothing_and_leads_nothing_it_had() -> None:
+def test_broker_with_a_new_disk_is_not_elected_for_its_former_partitions() -> None:
     image = cluster(([1, 2], 1, [1, 2], []), ([1], 1, [1], []))
     image = then(image, brokers.fence(image, 1, rules))
     wiped = replace(FIRST, incarnation=UUID(int=500), directories=(UUID(int=999),))
@@ -182,7 +180,7 @@ def test_a_broker_with_a_new_disk_has_nothing_and_leads_nothing_it_had() -> None
     assert outcome(image) == [(2, (2,), ()), (-1, (), ())]
 
 
-def test_a_broker_that_leaves_hands_over_what_others_can_lead() -> None:
+def test_controlled_shutdown_moves_leadership_to_isr_members() -> None:
     image = cluster(([1, 2], 1, [1, 2], []), ([1], 1, [1], []))
     image = then(image, brokers.begin_shutdown(image, 1, image.brokers[1].epoch, rules))
     assert outcome(image) == [(2, (2,), ()), (-1, (), (1,))]
@@ -213,6 +211,8 @@ def test_broker_that_restarts_gets_replicas_only_if_there_are_too_few_others() -
         ([broker(1), broker(2)], 3, "2 broker"),
     ],
 )
-def test_replicas_that_cannot_be_placed(candidates: list[BrokerImage], replicas: int, fact: str) -> None:
+def test_impossible_placement_returns_invalid_replication_factor(
+    candidates: list[BrokerImage], replicas: int, fact: str
+) -> None:
     with raises_code(ErrorCode.INVALID_REPLICATION_FACTOR, fact):
         Spread().propose(UUID(int=5), range(1), replicas, candidates)

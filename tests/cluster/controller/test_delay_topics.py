@@ -65,7 +65,7 @@ def topics() -> Topics:
     return found
 
 
-def test_partitions_follow_the_target(topics: Topics) -> None:
+def test_delay_topic_has_the_partition_count_of_its_target(topics: Topics) -> None:
     assert len(topics.image.topics["orders.later"].partitions) == 3
     topics.take(create_partitions(topics.context, NewPartitions("orders", 5)))
     assert [len(each.partitions) for each in topics.image.topics.values()] == [5, 5]
@@ -75,7 +75,7 @@ def test_partitions_follow_the_target(topics: Topics) -> None:
         topics.create("more", LATER, partitions=2)
 
 
-def test_no_record_is_too_old(topics: Topics) -> None:
+def test_delay_topic_requires_unlimited_retention(topics: Topics) -> None:
     assert topics.image.config(ConfigKind.TOPIC, "orders.later")["retention.ms"] == "-1"
     for value in ("1000", None):
         with raises_code(ErrorCode.INVALID_CONFIG, "retention.ms", "-1"):
@@ -94,12 +94,14 @@ def test_no_record_is_too_old(topics: Topics) -> None:
         ("more", {**LATER, "message.timestamp.type": "LogAppendTime"}, ["message.timestamp.type", "CreateTime"]),
     ],
 )
-def test_refused_delay_topics(topics: Topics, name: str, configs: dict[str, str], facts: list[str]) -> None:
+def test_invalid_delay_topic_configs_are_rejected(
+    topics: Topics, name: str, configs: dict[str, str], facts: list[str]
+) -> None:
     with raises_code(ErrorCode.INVALID_CONFIG, *facts):
         topics.create(name, configs)
 
 
-def test_a_target_comes_back_with_its_partitions_and_not_as_a_delay_topic(topics: Topics) -> None:
+def test_recreated_target_must_keep_its_partition_count_and_cannot_be_a_delay_topic(topics: Topics) -> None:
     orders = topics.image.topics["orders"]
     topics.create("invoices", partitions=3)
     topics.take(delete_topic(topics.context, orders.id))
@@ -111,7 +113,7 @@ def test_a_target_comes_back_with_its_partitions_and_not_as_a_delay_topic(topics
     assert len(topics.image.topics["orders"].partitions) == 3
 
 
-def test_due_times_of_waiting_records_stay(topics: Topics) -> None:
+def test_config_changes_that_affect_pending_records_are_rejected(topics: Topics) -> None:
     with raises_code(ErrorCode.INVALID_CONFIG, "sprawl.deliver.to"):
         topics.alter("orders", "sprawl.deliver.to", "orders.later")
     with raises_code(ErrorCode.INVALID_CONFIG, "sprawl.deliver.to", "orders.later", "removed"):
@@ -127,13 +129,13 @@ def test_due_times_of_waiting_records_stay(topics: Topics) -> None:
         topics.alter("orders.later", "sprawl.deliver.to", "small")
 
 
-def test_tools_that_reset_all_settings_keep_the_delay(topics: Topics) -> None:
+def test_legacy_alter_configs_keeps_the_delay_settings(topics: Topics) -> None:
     target = ConfigTarget(ConfigKind.TOPIC, "orders.later")
     records = replace_all(topics.image, BrokerConfig(), target, {"max.message.bytes": "2000"})
     assert {each.name for each in records if isinstance(each, ConfigRecord)} == {"max.message.bytes", "segment.ms"}
 
 
-def test_no_delay_topic_beside_an_older_broker(topics: Topics) -> None:
+def test_delay_topics_require_all_brokers_to_be_upgraded(topics: Topics) -> None:
     old = replace(topics.image.brokers[1], id=2, features={})
     topics.image = replace(topics.image, brokers={**topics.image.brokers, 2: old})
     with raises_code(ErrorCode.UNSUPPORTED_VERSION, "Broker 2"):

@@ -11,19 +11,19 @@ def diskless(_: TopicImage) -> LeadershipRules:
     return LeadershipRules(2, unclean_elections=False, diskless_hosts=(1, 2, 3, 4))
 
 
-def test_another_replica_leads_though_it_was_not_in_sync() -> None:
+def test_out_of_sync_replica_can_lead_a_diskless_partition() -> None:
     image = placed(at([1, 2], 1, [1]))
     now = first(then(image, broker_gone(image, 1, diskless)))
     assert (now.leader, now.leader_epoch, now.isr, now.replicas, now.recovering) == (2, 5, (2,), (1, 2), False)
 
 
-def test_a_broker_that_is_no_replica_takes_the_place_of_the_last_one() -> None:
+def test_any_capable_broker_replaces_the_last_failed_replica() -> None:
     image = placed(at([1, 2], 1, [1]), fenced=[2, 3, 5])
     now = first(then(image, broker_gone(image, 1, diskless)))
     assert (now.leader, now.isr, now.replicas) == (4, (4,), (4, 2)), "5 and 6 cannot lead diskless topics"
 
 
-def test_without_a_live_broker_the_partition_waits_for_any() -> None:
+def test_offline_partition_is_assigned_to_the_first_broker_that_rejoins() -> None:
     image = placed(at([1], 1, [1]), fenced=[2, 3, 4])
     left = then(image, broker_gone(image, 1, diskless))
     assert (first(left).leader, first(left).replicas) == (-1, (1,))
@@ -32,7 +32,7 @@ def test_without_a_live_broker_the_partition_waits_for_any() -> None:
     assert (now.leader, now.replicas) == (3, (3,))
 
 
-def test_a_lost_disk_costs_nothing_but_a_new_epoch() -> None:
+def test_disk_loss_leaves_a_diskless_partition_online() -> None:
     image = placed(at([1, 2], 2, [1, 2]))
     now = first(then(image, disk_lost(image, 2, diskless)))
     assert now.leader in (1, 2)

@@ -1,4 +1,4 @@
-"""Elections that are asked for, and preferred leaders that return."""
+"""Requested leader elections and automatic preferred leader election."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ def risky(_: TopicImage) -> LeadershipRules:
     return rules(unclean=True)
 
 
-def test_the_preferred_leader_leads_again() -> None:
+def test_preferred_election_restores_the_preferred_leader() -> None:
     image = placed(at([1, 2, 3], 2, [2, 1]))
     now = first(then(image, elect(image, Election("t", 0, PREFERRED), one)))
     assert (now.leader, now.leader_epoch, now.isr, now.recovering) == (1, 5, (2, 1), False)
 
 
-def test_an_unclean_election_lets_a_replica_lead_that_lacks_records() -> None:
+def test_unclean_election_elects_an_out_of_sync_replica() -> None:
     image = placed(at([1, 2, 3], -1, []), fenced=[1])
     now = first(then(image, elect(image, Election("t", 0, UNCLEAN), one)))
     assert (now.leader, now.leader_epoch, now.isr, now.recovering) == (2, 5, (2,), True)
@@ -59,7 +59,7 @@ def test_an_unclean_election_lets_a_replica_lead_that_lacks_records() -> None:
     ],
     ids=["leads", "lags", "fenced", "not the first", "nobody leads", "somebody leads", "nobody lives"],
 )
-def test_impossible_leader_elections_are_refused(
+def test_impossible_election_returns_the_matching_error_code(
     partition: PartitionImage, fenced: list[int], kind: ElectionType, code: ErrorCode
 ) -> None:
     image = placed(partition, fenced=fenced)
@@ -70,7 +70,7 @@ def test_impossible_leader_elections_are_refused(
 
 
 @pytest.mark.parametrize(("topic", "partition"), [("missing", 0), ("t", 1), ("t", -1)])
-def test_election_for_unknown_partition_is_refused(topic: str, partition: int) -> None:
+def test_election_for_an_unknown_partition_fails(topic: str, partition: int) -> None:
     with pytest.raises(ApiError) as refusal:
         elect(placed(at([1], 1, [1])), Election(topic, partition, PREFERRED), one)
     assert refusal.value.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -103,14 +103,14 @@ def test_lower_min_insync_replicas_clears_eligible_leader_replicas() -> None:
     assert not rules_changed(alone, two, two)
 
 
-def test_a_partition_without_a_leader_gets_one_as_soon_as_losing_records_is_allowed() -> None:
+def test_enabling_unclean_election_elects_a_leader_for_an_offline_partition() -> None:
     image = placed(at([1, 2, 3], -1, []), fenced=[1])
     now = first(then(image, rules_changed(image, one, risky)))
     assert (now.leader, now.recovering) == (2, True)
 
 
 @pytest.mark.parametrize(("min_isr", "eligible", "leader"), [(2, (1,), 1), (1, (), -1)])
-def test_a_new_partition_outlives_its_only_disk_in_sync_if_nothing_was_committed(
+def test_new_partition_survives_losing_its_only_isr_member_if_nothing_was_committed(
     min_isr: int, eligible: tuple[int, ...], leader: int
 ) -> None:
     def rules_of(_: TopicImage) -> LeadershipRules:

@@ -15,7 +15,7 @@ def asked(image: MetadataImage, *isr: int) -> MetadataImage:
     return then(image, alter_partition(image, first(image).leader, isr_change(image, isr), lambda _: rules(2)))
 
 
-def test_a_member_of_the_set_leads_in_a_new_epoch() -> None:
+def test_leader_leaving_the_isr_hands_over_in_a_new_epoch() -> None:
     now = first(asked(placed(at((1, 2, 3), 1, (1, 2, 3))), 2, 3))
     assert (now.leader, now.leader_epoch, now.isr, now.eligible_leader_replicas) == (2, 5, (2, 3), ())
 

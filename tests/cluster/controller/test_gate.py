@@ -1,4 +1,4 @@
-"""The gate of topics: random sequences of all operations on all kinds of topic, and the repairs that it adjusts."""
+"""Topic validation under random sequences of all operations on all topic types, and the configs that it adjusts."""
 
 from collections import Counter
 from random import Random
@@ -183,7 +183,7 @@ def random_step(rng, image):
 
 
 @pytest.mark.long
-def test_random_operations_leave_topics_changeable_in_any_spelling():
+def test_random_operations_keep_topics_alterable_however_config_values_are_spelled():
     accepted, refused = Counter(), Counter()
     for seed in range(25):
         rng, plain, odd = Random(seed), Topics(), Topics(oddly)
@@ -206,7 +206,7 @@ def test_random_operations_leave_topics_changeable_in_any_spelling():
 LONG_ON_DISK = {"remote.storage.enable": "true", "local.retention.ms": str(30 * DAY)}
 
 
-def test_topic_that_a_default_made_invalid_refuses_only_new_violations():
+def test_topic_invalidated_by_a_default_rejects_only_new_violations():
     topics = Topics()
     topics.default("log.retention.ms", str(60 * DAY))
     topics.create("orders", LONG_ON_DISK)
@@ -220,7 +220,7 @@ def test_topic_that_a_default_made_invalid_refuses_only_new_violations():
     assert not topics.violations()
 
 
-def test_promotion_refuses_what_a_failover_adjusts():
+def test_conflicting_retention_fails_promotion_but_is_adjusted_by_failover():
     topics = Topics()
     topics.follow("orders", {})
     topics.alter("orders", LONG_ON_DISK)
@@ -229,7 +229,7 @@ def test_promotion_refuses_what_a_failover_adjusts():
     assert topics.context.topic("orders").config.local_retention_ms == -2
 
 
-def test_mirror_grows_although_a_setting_of_its_source_is_refused():
+def test_mirror_adds_partitions_although_a_source_config_is_rejected():
     topics = Topics()
     topics.follow("orders", {"cleanup.policy": "compact"})
     topics.alter("orders", {"sprawl.table.erase.lag.ms": "60000"})
@@ -240,7 +240,7 @@ def test_mirror_grows_although_a_setting_of_its_source_is_refused():
         links.follow_topic(topics.context, "old", source)
 
 
-def test_spelling_of_an_older_release_is_understood_and_rewritten():
+def test_config_value_from_an_older_release_is_parsed_and_normalized():
     topics = Topics()
     topics.create("orders", {"diskless.enable": "true"})
     topics.take(setting_records(ConfigKind.TOPIC, "orders", {"diskless.enable": "True", "of.a.later.version": "x"}))
@@ -259,7 +259,7 @@ def test_only_changed_settings_are_parsed_again():
     assert topic_settings(topics.image, "orders") is parsed
 
 
-def test_link_is_paused_in_any_spelling():
+def test_link_paused_value_is_normalized():
     topics = Topics()
     topics.take(links.alter_link(topics.image, "old", {"paused": " True"}))
     assert link_settings(topics.image, "old").paused

@@ -1,4 +1,4 @@
-"""Brokers are fenced after a session of silence, or soon after their process has died."""
+"""Brokers are fenced after the session timeout, or soon after their process dies."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def controller() -> Controller:
     return Controller(100.0)
 
 
-def test_a_silent_broker_is_fenced_after_a_session(controller: Controller) -> None:
+def test_broker_is_fenced_after_the_session_timeout(controller: Controller) -> None:
     assert controller.until(105.0) == []
     controller.heartbeats.touch(2, 105.0)
     assert controller.until(108.9) == []
@@ -52,13 +52,13 @@ def test_a_dead_process_is_fenced_soon_after_its_last_heartbeat(controller: Cont
     assert TIMES.death <= 1.0
 
 
-def test_a_heartbeat_contradicts_a_proof_of_death(controller: Controller) -> None:
+def test_heartbeat_cancels_a_process_death_report(controller: Controller) -> None:
     controller.heartbeats.died(1)
     controller.heartbeats.touch(1, 100.1)
     assert controller.until(108.0) == []
 
 
-def test_time_in_which_the_controller_was_paused_counts_for_no_session(controller: Controller) -> None:
+def test_controller_pause_does_not_count_toward_session_timeouts(controller: Controller) -> None:
     assert controller.until(105.0) == []
     controller.sleep_until(125.0)
     assert controller.until(128.9) == []
@@ -78,7 +78,7 @@ def test_a_controller_never_fences_its_own_broker(controller: Controller) -> Non
     assert controller.until(200.0) == [1, 2]
 
 
-def test_nothing_is_held_against_a_broker_that_was_forgotten_or_under_another_controller(
+def test_new_controller_term_clears_process_death_reports(
     controller: Controller,
 ) -> None:
     controller.heartbeats.died(1)
@@ -90,12 +90,12 @@ def test_nothing_is_held_against_a_broker_that_was_forgotten_or_under_another_co
 
 @pytest.mark.parametrize("interval", [0.01, 0.4, 2.0, 30.0])
 @pytest.mark.parametrize("session", [0.1, 2.0, 9.0])
-def test_a_brokers_lease_is_over_before_the_controller_gives_anything_away(interval: float, session: float) -> None:
+def test_broker_lease_expires_before_the_controller_can_fence_it(interval: float, session: float) -> None:
     times = HeartbeatTimes(interval, session)
     assert 1.2 * times.lease <= min(times.death, session)
 
 
-def test_a_broker_that_lost_a_leadership_has_to_know_that(controller: Controller) -> None:
+def test_deposed_leader_is_caught_up_only_after_reading_the_leader_change(controller: Controller) -> None:
     controller.heartbeats.deposed(1, 50)
     assert not controller.heartbeats.knows(1, 49)
     assert controller.heartbeats.knows(1, 50)

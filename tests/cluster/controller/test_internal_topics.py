@@ -1,4 +1,4 @@
-"""Settings of internal topics that their logs obey."""
+"""Which configs take effect on internal topics."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ HARMFUL = {
 
 @pytest.mark.parametrize("topic", sorted(COORDINATOR_TOPICS))
 @pytest.mark.parametrize("policy", ["delete", "compact", "compact,delete", ""])
-def test_nothing_but_its_writer_deletes_from_a_journal(topic: str, policy: str) -> None:
+def test_coordinator_topics_ignore_retention_and_compaction_configs(topic: str, policy: str) -> None:
     config = obeyed(topic, TopicConfig.of({"cleanup.policy": policy, "segment.bytes": "1048576", **HARMFUL}))
     assert (config.deletes, config.compacts) == (True, False), "what the writer trims leaves the disk"
     assert (config.retention_ms, config.retention_bytes) == (-1, -1)
@@ -30,7 +30,7 @@ def test_nothing_but_its_writer_deletes_from_a_journal(topic: str, policy: str) 
 
 
 @pytest.mark.parametrize("topic", [EVENTS_TOPIC, LOAD_TOPIC])
-def test_history_is_kept_as_long_as_its_settings_say_and_never_for_ever_by_compaction(topic: str) -> None:
+def test_history_topics_honor_retention_and_ignore_compaction(topic: str) -> None:
     config = obeyed(topic, TopicConfig.of({"cleanup.policy": "compact", "retention.ms": "1000"}))
     assert (config.cleanup_policy, config.retention_ms) == (("delete",), 1000)
 

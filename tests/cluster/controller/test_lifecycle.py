@@ -40,7 +40,7 @@ async def _never(offset: int) -> None:
 
 
 @on_virtual_time
-async def test_a_broker_whose_controller_is_slow_waits_for_its_word() -> None:
+async def test_broker_waits_for_lease_renewal_from_a_slow_controller() -> None:
     """Found with librdkafka: its OffsetFetch was refused whenever an answer to a heartbeat took 50 ms or more."""
     slow = 0.9 * TIMES.lease
     lifecycle = lifecycle_with(SlowController(slow))
@@ -55,7 +55,7 @@ async def test_a_broker_whose_controller_is_slow_waits_for_its_word() -> None:
 
 
 @on_virtual_time
-async def test_silence_gives_no_lease() -> None:
+async def test_broker_has_no_lease_without_a_heartbeat_response() -> None:
     lifecycle = lifecycle_with(SlowController(3600))
     beating = asyncio.create_task(lifecycle.run())
     await asyncio.sleep(2)
@@ -64,7 +64,7 @@ async def test_silence_gives_no_lease() -> None:
 
 
 @on_virtual_time
-async def test_a_leaving_broker_has_no_lease_until_it_knows_what_it_gave_away() -> None:
+async def test_broker_in_controlled_shutdown_has_no_lease_until_metadata_catches_up() -> None:
     """Found in a simulated world: a broker with a failed metadata log answered from the state it had before."""
     controller = SlowController(0.1)
     lifecycle = lifecycle_with(controller)
@@ -87,7 +87,7 @@ async def test_a_leaving_broker_has_no_lease_until_it_knows_what_it_gave_away() 
 
 
 @on_virtual_time
-async def test_an_answer_to_an_earlier_heartbeat_gives_a_leaving_broker_no_lease() -> None:
+async def test_heartbeat_sent_before_controlled_shutdown_does_not_renew_the_lease() -> None:
     lifecycle = lifecycle_with(SlowController(0.1))
     beating = asyncio.create_task(lifecycle.run())
     await asyncio.sleep(0.05)  # the first heartbeat is on its way
@@ -99,7 +99,7 @@ async def test_an_answer_to_an_earlier_heartbeat_gives_a_leaving_broker_no_lease
 
 
 @on_virtual_time
-async def test_a_broker_knows_for_how_long_it_reaches_no_controller() -> None:
+async def test_broker_tracks_the_time_since_its_last_controller_contact() -> None:
     controller = SlowController(0.1)
     lifecycle = lifecycle_with(controller)
     assert lifecycle.seconds_without_controller is None

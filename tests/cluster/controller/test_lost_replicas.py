@@ -67,29 +67,29 @@ def asked(image: MetadataImage, isr: tuple[int, ...]) -> MetadataImage:
     return then(image, alter_partition(image, now.leader, isr_change, rules))
 
 
-def test_a_damaged_leader_leads_no_more() -> None:
+def test_damaged_leader_loses_leadership() -> None:
     after = partition(lose(cluster(), 1))
     assert (after.leader, after.leader_epoch, after.isr, after.lost) == (2, 5, (2, 3), (1,))
 
 
-def test_a_damaged_follower_is_out_of_sync_and_the_leader_stays() -> None:
+def test_damaged_follower_leaves_the_isr_without_a_leader_change() -> None:
     after = partition(lose(cluster(), 3))
     assert (after.leader, after.leader_epoch, after.isr, after.lost) == (1, 4, (1, 2), (3,))
     assert after.partition_epoch == 9, "what the leader asks for on older grounds is refused"
 
 
-def test_the_last_in_sync_that_is_damaged_is_not_eligible_either() -> None:
+def test_damaged_last_isr_member_is_not_an_eligible_leader() -> None:
     before = cluster((1,))
     after = partition(lose(before, 1))
     assert (after.leader, after.isr, after.eligible_leader_replicas) == (-1, (), ())
 
 
-def test_it_is_counted_on_again_once_the_leader_finds_it_in_sync() -> None:
+def test_rejoining_the_isr_clears_the_lost_flag() -> None:
     after = partition(asked(lose(cluster(), 3), (1, 2, 3)))
     assert (after.isr, after.lost, after.directories) == ((1, 2, 3), (), tuple(HOMES.values()))
 
 
-def test_other_changes_of_the_in_sync_set_do_not_bring_it_back() -> None:
+def test_unrelated_isr_change_keeps_the_lost_flag() -> None:
     image = lose(cluster(), 3)
     after = partition(asked(image, (1,)))
     assert (after.isr, after.lost) == ((1,), (3,))
@@ -101,7 +101,7 @@ def test_repeated_report_of_lost_directory_changes_nothing() -> None:
     assert isr_changes.assign_directory(image, 3, LOST, TOPIC, 0, rules) == []
 
 
-def test_naming_its_directory_does_not_bring_lost_data_back() -> None:
+def test_directory_assignment_does_not_clear_the_lost_flag() -> None:
     image = lose(cluster(), 3)
     assert isr_changes.assign_directory(image, 3, HOMES[3], TOPIC, 0, rules) == []
 
@@ -177,7 +177,7 @@ def test_only_an_unclean_election_permits_the_loss_of_committed_records():
     assert (loaded.leader_epoch, loaded.unclean_epoch) == (7, 6)
 
 
-def test_a_replica_that_was_offline_is_at_home_once_the_leader_finds_it_in_sync() -> None:
+def test_rejoining_the_isr_clears_the_offline_flag() -> None:
     after = partition(asked(assign(cluster(), 3, OFFLINE), (1, 2, 3)))
     assert (after.isr, after.offline, after.directories) == ((1, 2, 3), (), tuple(HOMES.values()))
 
@@ -191,7 +191,7 @@ def test_a_replica_that_was_offline_is_at_home_once_the_leader_finds_it_in_sync(
         (1, UUID(int=999), TOPIC, 0, ErrorCode.LOG_DIR_NOT_FOUND),
     ],
 )
-def test_assigning_unknown_replica_directory_is_refused(
+def test_assign_directory_rejects_unknown_replicas_and_directories(
     broker: int, directory: UUID, topic: UUID, index: int, code: ErrorCode
 ) -> None:
     with pytest.raises(ApiError) as refusal:
@@ -202,7 +202,7 @@ def test_assigning_unknown_replica_directory_is_refused(
 @pytest.mark.parametrize(
     ("name", "goes_on"), [("__sprawl_events", True), ("__sprawl_load", True), ("__consumer_offsets", False)]
 )
-def test_only_events_and_loads_go_on_without_their_last_complete_replica(name, goes_on):
+def test_only_event_and_load_topics_elect_uncleanly_after_losing_the_last_isr_disk(name, goes_on):
     topic = replace(cluster(isr=(1,)).topics["orders"], name=name)
     away = changed(topic, topic.partitions[0], rules(topic), lambda broker: broker != 1)
     wiped = changed(topic, topic.partitions[0], rules(topic), lambda broker: True, without=[1])

@@ -1,4 +1,4 @@
-"""The controller's verdict on brokers that do not reach each other."""
+"""The controller detects and handles network partitions between brokers."""
 
 from __future__ import annotations
 
@@ -23,26 +23,26 @@ def cut(cut_off, *others):
     return NetworkCuts(frozenset(frozenset((cut_off, other)) for other in others), frozenset({cut_off}))
 
 
-def test_short_failure_is_no_cut():
+def test_brief_connection_failure_is_not_a_network_partition():
     assert judged(CutJudge(2.0), {1: [2]}, 0, CUT_SECONDS - 0.5) == NetworkCuts()
 
 
-def test_one_broker_of_a_pair_is_cut_off_and_never_the_controller():
+def test_partition_between_two_brokers_isolates_one_that_is_not_the_controller():
     assert judged(CutJudge(2.0), {1: [2]}, 0, CUT_SECONDS) == cut(2, 1)
     assert judged(CutJudge(2.0), {1: [CONTROLLER]}, 0, CUT_SECONDS) == cut(1, CONTROLLER)
 
 
-def test_broker_that_all_others_miss_is_cut_off_even_if_it_is_the_controller():
+def test_controller_is_isolated_if_several_brokers_cannot_reach_it():
     assert judged(CutJudge(2.0), {4: [CONTROLLER], 5: [CONTROLLER]}, 0, CUT_SECONDS) == cut(CONTROLLER, 4, 5)
 
 
-def test_paused_broker_is_no_cut_neither_when_it_goes_on():
+def test_paused_broker_is_not_treated_as_a_network_partition():
     judge = CutJudge(2.0)
     assert judged(judge, {1: [2]}, 0, 8, silent={2}) == NetworkCuts()
     assert judged(judge, {1: [2]}, 8.5, 10) == NetworkCuts()
 
 
-def test_cut_ends_with_its_reports():
+def test_network_partition_clears_when_reports_stop():
     judge = CutJudge(2.0)
     assert judged(judge, {1: [2], 4: [5]}, 0, 4).cut_off == {2, 5}
     assert judged(judge, {1: []}, 4.5, 5).cut_off == {5}
@@ -55,17 +55,17 @@ def changes(partition, cuts):
     return work_around(placed(partition), cuts, lambda _: rules(), 10)
 
 
-def test_follower_on_the_leaders_side_of_the_cut_takes_over():
+def test_isolated_leader_hands_over_to_a_reachable_follower():
     (record,) = changes(at([1, 2, 3], 1, [1, 2, 3]), cut(1, 2))
     assert (record.leader, record.isr) == (3, None)
 
 
-def test_follower_behind_the_cut_leaves_the_in_sync_replicas():
+def test_follower_that_cannot_reach_its_leader_leaves_the_isr():
     (record,) = changes(at([2, 1, 3], 2, [2, 1, 3]), cut(1, 2))
     assert record.isr == [2, 3]
     assert changes(at([3, 1, 2], 3, [3, 1, 2]), cut(1, 2)) == []
 
 
-def test_only_replica_goes_on_leading():
+def test_isolated_sole_isr_member_stays_leader():
     assert changes(at([1], 1, [1]), cut(1, 2)) == []
     assert changes(at([1, 2, 3], 1, [1]), cut(1, 2, 3)) == []

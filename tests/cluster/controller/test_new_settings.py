@@ -57,6 +57,6 @@ def test_a_new_setting_is_rejected_while_a_released_broker_is_registered(kind):
     assert unguarded == [], 'see "Adding a topic setting" in CONTRIBUTING.md'
 
 
-def test_the_capability_of_an_earlier_release_does_not_count():
+def test_setting_requires_an_upgrade_only_before_the_release_that_added_it():
     assert requires_upgrade(ConfigKind.TOPIC, "sprawl.traffic.drop.level", "0.3.0")
     assert not requires_upgrade(ConfigKind.TOPIC, "sprawl.traffic.drop.level", "0.4.0")

@@ -16,7 +16,7 @@ from tests.cluster.controller.placed import at, placed
 
 
 @on_virtual_time
-async def test_dead_brokers_are_fenced_while_a_leader_does_not_answer() -> None:
+async def test_fencing_continues_while_a_leader_handover_hangs() -> None:
     """A leader with a wrong clock is asked to hand over first, and may be silent."""
     asked = asyncio.Event()
 

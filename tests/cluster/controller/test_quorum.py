@@ -63,7 +63,7 @@ def test_a_new_log_begins_with_its_leader_its_voters_and_its_features() -> None:
         world.run(run(), on=node)
 
 
-def test_a_new_log_begins_with_the_levels_that_its_founder_was_formatted_with() -> None:
+def test_new_metadata_log_uses_the_formatted_feature_levels() -> None:
     async def run() -> None:
         node.runtime.files.make_dirs(DIRECTORY)
         state = node.runtime.open_state(f"{DIRECTORY}/node.sqlite")
@@ -78,7 +78,7 @@ def test_a_new_log_begins_with_the_levels_that_its_founder_was_formatted_with() 
         world.run(run(), on=node)
 
 
-def test_a_voter_does_not_vote_for_the_one_whose_disk_was_lost() -> None:
+def test_vote_with_a_wrong_directory_id_returns_invalid_voter_key() -> None:
     async def run() -> list[tuple[int, bool]]:
         member = await start(node.runtime, register=False)
         quorum = member.quorum
@@ -100,7 +100,7 @@ def test_a_voter_does_not_vote_for_the_one_whose_disk_was_lost() -> None:
     assert answers == [(int(ErrorCode.INVALID_VOTER_KEY), False), (0, True), (0, True)]
 
 
-def test_a_leader_is_told_that_it_speaks_to_the_voter_whose_disk_was_lost() -> None:
+def test_begin_quorum_epoch_with_a_wrong_directory_id_returns_invalid_voter_key() -> None:
     async def run() -> list[tuple[ErrorCode, int]]:
         member = await start(node.runtime, register=False)
         quorum = member.quorum
@@ -123,7 +123,7 @@ def test_a_leader_is_told_that_it_speaks_to_the_voter_whose_disk_was_lost() -> N
     assert answers == [(ErrorCode.INVALID_VOTER_KEY, 10), (ErrorCode.NONE, 11), (ErrorCode.NONE, 12)]
 
 
-def test_each_start_begins_an_epoch_of_its_own() -> None:
+def test_each_restart_begins_a_new_quorum_epoch() -> None:
     async def run() -> list[tuple[int, list[str]]]:
         member = await start(node.runtime, register=False)
         found = [(each.epoch, [type(one).__name__ for one in each.controls]) for each in await batches(member)]
@@ -194,7 +194,7 @@ def test_subscribers_see_only_durable_metadata() -> None:
         world.run(run(), on=node)
 
 
-def test_a_proposal_goes_on_if_its_proposer_gives_up() -> None:
+def test_proposal_commits_even_if_its_caller_is_cancelled() -> None:
     async def run() -> None:
         member = await start(node.runtime)
         task = asyncio.create_task(member.create("topic"))
@@ -225,7 +225,7 @@ def test_records_that_contradict_the_image_are_not_written() -> None:
         world.run(run(), on=node)
 
 
-def test_a_follower_of_the_image_that_fails_ends_the_node() -> None:
+def test_failing_metadata_subscriber_stops_the_node() -> None:
     def broken(old: MetadataImage, new: MetadataImage) -> None:
         raise RuntimeError("lost")
 
@@ -264,7 +264,7 @@ def test_metadata_observer_sees_every_batch_and_its_failure_is_contained() -> No
         world.run(run(), on=node)
 
 
-def test_nothing_is_taken_after_stop() -> None:
+def test_proposals_after_stop_return_not_controller() -> None:
     async def run() -> None:
         member = await start(node.runtime)
         task = asyncio.create_task(member.create("last"))
@@ -303,7 +303,7 @@ def test_producer_id_blocks_never_overlap() -> None:
         world.run(again(), on=node)
 
 
-def test_a_broker_that_slept_is_not_caught_up_before_it_knows_what_it_lost() -> None:
+def test_broker_is_caught_up_only_after_reading_its_own_state_changes() -> None:
     async def run() -> None:
         member = await start(node.runtime)
         controller, quorum = member.controller, member.quorum
@@ -323,7 +323,7 @@ def test_a_broker_that_slept_is_not_caught_up_before_it_knows_what_it_lost() -> 
         world.run(run(), on=node)
 
 
-def test_a_replica_that_waits_for_news_still_counts_as_caught_up() -> None:
+def test_replica_in_a_long_poll_counts_as_caught_up() -> None:
     other = ReplicaKey(2, UUID(int=2))
 
     async def scenario(world: Simulation) -> None:
@@ -341,7 +341,7 @@ def test_a_replica_that_waits_for_news_still_counts_as_caught_up() -> None:
         world.run(scenario(world))
 
 
-def test_the_partitions_of_a_broker_change_some_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_controlled_shutdown_moves_leaders_in_bounded_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     """A batch of thousands would hold up each node."""
     monkeypatch.setattr("sprawl.cluster.controller.brokers.PARTITIONS_AT_ONCE", 2)
 
@@ -369,7 +369,7 @@ def test_the_partitions_of_a_broker_change_some_at_a_time(monkeypatch: pytest.Mo
         world.run(run(), on=node)
 
 
-def test_a_broker_that_may_leave_is_fenced_until_it_returns() -> None:
+def test_broker_stays_fenced_after_controlled_shutdown_until_it_reregisters() -> None:
     """Otherwise clients would be sent to it until its process is found dead."""
 
     async def run() -> None:
@@ -393,7 +393,7 @@ def test_a_broker_that_may_leave_is_fenced_until_it_returns() -> None:
         world.run(run(), on=node)
 
 
-def test_a_restarted_broker_never_finds_itself_a_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_restarted_broker_loses_all_leaderships_before_it_is_registered(monkeypatch: pytest.MonkeyPatch) -> None:
     """It may have lost its newest records, and begins to lead as soon as its image says so."""
     monkeypatch.setattr("sprawl.cluster.controller.brokers.PARTITIONS_AT_ONCE", 2)
 

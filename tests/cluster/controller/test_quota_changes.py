@@ -24,7 +24,7 @@ def test_quotas_are_set_changed_and_removed():
     assert image.security.quotas == {}
 
 
-def test_the_largest_long_is_a_quota():
+def test_long_max_value_is_a_valid_quota():
     image = after(EMPTY, QuotaChange(ALICE, [("consumer_byte_rate", float(2**63 - 1))]))
     assert image.security.quotas[frozenset(ALICE)] == {"consumer_byte_rate": 2.0**63}
 
@@ -47,6 +47,6 @@ def test_the_largest_long_is_a_quota():
         ([("ip", None)], [("producer_byte_rate", 1.0)], ["'producer_byte_rate'", "connection_creation_rate"]),
     ],
 )
-def test_wrong_quotas_are_refused(entity, values, facts):
+def test_invalid_quota_returns_invalid_request(entity, values, facts):
     with raises_code(ErrorCode.INVALID_REQUEST, *facts):
         alter_quotas(EMPTY, QuotaChange(entity, values))

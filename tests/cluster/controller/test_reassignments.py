@@ -1,4 +1,4 @@
-"""Moving partitions: what is added, when it is done, what is taken back, and what is refused."""
+"""Partition reassignments: start, completion, cancellation and validation."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def without(image: MetadataImage, *fenced: int) -> MetadataImage:
     return image
 
 
-def test_a_move_adds_first_and_drops_only_once_the_new_replicas_are_in_sync() -> None:
+def test_reassignment_removes_replicas_only_after_the_new_ones_join_the_isr() -> None:
     image = placed(at([1, 2], 1, [1, 2]))
     image = move(image, [3, 4])
     now = first(image)
@@ -87,31 +87,31 @@ def test_reassignment_keeps_old_replica_until_new_one_is_in_sync() -> None:
     assert first(in_sync(image, 1, 2, 3)).replicas == (1, 3)
 
 
-def test_a_dead_replica_that_is_to_stay_does_not_hold_up_the_move() -> None:
+def test_offline_retained_replica_does_not_block_a_reassignment() -> None:
     image = move(placed(at([1, 2, 3], 1, [1, 3]), fenced=[2]), [1, 2, 4])
     assert first(in_sync(image, 1, 3, 4)).replicas == (1, 2, 4)
 
 
-def test_the_end_of_a_move_does_not_leave_too_few_in_sync() -> None:
+def test_reassignment_does_not_complete_below_min_isr() -> None:
     image = placed(at([1, 2, 3], 1, [1, 3]), fenced=[2])
     image = then(image, reassign(image, Reassignment("t", 0, [1, 2]), two))
     assert first(image).removing_replicas == (3,), "min.insync.replicas is 2, and 1 would be alone"
 
 
-def test_a_move_ends_when_the_last_one_it_waits_for_dies() -> None:
+def test_reassignment_completes_when_the_removed_replica_leaves_the_isr() -> None:
     image = move(placed(at([1, 2, 3], 1, [1, 2])), [1, 3])
     assert first(without(image, 3)).replicas == (1, 3, 2), "the fenced broker was in sync nowhere: nothing is decided"
     assert first(in_sync(without(image, 3), 1)).replicas == (1, 3)
 
 
-def test_a_cancelled_move_takes_back_what_was_added() -> None:
+def test_cancelling_a_reassignment_removes_the_adding_replicas() -> None:
     image = in_sync(move(placed(at([1, 2], 1, [1, 2])), [3, 4]), 1, 2, 3)
     now = first(move(image, None))
     assert (set(now.replicas), now.adding_replicas, now.removing_replicas) == ({1, 2}, (), ())
     assert (now.leader, now.leader_epoch, now.isr) == (1, 5, (1, 2))
 
 
-def test_a_cancel_that_would_lose_records_is_refused() -> None:
+def test_cancellation_that_would_lose_records_is_rejected() -> None:
     image = in_sync(move(placed(at([1], 1, [1])), [3, 4]), 1, 3)
     image = without(image, 1)
     assert (first(image).leader, first(image).isr) == (3, (3,))
@@ -125,7 +125,7 @@ def test_new_reassignment_drops_adding_replicas_of_previous_one() -> None:
     assert (now.replicas, now.adding_replicas, now.removing_replicas) == ((5, 1, 2), (5,), (2,))
 
 
-def test_the_leader_that_dies_during_a_move_is_followed_by_one_in_sync() -> None:
+def test_leader_failure_during_a_reassignment_elects_an_isr_member() -> None:
     image = without(in_sync(move(placed(at([1, 2], 1, [1, 2])), [3, 4]), 1, 2, 3), 1)
     assert (first(image).leader, first(image).isr) == (3, (2, 3))
     image = in_sync(image, 2, 3, 4)
@@ -146,25 +146,25 @@ def test_the_leader_that_dies_during_a_move_is_followed_by_one_in_sync() -> None
         (Reassignment("t", 0, [1, 2, 3], may_change_replication_factor=False), ErrorCode.INVALID_REPLICATION_FACTOR),
     ],
 )
-def test_invalid_reassignment_is_refused_with_error_code(asked: Reassignment, code: ErrorCode) -> None:
+def test_invalid_reassignment_returns_the_matching_error_code(asked: Reassignment, code: ErrorCode) -> None:
     with pytest.raises(ApiError) as refusal:
         reassign(placed(at([1, 2], 1, [1, 2])), asked, one)
     assert refusal.value.code is code
 
 
-def test_the_replication_factor_is_that_of_the_target() -> None:
+def test_replication_factor_check_uses_the_target_replicas() -> None:
     image = move(placed(at([1, 2], 1, [1, 2])), [3, 4])
     assert reassign(image, Reassignment("t", 0, [3, 5], may_change_replication_factor=False), one)
 
 
-def test_a_topic_grows_with_the_replication_factor_it_is_moving_to() -> None:
+def test_partitions_added_during_reassignment_use_the_target_replication_factor() -> None:
     image = move(placed(at([1, 2], 1, [1, 2])), [3, 4])
     context = DecisionContext(image, BrokerConfig.of({}), Spread())
     image = then(image, create_partitions(context, NewPartitions("t", 2)))
     assert len(image.topics["t"].partitions[1].replicas) == 2
 
 
-def test_a_broker_that_is_gone_for_good_is_moved_away_from() -> None:
+def test_replicas_can_be_reassigned_off_an_unregistered_broker() -> None:
     image = placed(at([1, 2], 1, [1]), fenced=[2])
     image = then(image, brokers.unregister(image, 2, one))
     assert first(in_sync(move(image, [1, 3]), 1, 3)).replicas == (1, 3)

@@ -1,4 +1,4 @@
-"""A restart reads the log, snapshots, and disks that lost synced data."""
+"""Controller recovery from the metadata log and snapshots, including disks that lost synced data."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def snapshots(node: SimulatedNode) -> list[str]:
 
 
 @pytest.mark.parametrize("policy", [None, OFTEN, AT_STOP], ids=["log", "snapshots and log", "snapshot at stop"])
-def test_a_restart_finds_what_was_committed(policy: SnapshotPolicy | None) -> None:
+def test_committed_metadata_survives_a_restart(policy: SnapshotPolicy | None) -> None:
     async def first() -> MetadataImage:
         member = await (start(node.runtime) if policy is None else start(node.runtime, policy))
         for number in range(20):
@@ -76,7 +76,7 @@ def test_a_restart_finds_what_was_committed(policy: SnapshotPolicy | None) -> No
     )
 
 
-def test_old_snapshots_and_segments_are_let_go() -> None:
+def test_old_snapshots_and_segments_are_deleted() -> None:
     async def run() -> tuple[int, int]:
         member = await start(node.runtime, OFTEN)
         for number in range(50):
@@ -96,7 +96,7 @@ def test_old_snapshots_and_segments_are_let_go() -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(30))
-def test_what_was_acknowledged_survives_a_power_failure(seed: int) -> None:
+def test_acknowledged_metadata_survives_a_power_failure(seed: int) -> None:
     """A node loses power at some moment of a load of proposals; the disk drops or tears what was not synced."""
     acknowledged: list[str] = []
     asked: list[str] = []
@@ -130,7 +130,7 @@ def test_what_was_acknowledged_survives_a_power_failure(seed: int) -> None:
     assert set(acknowledged) <= set(image.topics) <= set(asked)
 
 
-def test_a_damaged_snapshot_is_passed_over_for_the_one_before() -> None:
+def test_corrupt_snapshot_falls_back_to_the_previous_one() -> None:
     async def first() -> MetadataImage:
         member = await start(node.runtime, OFTEN)
         for number in range(30):
@@ -165,7 +165,7 @@ def refused(world: Simulation, node: SimulatedNode) -> str:
     return str(refusal.value)
 
 
-def test_without_a_readable_snapshot_and_without_the_log_before_it_the_node_does_not_start() -> None:
+def test_startup_fails_without_a_snapshot_for_the_trimmed_log() -> None:
     async def run() -> None:
         member = await start(node.runtime, OFTEN)
         for number in range(30):
@@ -190,7 +190,7 @@ def test_without_a_readable_snapshot_and_without_the_log_before_it_the_node_does
     ],
     ids=["kind", "version", "frame"],
 )
-def test_a_newer_record_stops_the_node(change: tuple[int, int], told: str) -> None:
+def test_startup_fails_on_a_record_from_a_newer_version(change: tuple[int, int], told: str) -> None:
     async def run() -> None:
         member = await start(node.runtime)
         batch = bytearray(data_batch([NoOpRecord()], 0, 1, 0))
@@ -216,7 +216,7 @@ def resealed(batch: bytearray) -> None:
     batch[17:21] = crc32c(bytes(batch[21:])).to_bytes(4, "big")
 
 
-def test_a_feature_beyond_this_software_stops_the_node() -> None:
+def test_startup_fails_on_an_unsupported_feature_level() -> None:
     async def run() -> None:
         member = await start(node.runtime)
         await member.quorum.propose([FeatureLevelRecord(name="metadata.version", feature_level=99)])
@@ -229,7 +229,7 @@ def test_a_feature_beyond_this_software_stops_the_node() -> None:
 
 
 @pytest.mark.parametrize("index_too", [False, True])
-def test_lost_metadata_is_noticed(index_too: bool) -> None:
+def test_startup_fails_if_the_metadata_log_is_missing(index_too: bool) -> None:
     async def run() -> None:
         member = await start(node.runtime)
         await member.stop()
@@ -244,7 +244,7 @@ def test_lost_metadata_is_noticed(index_too: bool) -> None:
         assert told in refused(world, node)
 
 
-def test_a_log_that_ends_before_what_was_acknowledged_is_noticed() -> None:
+def test_startup_fails_if_acknowledged_metadata_is_missing() -> None:
     """Its last batch is missing as a whole, and no checkpoint was made since it was written."""
 
     async def run() -> None:
@@ -264,7 +264,7 @@ def test_a_log_that_ends_before_what_was_acknowledged_is_noticed() -> None:
         assert not world.run(start(node.runtime), on=node).quorum.image.topics, "as the operator wanted it"
 
 
-def test_metadata_without_their_identity_are_refused() -> None:
+def test_startup_fails_if_the_metadata_belongs_to_another_directory_id() -> None:
     async def run() -> None:
         member = await start(node.runtime)
         await member.stop()
@@ -276,7 +276,7 @@ def test_metadata_without_their_identity_are_refused() -> None:
         assert "belongs to broker 1 with directory" in refused(world, node)
 
 
-def test_a_failed_sync_ends_the_node() -> None:
+def test_failed_metadata_fsync_stops_the_node() -> None:
     async def run() -> str:
         member = await start(node.runtime)
         node.disk.failing_syncs = 1
@@ -292,7 +292,7 @@ def test_a_failed_sync_ends_the_node() -> None:
         assert "sync failed" in world.run(run(), on=node)
 
 
-def test_a_full_disk_refuses_changes_and_takes_them_again_when_there_is_room() -> None:
+def test_metadata_changes_fail_on_a_full_disk_and_resume_once_it_has_space() -> None:
     async def run() -> MetadataImage:
         member = await start(node.runtime)
         await member.create("before")

@@ -1,4 +1,4 @@
-"""The controller's decisions on brokers that have stepped aside."""
+"""The controller moves leadership away from brokers with slow disks."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ def rules_of(image: MetadataImage, min_isr: int = 2) -> leadership.RulesOf:
         pytest.param({1, 2, 3}, [1, 2, 3], 1, 1, {1, 2, 3}, id="all are slow"),
     ],
 )
-def test_slow_brokers_give_up_what_others_can_take(slow, isr, min_isr, leader, in_sync):
+def test_slow_broker_leaves_leadership_and_isr_where_others_can_replace_it(slow, isr, min_isr, leader, in_sync):
     image = with_slow(slow, at([1, 2, 3], 1, isr))
     image = then(image, step_aside(image, rules_of(image, min_isr), 10))
     assert (first(image).leader, set(first(image).isr), first(image).replicas) == (leader, in_sync, (1, 2, 3))
     assert not step_aside(image, rules_of(image, min_isr), 10)
 
 
-def test_slow_broker_leads_last_after_a_failure():
+def test_failover_elects_a_slow_broker_only_as_a_last_resort():
     image = with_slow({2}, at([1, 2, 3], 1, [1, 2, 3]), at([1, 2], 1, [1, 2]))
     after = then(image, leadership.broker_gone(image, 1, rules_of(image)))
     assert [partition.leader for partition in after.topics["t"].partitions] == [3, 2]
@@ -59,7 +59,7 @@ def test_no_periodic_task_gives_a_leadership_to_a_slow_broker():
     assert first(then(well, elections.return_leaders(well, rules_of(well)))).leader == 1
 
 
-def test_notes_do_not_count_while_a_broker_of_an_earlier_version_runs():
+def test_slow_disk_marks_are_ignored_while_an_older_broker_is_online():
     image = with_slow({1}, at([1, 2, 3], 1, [1, 2, 3]))
     earlier = replace(image.brokers[6], features={})
     assert not stepped_aside(replace(image, brokers={**image.brokers, 6: earlier}))

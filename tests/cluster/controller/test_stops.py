@@ -1,4 +1,4 @@
-"""The rule for stops, on three pods that share a machine. Pod N has the brokers N and N + 10."""
+"""When a pod may stop, with three pods on one host. Pod N has the brokers N and N + 10."""
 
 from __future__ import annotations
 
@@ -109,12 +109,12 @@ CASES = {
 
 
 @pytest.mark.parametrize(("rule", "waiting", "unavailable"), CASES.values(), ids=CASES)
-def test_pods_wait_for_those_that_are_unavailable(rule: StopJudge, waiting: list[int], unavailable: list[int]) -> None:
+def test_pod_stop_waits_for_unavailable_pods(rule: StopJudge, waiting: list[int], unavailable: list[int]) -> None:
     assert [pod for pod in PODS if rule.stop_obstacle(pod)] == waiting
     assert [pod for pod in PODS if rule.availability_obstacle(pod)] == unavailable
 
 
-def test_harm_that_waiting_cannot_prevent_is_named() -> None:
+def test_unavoidable_partition_outage_is_reported() -> None:
     rule = judge(census(partition((11,), (11,))))
     assert [rule.lasting_harm(pod) for pod in PODS] == [
         "1 partition will become unavailable, because other hosts have too few replicas",
@@ -127,13 +127,13 @@ def test_a_pod_leaves_only_when_all_its_nodes_are_empty() -> None:
     assert judge(census(partition((13,), (13,)))).departure_obstacle(3, {}) == "draining, replicas left: 1"
 
 
-def test_a_departure_is_refused_if_a_topic_needs_the_brokers() -> None:
+def test_pod_removal_is_rejected_if_too_few_brokers_would_remain() -> None:
     counted = census(partition((1, 2, 11, 12, 13), (1, 2)))
     with raises_code(ErrorCode.POLICY_VIOLATION, "5 replicas", "4 brokers"):
         departures.begin(counted.image, 3, counted, voters=1)
 
 
-def test_the_death_of_a_replica_that_is_being_added_stops_no_writes() -> None:
+def test_failure_of_an_adding_replica_does_not_block_writes() -> None:
     growing = replace(partition(PODS, (1, 2)), adding_replicas=(2, 3))
     record = changed(census(growing).image.topics["orders"], growing, TWO_IN_SYNC, lambda broker: broker != 2)
     assert record is not None
@@ -152,7 +152,7 @@ class Granting:
         return not obstacle
 
 
-def test_a_grant_ends_when_all_nodes_of_its_pod_have_started_again() -> None:
+def test_stop_grant_ends_when_all_nodes_of_the_pod_have_restarted() -> None:
     world = Granting()
     assert world.may(1, now=0)
     for broker in (1, 11):
@@ -162,13 +162,13 @@ def test_a_grant_ends_when_all_nodes_of_its_pod_have_started_again() -> None:
     assert [world.may(pod, now=2) for pod in (3, 2)] == [False, True]
 
 
-def test_a_pod_cannot_keep_the_grant_by_asking() -> None:
+def test_repeated_requests_do_not_extend_a_stop_grant() -> None:
     world = Granting()
     granted = [(now, pod) for now in range(0, int(GRANT_SECONDS) + 1, 10) for pod in (1, 2) if world.may(pod, now)]
     assert granted[-2:] == [(GRANT_SECONDS - STOP_SECONDS, 1), (GRANT_SECONDS, 2)]
 
 
-def test_the_next_controller_honours_a_grant_for_its_whole_time() -> None:
+def test_new_controller_honors_a_stop_grant_for_its_full_duration() -> None:
     world = Granting()
     assert world.may(1, now=0)
     world.grants = StopGrants(epoch=2, now=500)

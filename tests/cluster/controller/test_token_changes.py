@@ -21,7 +21,7 @@ def token(wanted_ms: int = -1, now_ms: int = 0) -> DelegationToken:
     return create_token("id", "User:alice", "User:alice", ("User:bob",), wanted_ms, now_ms, LIFETIMES)
 
 
-def test_a_token_lasts_as_long_as_the_broker_and_the_client_allow() -> None:
+def test_token_lifetime_is_the_lower_of_the_requested_and_broker_maximum() -> None:
     assert (token().expires_ms, token().max_ms) == (100, 1000)
     assert (token(50).expires_ms, token(50).max_ms) == (50, 50)
     assert token(5000).max_ms == 1000
@@ -42,7 +42,7 @@ def test_owner_and_renewers_may_renew_until_the_longest_lifetime() -> None:
         assert caught.value.code == code
 
 
-def test_a_negative_period_ends_a_token_now() -> None:
+def test_negative_expiry_period_expires_a_token_immediately() -> None:
     assert expire_token(token(), "User:alice", -1, 50) is None
     shorter = expire_token(token(), "User:alice", 10, 50)
     assert shorter is not None

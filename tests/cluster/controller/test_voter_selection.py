@@ -1,4 +1,4 @@
-"""Choice of voters: three stay three while one is away; lost voters are replaced, or move to where enough stay."""
+"""Voter selection: quorum size, replacement of lost voters, and spread across hosts and racks."""
 
 from __future__ import annotations
 
@@ -50,35 +50,35 @@ def test_number_of_voters_follows_number_of_brokers() -> None:
     assert wanted_size(9, 3) == 3
 
 
-def test_new_nodes_come_to_vote_one_at_a_time() -> None:
+def test_voters_are_added_one_at_a_time() -> None:
     nodes = [broker(1), broker(2), broker(3)]
     assert advised(voters(1), nodes) == [1, 2]
     assert advised(voters(1, 2), nodes) == [1, 2, 3]
     assert advised(voters(1, 2, 3), nodes) is None
 
 
-def test_three_stay_three_while_one_of_three_nodes_is_gone() -> None:
+def test_three_node_quorum_keeps_one_offline_voter() -> None:
     assert advised(voters(1, 2, 3), [broker(1), broker(2), broker(3, fenced=True)], 3) is None
 
 
-def test_three_stay_three_while_two_of_three_nodes_are_gone() -> None:
+def test_three_node_quorum_keeps_two_offline_voters() -> None:
     assert advised(voters(1, 2, 3), [broker(1), broker(2, fenced=True), broker(3, fenced=True)], 2, 3) is None
 
 
-def test_another_node_takes_the_vote_of_one_that_is_gone() -> None:
+def test_lost_voter_is_replaced_by_an_observer() -> None:
     nodes = [broker(1), broker(2), broker(3, fenced=True), broker(4)]
     assert advised(voters(1, 2, 3), nodes, 3) == [1, 2, 3, 4]
     assert advised(voters(1, 2, 3, 4), nodes, 3) == [1, 2, 4]
 
 
-def test_a_node_that_stops_gives_its_vote_to_another_one() -> None:
+def test_stopping_voter_is_replaced_by_an_observer() -> None:
     nodes = [broker(1), broker(2), broker(3, shutting_down=True), broker(4)]
     assert advised(voters(1, 2, 3), nodes) == [1, 2, 3, 4]
     assert advised(voters(1, 2, 3, 4), nodes) == [1, 2, 4]
     assert advised(voters(1, 2, 4), [*nodes[:1], broker(2, shutting_down=True), *nodes[2:]]) is None, "none is left"
 
 
-def test_a_leader_that_stops_leaves_its_removal_to_the_next_one() -> None:
+def test_stopping_leader_adds_a_replacement_but_does_not_remove_itself() -> None:
     nodes = [broker(1, shutting_down=True), broker(2), broker(3), broker(4)]
     assert advised(voters(1, 2, 3), nodes) == [1, 2, 3, 4]
     assert advised(voters(1, 2, 3, 4), nodes) is None
@@ -89,31 +89,31 @@ def test_a_leader_that_stops_removes_its_stopped_predecessor() -> None:
     assert advised(voters(1, 2, 3, 4), nodes) == [1, 3, 4], "3 and 4 are no majority of four"
 
 
-def test_the_only_voter_of_two_nodes_gives_its_vote_to_the_other_one() -> None:
+def test_stopping_sole_voter_is_replaced_by_the_other_node() -> None:
     nodes = [broker(1, shutting_down=True), broker(2)]
     assert advised(voters(1), nodes) == [1, 2]
     assert advised(voters(1, 2), nodes) == [2]
 
 
-def test_five_voters_stay_five_while_one_restarts() -> None:
+def test_five_voter_quorum_keeps_a_restarting_voter() -> None:
     nodes = [*map(broker, range(1, 5)), broker(5, fenced=True, shutting_down=True)]
     assert advised(voters(1, 2, 3, 4, 5), nodes) is None
 
 
-def test_of_five_voters_the_lost_go_and_three_stay() -> None:
+def test_five_voter_quorum_shrinks_to_three_after_losing_two() -> None:
     nodes = [broker(1), broker(2), broker(3), broker(4, fenced=True), broker(5, fenced=True)]
     assert advised(voters(1, 2, 3, 4, 5), nodes, 4, 5) == [1, 2, 3, 5]
     assert advised(voters(1, 2, 3, 5), nodes, 4, 5) == [1, 2, 3]
     assert advised(voters(1, 2, 3), nodes, 4, 5) is None
 
 
-def test_a_node_that_came_back_with_an_empty_disk_loses_the_vote_of_the_old_one_first() -> None:
+def test_voter_with_a_new_directory_id_is_removed_and_added_again() -> None:
     nodes = [broker(1), broker(2), broker(3, directory=33)]
     assert advised(voters(1, 2, 3), nodes) == [1, 2]
     assert advised(voters(1, 2), nodes) == [1, 2, 3]
 
 
-def test_a_node_that_was_taken_out_of_a_cluster_of_three_leaves_one_voter() -> None:
+def test_removing_one_of_three_nodes_shrinks_the_quorum_to_one_voter() -> None:
     nodes = [broker(1), broker(2)]
     assert advised(voters(1, 2, 3), nodes, 3) == [1, 2]
     assert advised(voters(1, 2), nodes, 3) == [1]
@@ -161,7 +161,7 @@ def test_five_voters_leave_a_majority_after_the_loss_of_any_machine() -> None:
     assert changes(voters(1, 2, 3, 4, 7), three_machines(), limit=5)[-1] == [1, 2, 4, 5, 7]
 
 
-def test_racks_count_for_more_than_machines() -> None:
+def test_voter_placement_prefers_rack_diversity_over_host_diversity() -> None:
     nodes = [on(f"m{number}", broker(number), rack) for number, rack in enumerate("xxxyyz", 1)]
     assert changes(voters(1, 2, 3), nodes)[-1] == [1, 4, 6]
 
@@ -172,15 +172,15 @@ def test_voters_of_one_rack_move_to_different_machines() -> None:
     assert changes(voters(1, 2, 3), nodes)[-1] == [1, 3, 5]
 
 
-def test_voters_do_not_move_while_one_is_away() -> None:
+def test_voters_are_not_rebalanced_while_one_is_offline() -> None:
     assert changes(voters(1, 2, 3), three_machines(broker(3, fenced=True))) == []
 
 
-def test_a_new_voter_that_fails_before_the_old_one_is_removed_loses_its_vote() -> None:
+def test_replacement_voter_that_fails_early_is_removed_again() -> None:
     assert advised(voters(1, 2, 3, 4), three_machines(broker(4, fenced=True)), limit=3) == [1, 2, 3]
 
 
-def test_a_stopping_voter_passes_over_its_neighbours() -> None:
+def test_stopping_voter_is_not_replaced_on_its_own_host() -> None:
     assert changes(voters(1, 4, 7), three_machines(broker(7, shutting_down=True))) == [[1, 2, 4, 7], [1, 2, 4]]
 
 

@@ -91,7 +91,7 @@ topics = st.builds(lambda number: UUID(int=number), st.integers(0, 2**128 - 1))
 
 @pytest.mark.long
 @given(clusters(), topics, st.integers(0, 60), st.integers(1, 3))
-def test_a_proposal_is_spread_and_within_bounds(
+def test_placement_is_spread_across_failure_domains_and_balanced(
     candidates: list[Candidate], topic: UUID, partitions: int, factor: int
 ) -> None:
     assignments = placed(candidates, partitions, factor, topic)
@@ -101,12 +101,14 @@ def test_a_proposal_is_spread_and_within_bounds(
 
 
 @given(clusters(), topics, st.integers(1, 40), st.integers(1, 3))
-def test_a_proposal_needs_no_mending(candidates: list[Candidate], topic: UUID, partitions: int, factor: int) -> None:
+def test_new_placement_needs_no_rebalance(
+    candidates: list[Candidate], topic: UUID, partitions: int, factor: int
+) -> None:
     assert rebalance(placed(candidates, partitions, factor, topic), candidates) == []
 
 
 @given(clusters(), topics, st.integers(1, 40), st.integers(1, 3), st.randoms(use_true_random=False))
-def test_the_order_in_which_things_are_named_does_not_matter(
+def test_placement_is_independent_of_input_order(
     candidates: list[Candidate], topic: UUID, partitions: int, factor: int, rng: object
 ) -> None:
     shuffled = candidates.copy()
@@ -157,7 +159,7 @@ def test_a_node_that_joins_and_leaves_again_leaves_the_cluster_within_bounds(
     st.integers(1, 3),
     st.lists(st.tuples(topics, st.integers(1, 4)), min_size=1, max_size=40),
 )
-def test_topics_made_one_after_the_other_stay_within_the_upper_bound(
+def test_successive_topics_stay_within_the_upper_load_bound(
     candidates: list[Candidate], factor: int, made: list[tuple[UUID, int]]
 ) -> None:
     rows: list[tuple[int, ...]] = []
@@ -191,7 +193,7 @@ def test_each_replica_is_in_a_rack_of_its_own() -> None:
         assert {node % 3 for node in replicas} == {0, 1, 2}
 
 
-def test_five_replicas_in_two_racks_are_three_and_two() -> None:
+def test_five_replicas_are_split_three_to_two_across_two_racks() -> None:
     for replicas in placed(nodes(8, racks=2), 40, factor=5).values():
         assert sorted(Counter(node % 2 for node in replicas).values()) == [2, 3]
 
@@ -202,21 +204,21 @@ def test_nodes_of_one_host_never_hold_the_same_partition_if_there_are_other_host
         assert len({node // 4 for node in replicas}) == 3
 
 
-def test_a_rack_too_small_for_a_replica_of_everything_is_spared() -> None:
+def test_small_rack_is_not_overloaded_for_rack_diversity() -> None:
     lone = [replace(one, rack="small" if one.id == 0 else f"rack-{one.id % 2}") for one in nodes(11)]
     assignments = placed(lone, 1100)
     assert load_of(assignments.values()).replicas[0] <= 315  # 300 by weight; 1,100 if every partition had to have it
     assert badly_spread(assignments, lone) == []
 
 
-def test_a_node_of_twice_the_weight_has_twice_as_much() -> None:
+def test_node_with_double_weight_gets_twice_the_replicas_and_leaders() -> None:
     candidates = [replace(one, weight=2.0 if one.id == 0 else 1.0) for one in nodes(9)]
     load = load_of(placed(candidates, 1000).values())
     assert 570 <= load.replicas[0] <= 630
     assert 190 <= load.leaders[0] <= 210
 
 
-def test_too_few_nodes_are_refused() -> None:
+def test_placement_fails_with_fewer_nodes_than_the_replication_factor() -> None:
     with pytest.raises(TooFewNodes, match=r"factor 3 exceeds the number of available brokers \(2\)"):
         propose(TOPIC, range(1), 3, [*nodes(2), Candidate(9, 0.0, "idle", "")], Load())
 
@@ -228,7 +230,7 @@ def test_a_node_whose_weight_is_still_small_gets_little_of_a_new_topic() -> None
     assert load_of(new).replicas[9] <= 21  # twice 900 / 91, for the old topic and the new
 
 
-def test_a_joining_node_gets_its_share_and_no_other_gets_anything() -> None:
+def test_rebalance_after_a_join_moves_replicas_only_to_the_new_node() -> None:
     before = placed(nodes(9), 1000)
     moves = rebalance(before, nodes(10))
     assert copied(moves) == 300
@@ -237,7 +239,7 @@ def test_a_joining_node_gets_its_share_and_no_other_gets_anything() -> None:
 
 
 @pytest.mark.parametrize("draining", [False, True])
-def test_a_leaving_nodes_replicas_move_and_no_others(draining: bool) -> None:
+def test_rebalance_after_a_removal_moves_only_that_nodes_replicas(draining: bool) -> None:
     before = placed(nodes(10), 1000)
     left = [replace(nodes(10)[0], weight=0.0), *nodes(10)[1:]] if draining else nodes(10)[1:]
     moves = rebalance(before, left)
@@ -247,7 +249,7 @@ def test_a_leaving_nodes_replicas_move_and_no_others(draining: bool) -> None:
     assert 0 not in load_of(after(before, moves).values()).replicas
 
 
-def test_replica_without_possible_target_stays() -> None:
+def test_rebalance_keeps_a_replica_if_no_other_node_can_take_it() -> None:
     before = placed(nodes(3), 5)
     mended = after(before, rebalance(before, nodes(2)))
     assert all(set(replicas) == {0, 1, 2} for replicas in mended.values())
@@ -261,14 +263,14 @@ def test_leaders_are_evened_out_without_copying() -> None:
     assert load_of(after(lopsided, moves).values()).leaders == {0: 10, 1: 10, 2: 10}
 
 
-def test_replicas_that_share_a_host_are_parted() -> None:
+def test_rebalance_separates_replicas_on_the_same_host() -> None:
     crowded = [replace(one, host=f"host-{one.id // 2}") for one in nodes(6)]
     (move,) = rebalance({(TOPIC, 0): (0, 1, 2)}, crowded)
     assert move.reason == "shares a host"
     assert len({node // 2 for node in move.new}) == 3
 
 
-def test_a_budget_is_kept_and_the_next_call_goes_on() -> None:
+def test_rebalance_respects_its_move_budget_and_converges() -> None:
     joined = nodes(10)
     assignments = placed(nodes(9), 1000)
     steps = 0
@@ -292,14 +294,14 @@ def test_placement_is_the_same_in_every_release() -> None:
     assert first_slot(TOPIC) == 2091
 
 
-def test_nodes_come_first_in_proportion_to_their_weight() -> None:
+def test_nodes_rank_first_in_proportion_to_their_weight() -> None:
     ring = ring_of(tuple(replace(one, weight=1.0 + (one.id == 3)) for one in nodes(4)))
     first = Counter(ring.order(slot)[0] for slot in range(SLOTS))
     for node, fair_share in enumerate([0.2, 0.2, 0.2, 0.4]):
         assert abs(first[node] / SLOTS - fair_share) < 4 * SLOTS**-0.5
 
 
-def test_a_rack_that_is_getting_its_share_in_steps_has_a_replica_of_each_new_partition() -> None:
+def test_rack_that_is_ramping_up_gets_a_replica_of_each_new_partition() -> None:
     old = [Candidate(one, 1.0, f"host-{one}", f"rack-{one % 2}") for one in range(8)]
     new = [Candidate(one, 0.25, f"host-{one}", "new", ramp=0.25) for one in range(8, 12)]
     assert all(max(replicas) >= 8 for replicas in propose(TOPIC, range(60), 3, [*old, *new], Load()))

@@ -1,4 +1,4 @@
-"""A digest says nearly what was measured, in few bytes, whatever was measured."""
+"""A gossip digest encodes any load measurements approximately, within a size limit."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ def test_gossip_digest_is_decoded_unchanged() -> None:
     assert decode(encode(DIGEST)) == DIGEST
 
 
-def test_the_fullest_digest_is_within_its_limit() -> None:
+def test_largest_digest_fits_the_size_limit() -> None:
     assert len(encode(DIGEST)) <= MAX_DIGEST_BYTES
 
 
-def test_only_the_hottest_partitions_travel() -> None:
+def test_digest_includes_only_the_hottest_partitions() -> None:
     more = replace(DIGEST, hottest=(*HOT, HotPartition(UUID(int=1), 0, 1.0)))
     assert decode(encode(more)).hottest == HOT
 
 
 @given(st.builds(Digest, *[st.none() | st.floats()] * 6))
-def test_odd_measurements_become_the_ends_of_the_range(digest: Digest) -> None:
+def test_out_of_range_measurements_are_clamped(digest: Digest) -> None:
     found = decode(encode(digest))
     for told, known, maximum in (
         (digest.cpu, found.cpu, 1),
@@ -51,11 +51,11 @@ def test_gossip_digest_keeps_unknown_and_zero_values_apart() -> None:
 
 
 @given(st.binary(max_size=400))
-def test_noise_is_a_protocol_error_or_a_digest(noise: bytes) -> None:
+def test_decoding_random_bytes_raises_only_protocol_error(noise: bytes) -> None:
     with contextlib.suppress(ProtocolError):
         assert len(decode(noise).hottest) <= MAX_DIGEST_BYTES // 24
 
 
-def test_too_long_is_refused_unread() -> None:
+def test_oversized_digest_is_rejected_before_parsing() -> None:
     with pytest.raises(ProtocolError, match="the limit is 256"):
         decode(bytes(MAX_DIGEST_BYTES + 1))

@@ -1,4 +1,4 @@
-"""A packet is read once, by the one it is for, and only if it comes from the cluster. Every refusal has its reason."""
+"""Gossip packets are encrypted, authenticated and protected against replay. Every rejection has a reason."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def refusal(receiver: Envelope, packet: bytes) -> Reason:
     return caught.value.reason
 
 
-def test_the_receiver_learns_message_sender_and_life() -> None:
+def test_encrypted_packet_yields_message_sender_and_incarnation() -> None:
     packet = envelope(1, life=7).seal(b"hello", peer(2, life=3))
     opened = envelope(2, life=3).open(packet)
     assert (opened.sender, opened.life, opened.message) == (1, 7, b"hello")
@@ -67,11 +67,11 @@ def test_the_largest_message_fits_into_one_packet() -> None:
     ],
     ids=lambda one: one.name if isinstance(one, Reason) else "",
 )
-def test_packet_of_foreign_sender_is_refused_with_reason(sender: Envelope, to: Peer, reason: Reason) -> None:
+def test_foreign_packet_is_rejected_with_a_reason(sender: Envelope, to: Peer, reason: Reason) -> None:
     assert refusal(envelope(2), sender.seal(b"hello", to)) is reason
 
 
-def test_a_packet_is_accepted_once() -> None:
+def test_replayed_packet_is_rejected() -> None:
     receiver = envelope(2)
     packet = envelope(1).seal(b"hello", peer(2))
     receiver.open(packet)
@@ -87,7 +87,7 @@ def test_packets_may_come_out_of_order() -> None:
     assert {refusal(receiver, packet) for packet in packets} == {Reason.REPLAYED}
 
 
-def test_packet_older_than_replay_window_is_refused() -> None:
+def test_packet_older_than_the_replay_window_is_rejected() -> None:
     sender, receiver = envelope(1), envelope(2)
     packets = [sender.seal(b"", peer(2)) for _ in range(WINDOW + 1)]
     receiver.open(packets[-1])
@@ -95,7 +95,7 @@ def test_packet_older_than_replay_window_is_refused() -> None:
     receiver.open(packets[1])
 
 
-def test_a_sender_started_again_begins_anew_and_its_past_is_refused() -> None:
+def test_packet_from_an_earlier_sender_incarnation_is_rejected() -> None:
     first, second, receiver = envelope(1, life=10), envelope(1, life=11), envelope(2)
     receiver.open(first.seal(b"", peer(2)))
     unsent = first.seal(b"", peer(2))
@@ -103,12 +103,12 @@ def test_a_sender_started_again_begins_anew_and_its_past_is_refused() -> None:
     assert refusal(receiver, unsent) is Reason.EARLIER_LIFE
 
 
-def test_a_receiver_started_again_accepts_nothing_recorded_before() -> None:
+def test_packet_for_an_earlier_receiver_incarnation_is_rejected() -> None:
     packet = envelope(1).seal(b"", peer(2, life=1))
     assert refusal(envelope(2, life=2), packet) is Reason.OTHER_LIFE
 
 
-def test_a_forged_later_life_does_not_shut_out_the_true_sender() -> None:
+def test_forged_incarnation_does_not_block_the_real_sender() -> None:
     """If a later incarnation were believed before its packet has proved genuine, one datagram could silence a node."""
     sender, receiver = envelope(1, life=1), envelope(2)
     forged = bytearray(envelope(1, life=99, secret=b"t" * 32).seal(b"", peer(2)))
@@ -126,7 +126,7 @@ def test_a_forged_high_sequence_does_not_move_the_window() -> None:
 
 
 @given(st.integers(0, OVERHEAD + 4), st.integers(0, 7))
-def test_no_bit_of_a_packet_can_be_changed(at: int, bit: int) -> None:
+def test_packet_with_any_flipped_bit_is_rejected(at: int, bit: int) -> None:
     packet = bytearray(envelope(1).seal(b"hello", peer(2)))
     packet[at] ^= 1 << bit
     with pytest.raises(PacketRefused):
@@ -134,16 +134,16 @@ def test_no_bit_of_a_packet_can_be_changed(at: int, bit: int) -> None:
 
 
 @given(st.binary(max_size=2000))
-def test_noise_is_refused(noise: bytes) -> None:
+def test_random_bytes_are_rejected(noise: bytes) -> None:
     with pytest.raises(PacketRefused):
         envelope(2).open(noise)
 
 
-def test_too_large_is_refused_unread() -> None:
+def test_oversized_packet_is_rejected_before_decryption() -> None:
     assert refusal(envelope(2), bytes(MAX_BYTES + 1)) is Reason.TOO_LARGE
 
 
-def test_a_new_life_has_a_new_key() -> None:
+def test_new_incarnation_uses_a_new_key() -> None:
     """Its sequence numbers begin again, and a nonce must never be used twice under one key."""
     sender = envelope(1, life=1)
     one = sender.seal(b"hello", peer(2))
@@ -160,7 +160,7 @@ def test_key_derivation_matches_rfc_5869() -> None:
 
 
 @given(st.lists(st.integers(1, 3 * WINDOW), max_size=200))
-def test_the_window_agrees_with_a_set(sequences: list[int]) -> None:
+def test_replay_window_matches_a_set_model(sequences: list[int]) -> None:
     window, seen = Window(), {0}
     for sequence in sequences:
         reason = window.check(sequence)

@@ -1,5 +1,4 @@
-"""Gossip on a simulated network, with real packets, real seals and real listeners: how nodes find, lose and refuse
-each other."""
+"""Discovery, failure detection and authentication in gossip, with real packets and listeners on a simulated network."""
 
 from __future__ import annotations
 
@@ -134,7 +133,7 @@ def test_a_node_that_starts_before_its_seed_finds_it_later(world: Simulation) ->
     play(world, story())
 
 
-def test_a_killed_node_is_dead_for_all_and_alive_again_in_its_next_life(world: Simulation) -> None:
+def test_killed_node_is_marked_dead_and_rejoins_after_a_restart(world: Simulation) -> None:
     parties = [Party(world, node_id) for node_id in (1, 2, 3)]
     one, two, three = parties
 
@@ -188,7 +187,7 @@ def test_blocked_udp_port_is_logged_and_suspects_no_node(world: Simulation, capl
     play(world, story())
 
 
-def test_short_silence_over_udp_is_not_taken_for_a_blocked_port(
+def test_brief_udp_outage_is_not_reported_as_a_blocked_port(
     world: Simulation, caplog: pytest.LogCaptureFixture
 ) -> None:
     parties = [Party(world, node_id) for node_id in (1, 2, 3)]
@@ -207,9 +206,7 @@ def test_short_silence_over_udp_is_not_taken_for_a_blocked_port(
     play(world, story())
 
 
-def test_a_wrong_secret_is_told_on_both_sides_and_not_again_and_again(
-    world: Simulation, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_secret_mismatch_is_logged_once_on_both_sides(world: Simulation, caplog: pytest.LogCaptureFixture) -> None:
     one, two = Party(world, 1), Party(world, 2)
 
     async def story() -> None:
@@ -236,7 +233,7 @@ def test_a_wrong_secret_is_told_on_both_sides_and_not_again_and_again(
     }
 
 
-def test_another_cluster_with_the_same_secret_is_kept_apart(
+def test_node_of_another_cluster_cannot_join_with_the_same_secret(
     world: Simulation, caplog: pytest.LogCaptureFixture
 ) -> None:
     one, two = Party(world, 1), Party(world, 2)
@@ -251,7 +248,7 @@ def test_another_cluster_with_the_same_secret_is_kept_apart(
     assert "belongs to cluster" in caplog.text
 
 
-def test_two_nodes_with_one_id_are_told(world: Simulation, caplog: pytest.LogCaptureFixture) -> None:
+def test_duplicate_node_id_is_logged(world: Simulation, caplog: pytest.LogCaptureFixture) -> None:
     one, two, double = Party(world, 1), Party(world, 2), Party(world, 2, "double")
 
     async def story() -> None:
@@ -268,7 +265,9 @@ def test_two_nodes_with_one_id_are_told(world: Simulation, caplog: pytest.LogCap
     assert "two brokers have node.id 2" in caplog.text
 
 
-def test_noise_on_the_port_is_refused_and_harmless(world: Simulation, caplog: pytest.LogCaptureFixture) -> None:
+def test_random_datagrams_are_dropped_without_affecting_membership(
+    world: Simulation, caplog: pytest.LogCaptureFixture
+) -> None:
     one, two = Party(world, 1), Party(world, 2)
 
     async def story() -> None:
@@ -287,7 +286,7 @@ def test_noise_on_the_port_is_refused_and_harmless(world: Simulation, caplog: py
     assert sum("packet(s)" in record.getMessage() for record in caplog.records) <= 3
 
 
-def test_a_member_that_packets_cannot_hold_is_refused_at_once(world: Simulation) -> None:
+def test_oversized_member_metadata_is_rejected_at_startup(world: Simulation) -> None:
     async def story() -> None:
         me = replace(GossipMember(1, "d", "h", PORT, "h", PORT), rack="r" * 200)
         with pytest.raises(ValueError, match="rack"):

@@ -1,4 +1,4 @@
-"""The tool that measures gossip at scale measures something, the same for the same seed, and draws what it says."""
+"""The gossip scale benchmark produces deterministic measurements and charts."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def found() -> Detection:
     return detection(12, 2, 1, _nothing)
 
 
-def test_deaths_are_noticed_first_by_one_then_by_all(found: Detection) -> None:
+def test_failure_is_detected_by_one_node_and_then_propagates_to_all(found: Detection) -> None:
     for suspected, dead, known in zip(found.suspected, found.dead, found.known, strict=True):
         assert 0.5 <= suspected < 3
         assert suspected + 2 <= dead <= known < 20
@@ -27,14 +27,14 @@ def test_deaths_are_noticed_first_by_one_then_by_all(found: Detection) -> None:
     assert detection(12, 2, 1, _nothing) == found
 
 
-def test_several_runs_are_shown_as_one(found: Detection) -> None:
+def test_results_of_several_runs_are_merged(found: Detection) -> None:
     twice = together([found, found])
     assert twice.crashes == 4
     assert twice.suspected == found.suspected * 2
     assert twice.calm_bytes == found.calm_bytes
 
 
-def test_charts_are_drawings_of_every_line(found: Detection) -> None:
+def test_charts_plot_every_series(found: Detection) -> None:
     wrong = [
         mistakes(12, loss, 1, _nothing, lifeguard=lifeguard, seconds=5)
         for lifeguard in (True, False)

@@ -157,7 +157,7 @@ def test_urgent_digest_reaches_all_nodes_at_once(nodes: int) -> None:
     assert heard == [[b"slow"]] * (nodes - 1)
 
 
-def test_late_digests_are_not_taken_for_news() -> None:
+def test_stale_digests_are_ignored() -> None:
     """Their times would make right clocks look wrong."""
     world = GossipWorld(SwimSettings(), 0)
     for node_id in (1, 2, 3):

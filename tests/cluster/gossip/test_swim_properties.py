@@ -1,4 +1,4 @@
-"""Invariants of gossip: the order of opinions does not matter, and after any fault all nodes agree again."""
+"""Gossip invariants: updates commute, and membership converges after any fault."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ RUMOURS = st.builds(rumour, st.integers(0, 3), st.integers(0, 2), st.integers(0,
 
 
 @given(st.lists(RUMOURS, max_size=8), st.randoms(use_true_random=False))
-def test_opinions_end_the_same_in_whatever_order_they_come(rumours: list[Rumour], order: random.Random) -> None:
+def test_membership_updates_converge_in_any_order(rumours: list[Rumour], order: random.Random) -> None:
     """The node is known at the start. A dead node is not contacted."""
     known = Rumour(1, State.ALIVE, 0, 0, member=member(1))
     ranks = set()
@@ -53,7 +53,7 @@ def test_opinions_end_the_same_in_whatever_order_they_come(rumours: list[Rumour]
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_after_any_trouble_all_agree_again(seed: int) -> None:
+def test_membership_converges_after_random_faults(seed: int) -> None:
     chance = random.Random(seed)
     world = GossipWorld(SwimSettings(sync_interval=10.0), seed)
     ids = range(chance.randint(3, 12))
@@ -95,7 +95,7 @@ def test_after_any_trouble_all_agree_again(seed: int) -> None:
     assert not world.seen, f"seed {seed}: it does not calm down: {world.seen[:3]}"
 
 
-def test_the_same_seed_is_the_same_story() -> None:
+def test_simulation_is_deterministic_for_a_seed() -> None:
     def play() -> list[tuple[float, int, MemberChange, int]]:
         world = GossipWorld(SwimSettings(), 7)
         for node_id in range(10):
@@ -109,7 +109,7 @@ def test_the_same_seed_is_the_same_story() -> None:
     assert play() == play()
 
 
-def test_no_message_is_larger_than_a_packet_and_news_travels_in_several() -> None:
+def test_updates_are_split_into_messages_that_fit_one_packet() -> None:
     """A node meets five hundred others at once and tells a sixth of them all about them."""
     swim = Swim(member(0), SwimSettings(), random.Random(1), 0.0)
     swim.merge(GossipSnapshot((Rumour(1, State.ALIVE, 0, 0, member=member(1)),), ()), 0.0)
@@ -149,7 +149,7 @@ def test_gossip_queue_replaces_older_update_of_same_member() -> None:
 
 
 @given(st.binary(max_size=MAX_PACKET_BYTES))
-def test_noise_is_a_protocol_error_or_a_small_message(noise: bytes) -> None:
+def test_random_bytes_raise_protocol_error_or_decode_to_a_bounded_message(noise: bytes) -> None:
     for read in (decode, decode_snapshot):
         try:
             found = read(noise)
@@ -164,7 +164,7 @@ def test_noise_is_a_protocol_error_or_a_small_message(noise: bytes) -> None:
     st.lists(RUMOURS, max_size=5),
     st.lists(st.builds(MemberDigest, st.integers(0, 9), st.integers(0, 9), st.integers(0, 9), st.binary(max_size=256))),
 )
-def test_messages_come_out_as_they_went_in(
+def test_gossip_messages_round_trip(
     kind: MessageKind, number: int, rumours: list[Rumour], notes: list[MemberDigest]
 ) -> None:
     settled = tuple(one if number % 2 else replace(one, member=None) for one in rumours)
@@ -192,6 +192,6 @@ def test_sizes_are_known_before_encoding() -> None:
         pytest.param(encode(GossipMessage(MessageKind.PING)) + b"\x00", id="trailing byte"),
     ],
 )
-def test_invalid_gossip_message_is_refused(data: bytes) -> None:
+def test_invalid_gossip_message_raises_protocol_error(data: bytes) -> None:
     with pytest.raises(ProtocolError):
         decode(data)

@@ -1,4 +1,4 @@
-"""The time of a sync, and the comparison of disks."""
+"""Fsync latency measurement and slow disk detection."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from sprawl.cluster.gossip.digest import Digest, decode, encode
 from sprawl.cluster.gossip.sync_times import FIRST_PROBATION, LONGEST_PROBATION, DiskComparison, SyncGauge
 
 
-async def test_meter_knows_the_sync_that_has_not_ended():
+async def test_meter_tracks_the_oldest_in_flight_fsync():
     now = 0.0
     meter = SyncMeter(lambda: now)
     first, second = asyncio.Future(), asyncio.Future()
@@ -29,7 +29,7 @@ async def test_meter_knows_the_sync_that_has_not_ended():
     assert (meter.ended, meter.oldest_in_flight) == (1, None)
 
 
-async def test_real_files_are_timed(tmp_path):
+async def test_fsync_of_a_real_file_is_timed(tmp_path):
     runtime = RealRuntime()
     file = runtime.files.open(str(tmp_path / "file"), create=True)
     sync = file.sync()
@@ -40,7 +40,7 @@ async def test_real_files_are_timed(tmp_path):
     runtime.close()
 
 
-def test_digest_carries_the_sync_time_or_says_that_it_is_unknown():
+def test_digest_round_trips_known_and_unknown_fsync_latency():
     assert decode(encode(Digest(sync_ms=412.34))).sync_ms == pytest.approx(412.34)
     assert decode(encode(Digest())).sync_ms is None
 
@@ -70,7 +70,7 @@ FAST = (50, 0.002, None, 0.0)
         pytest.param([FAST, *[(3, 0.3, None, 0.2)] * 3], None, id="overloaded event loop"),
     ],
 )
-def test_gauge(intervals, sync_ms):
+def test_gauge_derives_fsync_latency_from_intervals(intervals, sync_ms):
     assert gauge_after(*intervals) == sync_ms
 
 
@@ -110,18 +110,18 @@ class ComparedNodes:
         pytest.param("aaaabc", (2, 2, 2, 2, 400, 400), set(), id="most machines are slow"),
     ],
 )
-def test_verdict(machines, times, slow):
+def test_slow_disks_are_detected_by_comparison_with_other_nodes(machines, times, slow):
     assert ComparedNodes(machines).slow_after(10, *times) == slow
 
 
-def test_short_slowness_moves_nothing():
+def test_brief_latency_spike_does_not_mark_a_disk_slow():
     nodes = ComparedNodes()
     for _ in range(10):
         assert not nodes.slow_after(4, 400, 2, 2)
         assert not nodes.slow_after(1, 2, 2, 2)
 
 
-def test_old_reports_of_the_others_confirm_nothing():
+def test_stale_peer_reports_do_not_confirm_a_slow_disk():
     """All disks may have become slow."""
     nodes = ComparedNodes()
     nodes.slow_after(1, 2, 2, 2)
@@ -132,19 +132,19 @@ def test_old_reports_of_the_others_confirm_nothing():
 
 
 @pytest.mark.parametrize("sync_ms", [60, None], ids=["just below the limit", "unknown"])
-def test_node_stays_aside_until_it_is_known_to_be_well(sync_ms):
+def test_disk_stays_marked_slow_until_it_is_measured_healthy(sync_ms):
     nodes = ComparedNodes()
     assert nodes.slow_after(10, 400, 2, 2) == {1}
     assert nodes.slow_after(600, sync_ms, 2, 2) == {1}
 
 
-def test_node_returns_if_the_others_become_as_slow():
+def test_slow_mark_is_cleared_if_all_disks_become_equally_slow():
     nodes = ComparedNodes()
     assert nodes.slow_after(10, 400, 2, 2) == {1}
     assert not nodes.slow_after(40, 400, 400, 400)
 
 
-def test_relapses_double_the_probation_until_the_disk_is_well_for_an_hour():
+def test_relapses_double_the_probation_until_the_disk_is_healthy_for_an_hour():
     nodes = ComparedNodes()
 
     def probation() -> int:

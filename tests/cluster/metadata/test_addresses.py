@@ -14,19 +14,19 @@ def broker(*listeners: tuple[str, str, int]) -> BrokerImage:
     return BrokerImage(id=1, listeners=found, rack=None, epoch=1, fenced=False, incarnation=UUID(int=1))
 
 
-def test_the_host_is_what_the_broker_says() -> None:
+def test_host_label_comes_from_the_broker_registration() -> None:
     found = broker(("PLAINTEXT", "proxy", 9092), (LISTENER, "10.0.0.1", 9092), (HOST_LABEL, "machine-7", 0))
     assert host_label(found) == "machine-7"
     assert peer_address(found) == Address("10.0.0.1", 9092)
 
 
-def test_without_a_label_its_address_is_the_host() -> None:
+def test_host_label_defaults_to_the_broker_address() -> None:
     assert host_label(broker(("PLAINTEXT", "proxy", 9092), (LISTENER, "10.0.0.1", 9092))) == "10.0.0.1"
     assert host_label(broker(("PLAINTEXT", "10.0.0.2", 9092))) == "10.0.0.2"
     assert host_label(broker()) == ""
 
 
-def test_a_node_that_proved_itself_at_a_new_address_is_found_there_until_the_records_have_news() -> None:
+def test_authenticated_peer_address_is_used_until_metadata_changes() -> None:
     old, new, later = Address("10.0.0.2", 9092), Address("10.9.9.2", 9092), Address("10.0.0.3", 9092)
     recorded = {2: old}
     book = AddressBook(1)

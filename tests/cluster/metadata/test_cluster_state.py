@@ -35,5 +35,5 @@ def test_each_item_that_a_restore_may_lack_has_advice() -> None:
             assert item.advice, item.key
 
 
-def test_floor_of_schema_ids_leaves_room_below_the_largest_id() -> None:
+def test_schema_id_floor_after_a_restore_stays_below_the_maximum_id() -> None:
     assert 2**31 - 1000 < above_lost_schemas(2**31 - 1000) < 2**31 - 100

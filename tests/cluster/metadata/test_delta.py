@@ -1,4 +1,4 @@
-"""Images and deltas: however records are cut into deltas, and through a snapshot, the same image comes of them."""
+"""Metadata records produce the same image however they are split into deltas, and through a snapshot."""
 
 from __future__ import annotations
 
@@ -277,7 +277,7 @@ def test_metadata_image_is_the_same_after_one_or_many_deltas(records: list[Metad
 @pytest.mark.long
 @given(histories())
 @settings(max_examples=100)
-def test_a_snapshot_gives_the_image_back(records: list[MetadataRecord]) -> None:
+def test_metadata_image_round_trips_through_a_snapshot(records: list[MetadataRecord]) -> None:
     image = apply(EMPTY, records, offset=41, epoch=7)
     data = write_snapshot(Snapshot(image, VotersRecord()), 1_700_000_000_000)
     assert read_snapshot(data, MetadataSnapshotId(42, 7), "cluster").image == image
@@ -285,7 +285,7 @@ def test_a_snapshot_gives_the_image_back(records: list[MetadataRecord]) -> None:
 
 @given(histories())
 @settings(max_examples=50)
-def test_records_survive_being_written(records: list[MetadataRecord]) -> None:
+def test_metadata_records_round_trip(records: list[MetadataRecord]) -> None:
     assert [decode(encode(each)) for each in records] == records
 
 
@@ -305,7 +305,7 @@ def test_records_survive_being_written(records: list[MetadataRecord]) -> None:
     ],
     ids=lambda records: "+".join(type(each).__name__ for each in records),
 )
-def test_records_that_do_not_fit_are_an_error(records: list[MetadataRecord]) -> None:
+def test_inconsistent_records_raise_delta_error(records: list[MetadataRecord]) -> None:
     with pytest.raises(DeltaError):
         apply(EMPTY, records, offset=1)
 
@@ -327,7 +327,7 @@ def test_metadata_image_reuses_unchanged_objects() -> None:
     assert changed.topics is after.topics
 
 
-def test_a_topic_made_again_by_the_same_name_has_no_settings_of_the_old_one() -> None:
+def test_recreated_topic_does_not_inherit_configs() -> None:
     before = apply(
         EMPTY,
         [

@@ -79,7 +79,7 @@ def test_levels_of_single_features_have_priority_over_the_release() -> None:
         ("", {"no.such.feature": 0}, "unknown"),
     ],
 )
-def test_unknown_releases_features_and_levels_are_refused(release: str, given: dict[str, int], reason: str) -> None:
+def test_unknown_release_feature_or_level_is_a_config_error(release: str, given: dict[str, int], reason: str) -> None:
     with pytest.raises(ConfigError, match=reason):
         initial_levels(release, given)
 
@@ -112,19 +112,21 @@ def test_the_epoch_of_features_grows_with_each_change() -> None:
         ("no.such.feature", 1, False, "unknown"),
     ],
 )
-def test_impossible_levels_are_refused(name: str, level: int, downgrade: bool, fact: str) -> None:
+def test_unsupported_feature_level_returns_invalid_update_version(
+    name: str, level: int, downgrade: bool, fact: str
+) -> None:
     with raises_code(ErrorCode.INVALID_UPDATE_VERSION, name, fact):
         change(cluster(dict(SUPPORTED)), name, level, downgrade=downgrade)
 
 
-def test_metadata_version_is_lowered_as_far_as_its_records_stay_the_same() -> None:
+def test_metadata_version_downgrade_stops_at_a_record_format_change() -> None:
     cluster_at_4_2 = MetadataImage("cluster", offset=10, features=initial_levels("4.2", {}))
     assert change(cluster_at_4_2, "metadata.version", 23, downgrade=True).features["metadata.version"] == 23
     with raises_code(ErrorCode.INVALID_UPDATE_VERSION, "23"):
         change(cluster_at_4_2, "metadata.version", 22, downgrade=True)
 
 
-def test_all_levels_change_or_none() -> None:
+def test_feature_updates_are_atomic() -> None:
     wanted = [FeatureChange(TRANSACTION_VERSION, 2, False), FeatureChange("metadata.version", 99, False)]
     with pytest.raises(ApiError):
         update_features(cluster(dict(SUPPORTED)), wanted)

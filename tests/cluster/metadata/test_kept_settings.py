@@ -1,4 +1,4 @@
-"""Rules about all nodes read what the nodes have registered."""
+"""Cluster-wide rules use the settings that each broker has registered."""
 
 from __future__ import annotations
 
@@ -58,11 +58,11 @@ def topic_in(image, settings, name="orders"):
         ([{}, None], {}, {UNCONFIRMED: "true"}),
     ],
 )
-def test_successor_keeps_all_that_any_broker_kept(starts, dynamic, inherited):
+def test_inherited_defaults_retain_as_much_data_as_any_broker_did(starts, dynamic, inherited):
     assert InheritedDefaults.of(cluster_defaults(image_of(*starts, dynamic=dynamic))).changes == inherited
 
 
-def test_brokers_differ_by_the_values_in_force():
+def test_config_drift_is_detected_from_effective_values():
     starts = {"log.retention.ms": "5"}, {"log.retention.minutes": "1"}
     assert differing_settings(image_of(*starts)) == {"log.retention.ms": {1: "5", 2: "60000"}}
     assert not differing_settings(image_of(*starts, dynamic={"log.retention.ms": "9"}))
@@ -72,7 +72,7 @@ def test_brokers_differ_by_the_values_in_force():
     ("other", "facts"),
     [({}, ["Broker 2", "--bucket"]), (TIER | {"log.retention.ms": "5"}, ["local.retention.ms", "retention.ms (5)"])],
 )
-def test_gate_asks_the_settings_of_each_broker(other, facts):
+def test_topic_validation_checks_the_settings_of_every_broker(other, facts):
     settings = {"remote.storage.enable": "true", "local.retention.ms": "1000"}
     admit(None, topic_in(image_of(TIER, TIER), settings), Actor.CLIENT)
     with raises_code(ErrorCode.INVALID_CONFIG, *facts):

@@ -27,7 +27,7 @@ def test_other_client_ids_principals_and_partitions_have_no_limit():
     assert limits.claim(MEMBER, (PARTITION[0], 1)) == []
 
 
-def test_another_address_counts_as_the_member_until_its_own_address_has_asked():
+def test_limit_applies_to_any_address_until_the_members_own_address_claims_it():
     limits = limits_for_the_member()
     behind_nat = with_fields(MEMBER, host="10.0.0.2")
     assert limits.claim(behind_nat, PARTITION) == [START]

@@ -28,7 +28,9 @@ NEW = then(IMAGE, founding_defaults())
     ],
     ids=["new", "upgraded", "new with an older broker", "static setting", "dynamic setting"],
 )
-def test_effective_and_described_mode(image: MetadataImage, static: dict[str, str], mode: str) -> None:
+def test_described_balancer_mode_matches_the_effective_mode(
+    image: MetadataImage, static: dict[str, str], mode: str
+) -> None:
     settings = ClusterSettings(BrokerConfig.of(static), 1)
     assert balancer_mode(settings.broker(image), image).value == mode
     (entry,) = (entry for entry in describe_broker(settings, image) if entry.name == BALANCER_MODE)

@@ -1,4 +1,4 @@
-"""Settings that do not go together must not keep a node from working."""
+"""Conflicting settings must not stop a node from working."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def stored(kind: ConfigKind, name: str, **values: str) -> list[ConfigRecord]:
     ]
 
 
-def test_defaults_that_contradict_each_other_are_refused() -> None:
+def test_conflicting_cluster_defaults_return_invalid_config() -> None:
     keys = {"log.cleaner.min.compaction.lag.ms": "100", "log.cleaner.max.compaction.lag.ms": "50"}
     changes = [ConfigChange(key, ConfigOperation.SET, value) for key, value in keys.items()]
     with raises_code(ErrorCode.INVALID_CONFIG, "log.cleaner.max.compaction.lag.ms") as refusal:
@@ -42,7 +42,7 @@ def test_a_topic_keeps_its_settings_where_later_defaults_contradict_them() -> No
 
 
 @pytest.mark.parametrize(("own", "later"), [("max", "min"), ("min", "max")])
-def test_a_node_ignores_changes_that_its_own_file_contradicts(
+def test_dynamic_config_that_conflicts_with_static_config_is_ignored(
     own: str, later: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     values = {"min": "100", "max": "50"}

@@ -1,4 +1,4 @@
-"""A metadata fetch without news is answered by a timer, and leaves nothing behind."""
+"""An idle metadata fetch completes on a timer and leaves no waiter behind."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def begin(waiting: Waiting, seconds: float) -> IdleFetch:
 
 
 @pytest.mark.parametrize(("seconds", "news", "session_id"), [(0.0, False, 1), (LONG, True, 2)], ids=["none", "news"])
-async def test_a_fetch_ends_in_time_or_with_news(seconds: float, news: bool, session_id: int) -> None:
+async def test_metadata_fetch_completes_on_timeout_or_new_records(seconds: float, news: bool, session_id: int) -> None:
     waiting: Waiting = {}
     answering = asyncio.ensure_future(response_of(begin(waiting, seconds)))
     await asyncio.sleep(0)

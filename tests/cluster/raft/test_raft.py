@@ -1,4 +1,4 @@
-"""The quorum's state machine: what it must never do, whatever happens, and what it must do once all is well."""
+"""Safety and liveness of the Raft state machine."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_a_leader_without_a_majority_steps_down() -> None:
     assert world.replicas[leader].raft.role is not Role.LEADER
 
 
-def test_what_no_majority_has_is_not_committed() -> None:
+def test_record_is_not_committed_without_a_majority() -> None:
     world = World(3)
     world.settle(5)
     leader = world.leader()
@@ -85,7 +85,7 @@ def test_deposed_leader_truncates_uncommitted_records() -> None:
     assert world.replicas[old].log.epochs == world.replicas[world.leader()].log.epochs
 
 
-def test_an_observer_follows_and_never_stands() -> None:
+def test_observer_replicates_but_never_becomes_leader() -> None:
     world = World(4, voters=3)
     world.settle(5)
     observer = world.replicas[4].raft
@@ -200,7 +200,7 @@ def test_voter_that_lost_its_log_cannot_elect_leader_without_committed_records()
     assert world.leaders(), "who has everything again votes again"
 
 
-def test_a_voter_that_lost_its_log_does_not_lead_although_it_finds_itself_alone_in_an_old_one() -> None:
+def test_voter_that_lost_its_log_does_not_lead_from_an_old_voter_set() -> None:
     """The log it fetches begins when it was the only voter."""
     world = World(3)
     world.settle(5)
@@ -213,7 +213,7 @@ def test_a_voter_that_lost_its_log_does_not_lead_although_it_finds_itself_alone_
     assert founder not in world.leaders()
 
 
-def test_a_voter_whose_disk_is_full_does_not_stand_and_votes_for_others() -> None:
+def test_voter_with_a_full_disk_votes_but_is_not_a_candidate() -> None:
     world = World(3)
     world.settle(5)
     old = world.leader()
@@ -247,7 +247,7 @@ def only_between(world: World, *nodes: int) -> set[tuple[int, int]]:
     return {(a, b) for a in world.replicas for b in world.replicas if not {a, b} <= set(nodes)}
 
 
-def test_a_voter_that_only_an_uncommitted_record_removes_stands_for_election() -> None:
+def test_voter_with_an_uncommitted_removal_can_still_be_a_candidate() -> None:
     """The record is on the leader and on the voter that it removes when the leader's disk is lost. The other two still
     need that voter, whose log is longer than theirs (Raft thesis, 4.2.2)."""
     world = World(4)
@@ -264,7 +264,7 @@ def test_a_voter_that_only_an_uncommitted_record_removes_stands_for_election() -
     assert world.replicas[world.leader()].log.voters == world.voters.without(key(removed))
 
 
-def test_a_leader_that_removes_itself_and_comes_back_before_that_is_committed_stands_for_election() -> None:
+def test_restarted_leader_with_an_uncommitted_self_removal_becomes_a_candidate() -> None:
     world = World(4)
     world.settle(5)
     leader = world.leader()
@@ -281,7 +281,7 @@ def test_a_leader_that_removes_itself_and_comes_back_before_that_is_committed_st
     assert world.leader() in others
 
 
-def test_a_voter_that_has_not_heard_of_its_addition_votes() -> None:
+def test_new_voter_votes_before_replicating_its_own_addition() -> None:
     world = World(4, voters=3)
     world.settle(5)
     leader = world.leader()
@@ -335,7 +335,7 @@ def test_dead_leader_is_replaced_soon_after_replicas_were_slow() -> None:
     assert world.leader() != old
 
 
-def test_leader_of_slow_replicas_stays_but_may_have_a_successor() -> None:
+def test_leader_of_slow_replicas_keeps_its_role_but_loses_its_lease() -> None:
     world = World(3)
     world.settle(5)
     world.run_slowly(30)
@@ -347,7 +347,7 @@ def test_leader_of_slow_replicas_stays_but_may_have_a_successor() -> None:
 
 
 @pytest.mark.parametrize("other_can_lead", [True, False])
-def test_voter_with_slow_disk_votes_at_once_but_stands_last(other_can_lead: bool) -> None:
+def test_voter_with_a_slow_disk_votes_immediately_but_delays_its_candidacy(other_can_lead: bool) -> None:
     world = World(3)
     world.settle(5)
     old = world.leader()
