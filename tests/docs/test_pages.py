@@ -88,7 +88,7 @@ def pages_of_the_doctor() -> set[str]:
 
 
 @pytest.mark.parametrize("place", sorted(pages_of_the_doctor()))
-def test_the_doctor_names_sections_that_exist(place: str) -> None:
+def test_doctor_links_to_existing_manual_sections(place: str) -> None:
     page, _, anchor = place.partition("#")
     text = (DOCS.parent / page).read_text("utf-8")
     headings = re.findall(r'^(?:<a id="(.+)"></a>\n\n)?#+ (.+)$', text, re.MULTILINE)

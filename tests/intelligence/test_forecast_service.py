@@ -1,4 +1,4 @@
-"""The controller's side of the forecaster, on simulated time: it feeds it, asks it, and starts it again."""
+"""The controller feeds, queries and restarts the forecaster, on simulated time."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def test_forecaster_process_is_fed_queried_and_restarted(
     [(b"=== horizon 0", "=== horizon 0"), (b"12345678\n=== horizon 0", ""), (None, "")],
     ids=["earlier release", "wrong checksum", "unreadable"],
 )
-def test_damaged_trees_are_not_loaded(stored: bytes | None, expected: str) -> None:
+def test_corrupt_model_file_is_not_loaded(stored: bytes | None, expected: str) -> None:
     async def story() -> str:
         runtime = world.driver.runtime
         runtime.files.make_dirs("/data")
@@ -144,7 +144,7 @@ async def foreseen(sampling: Forecasting, after: Expectation | None) -> Expectat
 
 
 @pytest.mark.long
-def test_a_real_forecaster_that_is_killed_is_started_again_and_foresees(tmp_path: Path) -> None:
+def test_killed_forecaster_process_restarts_and_predicts_again(tmp_path: Path) -> None:
     async def story() -> None:
         runtime = Noting()
         sampling = Forecasting(runtime, cast(CommonTopic, Topic(runtime)), str(tmp_path), MEMORY)

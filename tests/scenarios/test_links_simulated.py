@@ -1,4 +1,4 @@
-"""A simulated cluster follows another one, while nodes of both die."""
+"""A simulated cluster mirrors another one while nodes of both fail."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ def tell(story: Story, nodes: int = 3, seed: int = 5) -> None:
 
 
 @pytest.mark.long
-def test_a_mirror_has_the_same_batches_after_deaths_on_both_sides() -> None:
+def test_mirror_matches_its_source_after_leader_failures_on_both_sides() -> None:
     async def story(both: TwoClusters) -> None:
         for cluster, links in ((both.copy, both.at_copy), (both.source, both.at_source), (both.copy, both.at_copy)):
             member = await leading(cluster, links)

@@ -11,7 +11,7 @@ def test_records_that_belong_together_stay_in_one_chunk() -> None:
     assert [len(chunk) for chunk in in_chunks(parts)] == [4, 2]
 
 
-def test_a_part_is_taken_only_when_its_chunk_is_filled() -> None:
+def test_snapshot_chunks_are_built_lazily() -> None:
     taken = []
 
     def parts():

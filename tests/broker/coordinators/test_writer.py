@@ -1,4 +1,4 @@
-"""The journal: in order, many at once, and not for ever growing."""
+"""The coordinator's writer appends in order, batches writes, and bounds its log with snapshots."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class Outcomes:
 
 
 @on_virtual_time
-async def test_pending_journal_entries_share_one_append_and_complete_in_order() -> None:
+async def test_pending_writes_share_one_append_and_complete_in_order() -> None:
     log, outcomes = FakeLog(), Outcomes()
     writer = journal_of(log)
     for name in ("first", "second", "third"):
@@ -51,7 +51,7 @@ async def test_pending_journal_entries_share_one_append_and_complete_in_order() 
 
 
 @on_virtual_time
-async def test_journal_reports_failed_append_and_continues() -> None:
+async def test_writer_reports_a_failed_append_and_continues() -> None:
     log, outcomes = FakeLog(), Outcomes()
     log.refuses = [NOT_LEADER]
     writer = journal_of(log)
@@ -65,7 +65,7 @@ async def test_journal_reports_failed_append_and_continues() -> None:
 
 
 @on_virtual_time
-async def test_a_large_backlog_is_split() -> None:
+async def test_large_backlog_is_split_into_several_appends() -> None:
     log, outcomes = FakeLog(), Outcomes()
     writer = journal_of(log)
     for number in range(4):
@@ -77,7 +77,7 @@ async def test_a_large_backlog_is_split() -> None:
 
 
 @on_virtual_time
-async def test_records_that_depend_on_the_state_are_made_when_all_before_them_is_done() -> None:
+async def test_deferred_records_are_built_after_earlier_writes_complete() -> None:
     log, outcomes = FakeLog(), Outcomes()
     writer = journal_of(log)
     writer.write([(b"k", b"v")], outcomes.of("first"))  # type: ignore[arg-type]
@@ -91,7 +91,7 @@ async def test_records_that_depend_on_the_state_are_made_when_all_before_them_is
 
 
 @on_virtual_time
-async def test_journal_entry_that_fails_to_build_does_not_fail_next_one() -> None:
+async def test_write_that_fails_to_build_does_not_fail_the_next_one() -> None:
     log, outcomes = FakeLog(), Outcomes()
     writer = journal_of(log)
 
@@ -107,7 +107,7 @@ async def test_journal_entry_that_fails_to_build_does_not_fail_next_one() -> Non
 
 
 @on_virtual_time
-async def test_a_bug_in_a_decision_refuses_the_request_and_ends_the_journal() -> None:
+async def test_exception_while_building_records_fails_the_request_and_stops_the_writer() -> None:
     outcomes = Outcomes()
     writer = journal_of(FakeLog())
     task = serving(writer)
@@ -118,7 +118,7 @@ async def test_a_bug_in_a_decision_refuses_the_request_and_ends_the_journal() ->
 
 
 @on_virtual_time
-async def test_closing_journal_fails_pending_and_later_entries() -> None:
+async def test_closing_the_writer_fails_pending_and_later_writes() -> None:
     log, outcomes = FakeLog(), Outcomes()
     log.gate = asyncio.Event()
     writer = journal_of(log)
@@ -135,7 +135,7 @@ async def test_closing_journal_fails_pending_and_later_entries() -> None:
 
 
 @on_virtual_time
-async def test_a_decision_is_applied_even_if_its_request_was_cancelled() -> None:
+async def test_write_is_applied_even_if_its_request_was_cancelled() -> None:
     log, applied = FakeLog(), list[str]()
     writer = journal_of(log)
     task = serving(writer)
@@ -150,7 +150,7 @@ async def test_a_decision_is_applied_even_if_its_request_was_cancelled() -> None
 
 
 @on_virtual_time
-async def test_journal_refuses_entries_if_its_queue_is_full() -> None:
+async def test_full_write_queue_returns_coordinator_not_available() -> None:
     writer = journal_of(FakeLog())
     writer.check_room()
     writer.write([(b"k", bytes(17 * 1024 * 1024))], lambda _: None)
@@ -163,7 +163,7 @@ async def test_journal_refuses_entries_if_its_queue_is_full() -> None:
 
 
 @on_virtual_time
-async def test_journal_writes_snapshot_and_trims_grown_log() -> None:
+async def test_writer_snapshots_and_trims_a_grown_log() -> None:
     log = FakeLog()
     live: dict[bytes, bytes] = {}
     writer = journal_of(log, snapshot_bytes=2_000)
@@ -185,7 +185,7 @@ async def test_journal_writes_snapshot_and_trims_grown_log() -> None:
 
 
 @on_virtual_time
-async def test_journal_snapshot_does_not_overwrite_concurrent_changes() -> None:
+async def test_snapshot_does_not_overwrite_concurrent_changes() -> None:
     """Each chunk holds the state of its moment: an older one written later would put offsets back."""
     log = FakeLog()
     live = {b"a": b"old", b"b": b"old", b"c": b"old"}
@@ -208,7 +208,7 @@ async def test_journal_snapshot_does_not_overwrite_concurrent_changes() -> None:
 
 
 @on_virtual_time
-async def test_a_snapshot_that_fails_costs_nothing_but_itself() -> None:
+async def test_failed_snapshot_does_not_trim_the_log_or_block_writes() -> None:
     log, outcomes = FakeLog(), Outcomes()
     writer = journal_of(log, snapshot_bytes=0)
     task = serving(writer, {b"live": b"state"})
@@ -224,7 +224,7 @@ async def test_a_snapshot_that_fails_costs_nothing_but_itself() -> None:
 
 
 @on_virtual_time
-async def test_a_large_live_state_is_not_written_again_for_every_little_growth() -> None:
+async def test_snapshot_interval_scales_with_the_size_of_the_live_state() -> None:
     log = FakeLog()
     live = {str(number).encode(): bytes(100) for number in range(100)}
     writer = journal_of(log, snapshot_bytes=100)
@@ -237,7 +237,7 @@ async def test_a_large_live_state_is_not_written_again_for_every_little_growth()
 
 
 @on_virtual_time
-async def test_first_journal_entry_is_appended_at_once_and_later_entries_in_one_batch() -> None:
+async def test_first_write_is_appended_immediately_and_later_writes_are_batched() -> None:
     log, outcomes = FakeLog(), Outcomes()
     writer = journal_of(log)
     task = serving(writer)
@@ -255,7 +255,7 @@ async def test_first_journal_entry_is_appended_at_once_and_later_entries_in_one_
 
 
 @on_virtual_time
-async def test_journal_entry_written_by_callback_follows_pending_entries() -> None:
+async def test_write_from_a_callback_is_appended_after_pending_writes() -> None:
     log, outcomes = FakeLog(), Outcomes()
     writer = journal_of(log)
     task = serving(writer)
@@ -273,7 +273,7 @@ async def test_journal_entry_written_by_callback_follows_pending_entries() -> No
 
 
 @on_virtual_time
-async def test_a_bug_behind_a_lone_entry_ends_the_journal_and_not_the_log() -> None:
+async def test_exception_in_a_write_callback_stops_the_writer() -> None:
     writer = journal_of(FakeLog())
     task = serving(writer)
     await settle()
@@ -283,7 +283,7 @@ async def test_a_bug_behind_a_lone_entry_ends_the_journal_and_not_the_log() -> N
 
 
 @on_virtual_time
-async def test_burst_stays_readable_for_a_second_and_is_then_compacted_without_further_writes() -> None:
+async def test_idle_log_is_trimmed_after_the_trim_delay() -> None:
     log = FakeLog()
     writer = journal_of(log, snapshot_bytes=1000)
     task = serving(writer, {b"key": b"value"})

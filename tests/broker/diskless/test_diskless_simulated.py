@@ -299,7 +299,7 @@ def is_seal(data: bytes) -> bool:
     return b'"seal"' in data
 
 
-def test_a_repeated_batch_is_known_after_all_records_went_to_the_tier() -> None:
+def test_duplicate_batch_is_detected_after_all_records_are_tiered() -> None:
     """Its segment was closed by time, without a further write."""
 
     async def story(it: TieredWorld) -> None:

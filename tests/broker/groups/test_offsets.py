@@ -35,26 +35,26 @@ def expired(offsets: GroupOffsets, group: ClassicGroup, now_ms: int) -> set[str]
     return {where.topic for where, at_ms in offsets.expiries(group, RETENTION) if at_ms <= now_ms}
 
 
-def test_without_a_group_each_offset_counts_from_its_commit() -> None:
+def test_standalone_consumer_offsets_expire_by_commit_time() -> None:
     simple = ClassicGroup("g", LIMITS, Instant(0.0, 0))
     assert expired(offsets_of(old=OLD, recent=RECENT), simple, 2_000_000) == {"old"}
 
 
-def test_an_empty_group_counts_from_the_moment_it_became_empty() -> None:
+def test_offset_retention_starts_when_the_group_becomes_empty() -> None:
     group = group_after("join a v=3", "advance 0s", "sync a", "leave a")
     offsets = offsets_of(old=OLD)
     assert expired(offsets, group, 1_999_999) == set()
     assert expired(offsets, group, 2_000_000) == {"old"}
 
 
-def test_an_empty_group_of_unknown_age_counts_from_each_commit() -> None:
+def test_offsets_of_an_empty_group_without_a_state_timestamp_expire_by_commit_time() -> None:
     stored = group_after("join a v=3", "advance 0s", "sync a", "leave a").stored
     assert stored is not None
     group = ClassicGroup.restore("g", LIMITS, replace(stored, since_ms=-1), Instant(0.0, 0))
     assert expired(offsets_of(old=OLD, recent=RECENT), group, 2_000_000) == {"old"}
 
 
-def test_topics_that_a_stable_group_reads_are_kept() -> None:
+def test_offsets_of_subscribed_topics_do_not_expire() -> None:
     group = group_after("join a v=3 offers=range:t1+t2", "advance 0s", "sync a")
     assert expired(offsets_of(t1=OLD, t2=OLD, t3=OLD, t4=RECENT), group, 2_000_000) == {"t3"}
 
@@ -64,19 +64,19 @@ def test_nothing_expires_while_a_group_rebalances() -> None:
     assert expired(offsets_of(t3=OLD), group, 9_000_000) == set()
 
 
-def test_nothing_expires_under_members_whose_topics_are_not_known() -> None:
+def test_offsets_do_not_expire_while_subscriptions_are_unknown() -> None:
     group = group_after("join a v=3 type=connect", "advance 0s", "sync a")
     assert expired(offsets_of(t3=OLD), group, 9_000_000) == set()
 
 
-def test_a_retention_chosen_by_the_client_goes_before_all() -> None:
+def test_client_retention_time_overrides_the_default() -> None:
     simple = ClassicGroup("g", LIMITS, Instant(0.0, 0))
     offsets = offsets_of(soon=replace(RECENT, expires_ms=1_600_000), late=replace(OLD, expires_ms=9_000_000))
     assert expired(offsets, simple, 1_599_999) == set()
     assert expired(offsets, simple, 1_600_000) == {"soon"}
 
 
-def test_an_offset_of_a_former_topic_is_not_that_of_its_successor() -> None:
+def test_offset_does_not_apply_to_a_recreated_topic() -> None:
     former, successor = UUID(int=1), UUID(int=2)
     offsets = offsets_of(t=replace(OLD, topic_id=former))
     assert offsets.get("t", 0, former) is not None
@@ -84,7 +84,7 @@ def test_an_offset_of_a_former_topic_is_not_that_of_its_successor() -> None:
     assert offsets.get("t", 0, successor) is None
 
 
-def test_an_offset_without_topic_id_counts_for_any() -> None:
+def test_offset_without_a_topic_id_matches_any_topic_id() -> None:
     assert offsets_of(t=OLD).get("t", 0, UUID(int=2)) is OLD
 
 

@@ -1,4 +1,4 @@
-"""The records of `__consumer_offsets`: Kafka's bytes, and back."""
+"""Records of `__consumer_offsets` are encoded and decoded in Kafka's format."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_an_old_offset_of_kafka_is_read() -> None:
 
 
 @pytest.mark.parametrize("kind", [9, 18, 100])
-def test_records_of_other_kinds_of_groups_are_passed_over(kind: int) -> None:
+def test_unknown_record_types_are_skipped(kind: int) -> None:
     assert decode(kind.to_bytes(2, "big") + b"whatever", b"") is None
 
 

@@ -1,4 +1,4 @@
-"""Each script in scripts/ tells the story of a failure and shows what a group does instead."""
+"""Each script in scripts/ describes a failure scenario and the group's expected behavior."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def played(text: str) -> str:
 
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
-def test_script(path: Path) -> None:
+def test_group_behaves_as_scripted(path: Path) -> None:
     expected = path.read_text()
     assert expected.startswith("# "), "a script opens with the story it tells"
     actual = played(expected)

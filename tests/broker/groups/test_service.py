@@ -1,4 +1,4 @@
-"""The groups of a node follow the metadata image: what it leads, and which topics are gone."""
+"""The group service follows leadership changes and topic deletions in the metadata image."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ async def test_group_coordinator_follows_leadership_of_offsets_partitions() -> N
 
 
 @on_virtual_time
-async def test_the_topic_is_made_once_however_many_ask() -> None:
+async def test_concurrent_requests_create_the_offsets_topic_once() -> None:
     async with Serving(FakeImage(1)) as it:
         assert it.service.topic.leader_of("g") is None
         assert await it.commit("g") is ErrorCode.NOT_COORDINATOR
@@ -118,7 +118,7 @@ async def test_the_topic_is_made_once_however_many_ask() -> None:
 
 
 @on_virtual_time
-async def test_a_topic_that_cannot_be_made_means_no_coordinator_now() -> None:
+async def test_failed_offsets_topic_creation_returns_coordinator_not_available() -> None:
     async with Serving(FakeImage(1)) as it:
         it.refusal = ApiError(ErrorCode.POLICY_VIOLATION, "no")
         try:
@@ -130,7 +130,7 @@ async def test_a_topic_that_cannot_be_made_means_no_coordinator_now() -> None:
 
 
 @on_virtual_time
-async def test_the_offsets_of_deleted_topics_are_forgotten() -> None:
+async def test_topic_deletion_deletes_its_offsets() -> None:
     groups, read = topic(TOPIC, 100, [ME]), topic("t", 1, [ME])
     async with Serving(FakeImage(1, groups, read)) as it:
         assert await it.commit("g") is ErrorCode.NONE
@@ -151,7 +151,7 @@ async def test_deleting_offsets_topic_ends_group_coordination() -> None:
 
 
 @on_virtual_time
-async def test_a_topic_made_anew_knows_no_groups() -> None:
+async def test_recreated_offsets_topic_has_no_groups() -> None:
     async with Serving(FakeImage(1, topic(TOPIC, 100, [ME]))) as it:
         assert await it.commit("g") is ErrorCode.NONE
         it.log.partitions.clear()

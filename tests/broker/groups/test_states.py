@@ -1,4 +1,4 @@
-"""The table of transitions, and the picture that is drawn from it."""
+"""The group state transitions, and their diagram in the manual."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Asks a broker for each API with all rights but one, and checks the error code.
+"""Calls each API with all required ACLs but one, and checks the error code.
 
-Each row has a topic, a group and users of its own, all named after it. One user has all rights of the row; each other
-one lacks one of them.
+Each row has its own topic, group and users, named after it. One user has all of the row's ACLs, and each other user
+lacks one.
 """
 
 from __future__ import annotations
@@ -404,7 +404,7 @@ each_row = pytest.mark.parametrize(
 
 
 @each_row
-def test_f_each_request_needs_its_acls(broker: GuardedBroker, number: int) -> None:
+def test_each_request_requires_its_acls(broker: GuardedBroker, number: int) -> None:
     asked, name = ROWS[number], name_of(number)
     request = asked.request(name)
     for right, error in asked.rights.items():
@@ -421,7 +421,7 @@ def test_f_each_request_needs_its_acls(broker: GuardedBroker, number: int) -> No
 
 
 @each_row
-def test_an_answer_does_not_tell_whether_something_exists(broker: GuardedBroker, number: int) -> None:
+def test_unauthorized_response_does_not_reveal_whether_a_resource_exists(broker: GuardedBroker, number: int) -> None:
     asked, name = ROWS[number], name_of(number)
     absent = name.replace("row", "non")
     version = asked.version or REQUESTS[asked.api].MAX_VERSION
@@ -429,7 +429,7 @@ def test_an_answer_does_not_tell_whether_something_exists(broker: GuardedBroker,
     assert there.replace(name.encode(), absent.encode()) == not_there
 
 
-def test_f_a_client_without_any_right_learns_about_its_transactional_id_first(broker: GuardedBroker) -> None:
+def test_produce_checks_transactional_id_authorization_first(broker: GuardedBroker) -> None:
     number, asked = next(
         (number, each) for number, each in enumerate(ROWS) if each.fields.get("topic_data") == TRANSACTIONAL
     )
@@ -437,7 +437,7 @@ def test_f_a_client_without_any_right_learns_about_its_transactional_id_first(br
     assert codes(answer) == {TRANSACTION}
 
 
-def test_every_api_for_clients_says_which_access_it_needs() -> None:
+def test_every_client_api_declares_its_required_access() -> None:
     served = {key: each for key, each in APIS.items() if each.callers is Callers.CLIENTS}
     assert [key.name for key, each in served.items() if each.access is None] == [], "declare `access` in @api(...)"
     assert [key.name for key in served.keys() - {each.api for each in ROWS} - TOKENS - TELEMETRY] == [], (

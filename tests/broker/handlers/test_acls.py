@@ -1,4 +1,4 @@
-"""CreateAcls, DeleteAcls and DescribeAcls, what follows from them for clients, and the audit."""
+"""CreateAcls, DeleteAcls and DescribeAcls, their enforcement, and audit events."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def offsets_of(*names: str) -> Request:
     return cast(Request, filled(ListOffsetsRequest, {"topics": topics}))
 
 
-def test_changes_count_on_open_connections(broker: GuardedBroker) -> None:
+def test_acl_changes_apply_to_open_connections(broker: GuardedBroker) -> None:
     connection = broker.connection("ann")
     assert codes(broker.ask(connection, offsets_of("orders"))) == {DENIED}
     broker.do(create(creation("orders", "ann")))
@@ -110,7 +110,7 @@ def test_changes_count_on_open_connections(broker: GuardedBroker) -> None:
 
 
 @pytest.mark.parametrize("request_type", [DescribeAclsRequest, CreateAclsRequest, DeleteAclsRequest])
-async def test_without_an_authorizer_the_apis_say_that_security_is_disabled(request_type: type[Request]) -> None:
+async def test_acl_apis_return_security_disabled_without_an_authorizer(request_type: type[Request]) -> None:
     handlers = AclHandlers(cast(AclChanges, None), lambda: MetadataImage("cluster"), AllowAll())
     fields: dict[type[Request], dict[str, Any]] = {
         DescribeAclsRequest: matching(),
@@ -122,7 +122,7 @@ async def test_without_an_authorizer_the_apis_say_that_security_is_disabled(requ
         assert ErrorCode.SECURITY_DISABLED in codes(answer)
 
 
-def test_each_entry_is_judged_by_itself(broker: GuardedBroker) -> None:
+def test_create_acls_validates_each_entry_separately(broker: GuardedBroker) -> None:
     wrong = [
         {"resource_type": ANY},
         {"resource_type": 99},
@@ -143,7 +143,7 @@ def test_each_entry_is_judged_by_itself(broker: GuardedBroker) -> None:
     assert delete(broker, resource_name_filter="judged") == ["judged"]
 
 
-def test_entries_are_found_by_what_they_are_about(broker: GuardedBroker) -> None:
+def test_acl_filters_match_by_resource_pattern_principal_and_operation(broker: GuardedBroker) -> None:
     prefixed = {"resource_pattern_type": PREFIXED}
     broker.do(
         create(
@@ -166,7 +166,7 @@ def test_entries_are_found_by_what_they_are_about(broker: GuardedBroker) -> None
     assert sorted(delete(broker, principal_filter=eve)) == ["*", "team-", "team-a", "team-a", "team-b"]
 
 
-def test_an_answer_has_all_partitions_refused_or_not(broker: GuardedBroker) -> None:
+def test_response_includes_both_authorized_and_denied_partitions(broker: GuardedBroker) -> None:
     broker.do(create(creation("orders", "joe"), creation("g", "joe", resource_type=GROUP)))
     broker.ask(ROOT, FindCoordinatorRequest(coordinator_keys=["g"]))
     names = ("orders", "hidden", "absent")
@@ -182,7 +182,7 @@ def test_an_answer_has_all_partitions_refused_or_not(broker: GuardedBroker) -> N
         assert [codes(partition) for each in answer for partition in each.partitions] == [{0}, {DENIED}, {DENIED}]
 
 
-def test_cve_2018_17196_transactional_records_need_a_right_to_their_transactional_id(broker: GuardedBroker) -> None:
+def test_cve_2018_17196_transactional_produce_requires_a_transactional_id_acl(broker: GuardedBroker) -> None:
     broker.do(create(creation("orders", "max", operation=WRITE)))
     batch = build_batch(
         [Record(0, 0, None, b"x")], producer_id=1, producer_epoch=0, base_sequence=0, transactional=True
@@ -203,7 +203,7 @@ def test_cve_2018_1288_a_client_cannot_fetch_as_a_replica(broker: GuardedBroker)
     assert ErrorCode.CLUSTER_AUTHORIZATION_FAILED in codes(broker.ask(ROOT, filled(FetchRequest, newer), 17))
 
 
-def test_cve_2024_27309_what_forbids_stays_in_force_when_another_entry_is_deleted(broker: GuardedBroker) -> None:
+def test_cve_2024_27309_deny_acl_still_applies_after_another_acl_is_deleted(broker: GuardedBroker) -> None:
     everybody = {"principal": "User:*", "resource_name": "hidden"}
     broker.do(create(creation("", "", **everybody), creation("hidden", "ada", permission_type=DENY, operation=2)))
     broker.do(create(creation("hidden", "bob")))
@@ -214,7 +214,7 @@ def test_cve_2024_27309_what_forbids_stays_in_force_when_another_entry_is_delete
     delete(broker, resource_name_filter="hidden")
 
 
-def test_denials_and_administrative_acts_are_events_without_values(broker: GuardedBroker) -> None:
+def test_denials_and_admin_operations_are_audited_without_config_values(broker: GuardedBroker) -> None:
     for _ in range(5):
         broker.ask("mallory", offsets_of("hidden"))
     broker.ask("mallory", create(creation("hidden", "mallory")))
@@ -242,7 +242,7 @@ def test_denials_and_administrative_acts_are_events_without_values(broker: Guard
     assert "123454321" not in str(events)
 
 
-async def test_acls_wait_until_all_brokers_can_read_them() -> None:
+async def test_create_acls_requires_all_brokers_to_be_upgraded() -> None:
     old = BrokerImage(2, (), None, 1, fenced=False, incarnation=cast(Any, None), features={"metadata.version": (1, 25)})
 
     class Quorum:
@@ -294,7 +294,7 @@ async def test_new_acl_is_compared_only_with_acls_of_same_resource() -> None:
     assert Entry.hashed < 10
 
 
-async def test_other_tasks_run_while_filters_are_compared_and_may_delete_the_same_entries() -> None:
+async def test_delete_acls_yields_and_tolerates_concurrent_deletion() -> None:
     quorum = AclQuorum([entry(f"topic-{number}") for number in range(500)])
     deleting = asyncio.create_task(quorum.changes.delete([AclFilter(name=f"topic-{number}") for number in range(9)]))
     await asyncio.sleep(0)

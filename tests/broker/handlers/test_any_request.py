@@ -1,4 +1,4 @@
-"""Whatever a request says, its client gets an answer that tells more than UNKNOWN_SERVER_ERROR."""
+"""Every request gets a response more specific than UNKNOWN_SERVER_ERROR."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class Author:
 
 
 @pytest.mark.long
-def test_every_request_of_every_api_is_answered() -> None:
+def test_no_request_returns_unknown_server_error() -> None:
     author, topic = Author(1), {"name": "orders", "num_partitions": 2, "replication_factor": 1}
     with guarded_broker(delegation_token_secret_key="key") as broker:
         broker.do(filled(CreateTopicsRequest, {"topics": [topic], "timeout_ms": 10_000}))

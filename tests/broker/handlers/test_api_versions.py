@@ -1,4 +1,4 @@
-"""ApiVersions: what is announced, and to whom nothing is."""
+"""ApiVersions: the advertised APIs and request validation."""
 
 from __future__ import annotations
 
@@ -67,12 +67,12 @@ def test_unsupported_api_versions_request_gets_supported_range() -> None:
 @pytest.mark.parametrize(
     ("name", "version"), [("", "1"), ("kafka", ""), ("-x", "1"), ("a b", "1"), ("x.", "1"), ("x", "1\n")]
 )
-async def test_a_client_must_name_its_software_in_plain_words(name: str, version: str) -> None:
+async def test_invalid_client_software_name_or_version_is_rejected(name: str, version: str) -> None:
     found = await answer(3, client_software_name=name, client_software_version=version)
     assert (found.error_code, found.api_keys) == (ErrorCode.INVALID_REQUEST, [])
 
 
-def test_librdkafka_may_ask_in_version_0_after_its_software_name_is_refused() -> None:
+def test_client_can_retry_with_v0_after_its_software_name_is_rejected() -> None:
     login = ConnectionLogin(lambda: None)
     connection = ConnectionState("127.0.0.1", ANONYMOUS, "SASL", 1, login=login)
     assert login.admits(ApiKey.API_VERSIONS, 3)
@@ -95,7 +95,7 @@ def test_librdkafka_may_ask_in_version_0_after_its_software_name_is_refused() ->
         ("another", 2, True, False),
     ],
 )
-async def test_a_client_that_meant_another_node_is_sent_back(
+async def test_wrong_cluster_or_node_id_returns_rebootstrap_required(
     cluster: str | None, node: int, any_node: bool, reached: bool
 ) -> None:
     found = await answer(5, any_node=any_node, cluster_id=cluster, node_id=node)
@@ -103,7 +103,7 @@ async def test_a_client_that_meant_another_node_is_sent_back(
     assert bool(found.api_keys) == reached
 
 
-def test_other_nodes_get_the_present_response_again() -> None:
+def test_cached_response_for_peers_is_refreshed_when_metadata_changes() -> None:
     image = IMAGE
     node = ApiVersionsHandlers(lambda _: SERVED, lambda: image, 1)
     peer = PeerIdentity(2, "directory", "the-cluster")
@@ -122,7 +122,7 @@ def test_other_nodes_get_the_present_response_again() -> None:
     assert answered(9).finalized_features_epoch == 43
 
 
-def test_an_unfinished_version_is_announced_only_on_request() -> None:
+def test_unstable_api_version_is_advertised_only_if_enabled() -> None:
     def highest(*, unfinished: bool) -> int:
         node = ApiVersionsHandlers(lambda _: [ApiKey.INIT_PRODUCER_ID], lambda: IMAGE, 1, unfinished=unfinished)
         request = ApiVersionsRequest(client_software_name="a", client_software_version="1")

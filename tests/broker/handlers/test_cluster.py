@@ -24,7 +24,7 @@ from tests.broker.handlers.wired import versions_of
 
 
 @pytest.mark.parametrize("version", versions_of(DescribeClusterRequest))
-def test_the_cluster(version: int) -> None:
+def test_describe_cluster_lists_brokers_and_controllers(version: int) -> None:
     async def run(served: Served) -> None:
         image = served.member.quorum.image
         await served.member.controller.brokers.register(
@@ -69,7 +69,7 @@ def test_controller_listener_describes_each_node_with_such_a_listener() -> None:
 
 
 @pytest.mark.parametrize("version", versions_of(DescribeQuorumRequest))
-def test_the_quorum(version: int) -> None:
+def test_describe_quorum_describes_only_the_metadata_partition(version: int) -> None:
     async def run(served: Served) -> None:
         def ask(topic: str, partition: int) -> DescribeQuorumRequest:
             partitions = [PartitionIndex(partition_index=partition)]

@@ -70,7 +70,7 @@ async def change(
 
 
 @pytest.mark.parametrize("version", versions_of(DescribeConfigsRequest))
-def test_a_topics_settings(version: int) -> None:
+def test_describe_configs_returns_topic_values_sources_and_synonyms(version: int) -> None:
     async def run(served: Served) -> None:
         await served.member.create("topic")
         found = await entries(served, ConfigKind.TOPIC, "topic", version)
@@ -113,7 +113,7 @@ def test_the_settings_of_many_topics_are_encoded_before_the_response_is_framed(v
     serve(run)
 
 
-def test_where_a_topics_value_comes_from() -> None:
+def test_topic_config_source_follows_the_precedence_order() -> None:
     async def run(served: Served) -> None:
         await served.member.create("topic")
         assert (await change(served, 4, "", ("log.retention.ms", SET, "3000")))[0] == 0
@@ -137,7 +137,7 @@ def test_where_a_topics_value_comes_from() -> None:
     serve(run, {"log.retention.minutes": "60"})
 
 
-def test_a_brokers_settings() -> None:
+def test_describe_configs_returns_broker_and_cluster_default_configs() -> None:
     async def run(served: Served) -> None:
         found = await entries(served, ConfigKind.BROKER, "1")
         assert (found["num.partitions"].value, found["num.partitions"].config_source) == ("7", 4)
@@ -167,7 +167,7 @@ def test_a_brokers_settings() -> None:
         (3, "x", ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_describe_configs_refuses_invalid_resource(kind: int, name: str, code: ErrorCode) -> None:
+def test_describe_configs_rejects_an_invalid_resource(kind: int, name: str, code: ErrorCode) -> None:
     async def run(served: Served) -> None:
         found = await describe(served, kind, name)
         assert (found.error_code, bool(found.error_message), found.configs) == (code, True, [])
@@ -246,7 +246,7 @@ REFUSED: list[tuple[int, str, tuple[str, int, str | None], ErrorCode, str]] = [
 
 
 @pytest.mark.parametrize(("kind", "name", "asked", "code", "told"), REFUSED)
-def test_invalid_config_change_is_refused_and_not_stored(
+def test_invalid_config_change_is_rejected_and_not_stored(
     kind: int, name: str, asked: tuple[str, int, str | None], code: ErrorCode, told: str
 ) -> None:
     async def run(served: Served) -> None:
@@ -259,7 +259,7 @@ def test_invalid_config_change_is_refused_and_not_stored(
     serve(run)
 
 
-def test_what_has_no_effect_is_accepted_where_kafka_changes_it_and_named_in_the_log(
+def test_kafka_config_without_effect_is_accepted_and_logged(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def run(served: Served) -> None:
@@ -284,7 +284,7 @@ def test_what_has_no_effect_is_accepted_where_kafka_changes_it_and_named_in_the_
     assert [name in told for name, told in zip(expected, named, strict=True)]
 
 
-def test_a_list_does_not_grow_beyond_what_can_be_described() -> None:
+def test_append_beyond_the_maximum_string_length_is_rejected() -> None:
     async def run(served: Served) -> None:
         await served.member.create("topic")
         for first, code in ((0, 0), (4000, ErrorCode.INVALID_CONFIG)):
@@ -297,7 +297,7 @@ def test_a_list_does_not_grow_beyond_what_can_be_described() -> None:
 
 
 @pytest.mark.parametrize("broker", ["", "1"])
-def test_a_brokers_unknown_keys_are_kept_and_their_values_never_told(broker: str) -> None:
+def test_unknown_broker_config_is_stored_and_described_as_sensitive(broker: str) -> None:
     """Kafka has them for plug-ins. kafkajs' own tests set `cleanup.policy` on a broker."""
 
     async def run(served: Served) -> None:
@@ -311,7 +311,7 @@ def test_a_brokers_unknown_keys_are_kept_and_their_values_never_told(broker: str
     serve(run)
 
 
-def test_a_groups_defaults_are_the_brokers() -> None:
+def test_group_configs_default_to_the_broker_configs() -> None:
     async def run(served: Served) -> None:
         code, told = await change(served, 32, "readers", ("consumer.session.timeout.ms", SET, "90000"))
         assert (code, "group.consumer.max.session.timeout.ms (60000)" in told) == (ErrorCode.INVALID_CONFIG, True)
@@ -325,7 +325,7 @@ def test_a_groups_defaults_are_the_brokers() -> None:
     serve(run, {"group.consumer.session.timeout.ms": "50000"})
 
 
-def test_refused_settings_of_groups_begin_with_the_words_of_kafkas_tools() -> None:
+def test_invalid_group_config_error_starts_with_kafkas_message() -> None:
     async def run(served: Served) -> None:
         for setting, value, words in (
             ("streams.session.timeout.ms", "1", "must be in the range 45000 to 60000 inclusive."),
@@ -339,7 +339,7 @@ def test_refused_settings_of_groups_begin_with_the_words_of_kafkas_tools() -> No
     serve(run)
 
 
-def test_lists_are_appended_to_and_subtracted_from() -> None:
+def test_list_config_supports_append_and_subtract() -> None:
     async def run(served: Served) -> None:
         await served.member.create("topic")
 
@@ -358,7 +358,7 @@ def test_lists_are_appended_to_and_subtracted_from() -> None:
     serve(run)
 
 
-def test_settings_that_contradict_each_other_are_refused_whichever_is_last() -> None:
+def test_config_that_conflicts_with_an_existing_one_is_rejected() -> None:
     async def run(served: Served) -> None:
         await served.member.create("topic")
         assert (await change(served, 2, "topic", ("max.compaction.lag.ms", SET, "10")))[0] == 0
@@ -368,7 +368,7 @@ def test_settings_that_contradict_each_other_are_refused_whichever_is_last() -> 
     serve(run)
 
 
-def test_validating_changes_nothing() -> None:
+def test_validate_only_does_not_alter_configs() -> None:
     async def run(served: Served) -> None:
         await served.member.create("topic")
         assert (await change(served, 2, "topic", ("retention.ms", SET, "1"), validate_only=True))[0] == 0
@@ -405,7 +405,7 @@ def test_alter_configs_replaces_everything(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", versions_of(IncrementalAlterConfigsRequest))
-def test_each_resource_is_answered_by_itself(version: int) -> None:
+def test_incremental_alter_configs_returns_a_result_per_resource(version: int) -> None:
     async def run(served: Served) -> None:
         await served.member.create("good", "theirs")
         served.access.forbidden = {(Operation.ALTER_CONFIGS, "theirs")}
@@ -474,7 +474,7 @@ def test_resources_with_settings_are_listed() -> None:
 
 
 @pytest.mark.parametrize(("setting", "polls"), [("min.insync.replicas", 60), ("log.retention.ms", 0)])
-def test_a_brokers_setting_is_changed_as_fast_with_many_topics(
+def test_broker_config_change_does_not_reparse_configs_for_each_topic(
     monkeypatch: pytest.MonkeyPatch, setting: str, polls: int
 ) -> None:
     calls: Counter[str] = Counter()
@@ -521,7 +521,7 @@ def test_other_tasks_run_while_many_topics_are_described() -> None:
     serve(run)
 
 
-def test_a_setting_that_another_one_overrules_is_refused() -> None:
+def test_config_overridden_by_a_synonym_is_rejected() -> None:
     async def run(served: Served) -> None:
         code, told = await change(served, 4, "", ("log.retention.hours", SET, "2"))
         assert (code, "log.retention.ms is also set and takes precedence" in told) == (ErrorCode.INVALID_CONFIG, True)

@@ -80,7 +80,7 @@ async def test_member_joins_and_is_described(version: int) -> None:
     ],
 )
 @on_virtual_time
-async def test_heartbeats_are_checked(fields: dict[str, Any], error: ErrorCode) -> None:
+async def test_heartbeat_fields_are_validated(fields: dict[str, Any], error: ErrorCode) -> None:
     async with Coordinating() as it:
         answer = await ask(handlers_of(it).consumer_group_heartbeat, joining(**fields), 1)
         assert answer.error_code == error
@@ -99,7 +99,7 @@ async def test_group_version_0_switches_the_protocol_off() -> None:
 
 @pytest.mark.parametrize("version", VERSIONS)
 @on_virtual_time
-async def test_broker_makes_the_member_id_in_version_0_only(version: int) -> None:
+async def test_broker_generates_the_member_id_only_in_version_0(version: int) -> None:
     async with Coordinating() as it:
         answer = await ask(handlers_of(it).consumer_group_heartbeat, joining(member_id=""), version)
         assert answer.error_code == (ErrorCode.INVALID_REQUEST if version else ErrorCode.NONE)
@@ -120,7 +120,7 @@ async def test_classic_apis_do_not_describe_the_group_but_list_it() -> None:
 
 
 @on_virtual_time
-async def test_members_need_rights_on_the_group_and_its_topics() -> None:
+async def test_heartbeat_and_describe_require_group_and_topic_acls() -> None:
     async with Coordinating() as it:
         for operation, name, error in (
             (Operation.READ, GROUP, ErrorCode.GROUP_AUTHORIZATION_FAILED),

@@ -79,7 +79,7 @@ REFUSED = ErrorCode.INVALID_REQUEST
 
 
 @pytest.mark.parametrize(("version", "key_type"), [(2, 2), (5, 2), (6, 9)])
-def test_unknown_kinds_of_coordinators_are_refused(version: int, key_type: int) -> None:
+def test_find_coordinator_rejects_an_unknown_key_type(version: int, key_type: int) -> None:
     request = FindCoordinatorRequest(key_type=key_type)
     if version < 4:
         request.key = "x"

@@ -1,4 +1,4 @@
-"""Metadata answers made from encoded topics: the same bytes, and each topic encoded only after it has changed."""
+"""Cached Metadata responses are byte-identical, and a topic is encoded again only after it changes."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_cached_metadata_encoding_equals_plain_encoding(version: int) -> None:
     asyncio.run(run())
 
 
-def test_clients_that_ask_at_once_share_one_encoding_and_a_change_costs_one_topic() -> None:
+def test_concurrent_requests_share_one_encoding_and_only_changed_topics_are_reencoded() -> None:
     async def run() -> None:
         encodings, shown = EncodedTopics(12), Shown()
         first = image(1, *(topic(number, 150) for number in range(20)))
@@ -82,7 +82,7 @@ def test_clients_that_ask_at_once_share_one_encoding_and_a_change_costs_one_topi
     asyncio.run(run())
 
 
-def test_clients_with_the_same_rights_share_a_list() -> None:
+def test_clients_with_the_same_acls_share_a_cached_topic_list() -> None:
     async def run() -> None:
         encodings, shown = EncodedTopics(12), Shown()
         topics = image(1, *(topic(number) for number in range(20)))
@@ -96,7 +96,7 @@ def test_clients_with_the_same_rights_share_a_list() -> None:
     asyncio.run(run())
 
 
-async def test_topics_that_were_asked_for_by_name_are_forgotten_after_their_deletion():
+async def test_deleted_topics_are_evicted_from_the_metadata_cache():
     encodings, visible = EncodedTopics(12), VisibleTopics(lambda: present, Mock())
     for number in range(5000):
         present = image(number, only := topic(number))

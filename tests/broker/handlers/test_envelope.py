@@ -1,4 +1,4 @@
-"""Requests of clients that another node passes on."""
+"""Client requests that another node forwards in an Envelope."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class StartingQuorum:
         self._committed.set()
 
 
-async def test_a_starting_node_answers_once_it_has_metadata() -> None:
+async def test_starting_node_holds_a_forwarded_request_until_it_has_metadata() -> None:
     quorum, seen = StartingQuorum(), []
 
     def heartbeat(_: RequestContext, request: HeartbeatRequest) -> HeartbeatResponse:

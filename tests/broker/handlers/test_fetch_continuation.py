@@ -1,4 +1,4 @@
-"""A fetch that continues the last one gets the same answer as a first fetch would."""
+"""A fetch that continues the previous one gets the same response as an initial fetch."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ async def three_partitions(tmp_path):
 
 
 @pytest.mark.parametrize("in_session", [True, False])
-async def test_a_consumer_gets_all_from_its_offset_whether_it_goes_on_or_back_or_stays(tmp_path, in_session):
+async def test_consecutive_fetches_return_all_records_from_any_fetch_offset(tmp_path, in_session):
     async with three_partitions(tmp_path) as partitions:
         reader, chance = Reader(partitions, in_session=in_session), random.Random(1)
         offsets = dict.fromkeys(range(3), 0)
@@ -94,7 +94,7 @@ async def test_a_consumer_gets_all_from_its_offset_whether_it_goes_on_or_back_or
 
 
 @pytest.mark.parametrize("in_session", [True, False])
-async def test_a_consumer_that_keeps_up_learns_of_a_wrong_epoch_and_of_a_closed_partition(tmp_path, in_session):
+async def test_caught_up_consumer_gets_leader_epoch_and_deleted_topic_errors(tmp_path, in_session):
     async with three_partitions(tmp_path) as partitions:
         reader = Reader(partitions, in_session=in_session)
         for led in partitions:
@@ -109,7 +109,7 @@ async def test_a_consumer_that_keeps_up_learns_of_a_wrong_epoch_and_of_a_closed_
         assert (await reader.fetch({2: 1}))[2].error_code == ErrorCode.UNKNOWN_TOPIC_ID
 
 
-async def test_partitions_forget_a_consumer_without_a_session_that_drops_them_or_disconnects(tmp_path):
+async def test_sessionless_fetch_stops_watching_partitions_when_dropped_or_disconnected(tmp_path):
     async with three_partitions(tmp_path) as partitions:
         reader = Reader(partitions, in_session=False)
         await reader.fetch({0: 0, 1: 0})
@@ -125,7 +125,7 @@ def request_of(offsets, **fields):
     return FetchRequest(topics=[FetchTopic(topic="orders", partitions=named)], **fields)
 
 
-async def test_rows_without_news_are_kept_until_the_partition_or_the_version_changes(tmp_path):
+async def test_idle_partition_response_is_cached_until_the_partition_or_version_changes(tmp_path):
     async with three_partitions(tmp_path) as partitions:
         reader = Reader(partitions, in_session=False)
         await send(partitions[0]).wait()
@@ -142,7 +142,7 @@ async def test_rows_without_news_are_kept_until_the_partition_or_the_version_cha
 
 
 @pytest.mark.parametrize("ending", ["superseded", "cancelled"])
-async def test_records_of_an_unanswered_fetch_come_with_the_next_one(tmp_path, ending):
+async def test_records_of_an_abandoned_fetch_are_returned_by_the_next_fetch(tmp_path, ending):
     async with three_partitions(tmp_path) as partitions:
         reader = Reader(partitions, in_session=True)
         context = reader.connection.of_request(12, "test")
@@ -173,7 +173,7 @@ async def test_a_first_batch_beyond_its_limit_is_not_starved_by_a_busy_partition
         assert [row.partition_index for row in second.responses[0].partitions if row.records] == [1]
 
 
-async def test_news_of_a_dropped_partition_does_not_keep_a_fetch_busy(tmp_path):
+async def test_append_to_a_dropped_partition_does_not_wake_the_fetch(tmp_path):
     async with three_partitions(tmp_path) as partitions:
         reader = Reader(partitions, in_session=False)
         await reader.fetch({0: 0, 1: 0})

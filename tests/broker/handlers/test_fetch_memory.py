@@ -1,4 +1,4 @@
-"""Clients that do not read their answers cannot take all memory, and others are served meanwhile."""
+"""Clients that do not read their responses cannot exhaust memory or block other clients."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ async def test_only_the_first_batch_of_a_response_exceeds_its_limits(
         assert await consumer.fetch(min_bytes=1, max_bytes=1 << 30, of_each=batch) == [batch, batch]
 
 
-async def test_without_files_a_large_batch_waits_for_memory_and_a_small_one_does_not(tmp_path: Path) -> None:
+async def test_without_sendfile_only_large_batches_wait_for_memory(tmp_path: Path) -> None:
     async with partition(tmp_path / "a") as large, partition(tmp_path / "b") as small:
         await write(large, LARGE)
         await write(small, 100)

@@ -1,4 +1,4 @@
-"""A large fetch gives other requests their turns on the event loop."""
+"""A large fetch yields the event loop to other requests."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ async def test_fetch_of_many_partitions_yields_to_other_requests(tmp_path, size,
 
 
 @pytest.mark.parametrize("max_wait_ms", [0, 50])
-async def test_a_fetch_of_many_partitions_without_news_ends_in_time(tmp_path, max_wait_ms):
+async def test_fetch_of_many_idle_partitions_completes_at_max_wait(tmp_path, max_wait_ms):
     async with partition(tmp_path) as led:
         fetching = fetch([led] * 2000, max_wait_ms)
         assert await turns_of(fetching) >= 2000 // ITEMS_PER_ITERATION
@@ -63,7 +63,7 @@ async def test_a_fetch_of_many_partitions_without_news_ends_in_time(tmp_path, ma
         assert not led.watchers
 
 
-async def test_news_of_any_partition_ends_a_fetch_of_many(tmp_path):
+async def test_append_to_any_partition_completes_a_large_fetch(tmp_path):
     async with partition(tmp_path / "a") as grown, partition(tmp_path / "b") as idle:
         fetching = fetch([grown, *[idle] * 999], 60_000)
         while not grown.watchers:

@@ -1,4 +1,4 @@
-"""The leader's answer to an offset that it does not have, and when it must not answer."""
+"""Fetch error codes for out-of-range offsets, uncertain leadership and storage errors."""
 
 from __future__ import annotations
 
@@ -47,20 +47,20 @@ async def verdict_by(router: Any, version: int = 11) -> int:
     return answer.responses[0].partitions[0].error_code
 
 
-async def test_leader_without_a_lease_does_not_answer_offset_out_of_range(tmp_path):
+async def test_leader_without_a_lease_returns_not_leader_instead_of_offset_out_of_range(tmp_path):
     async with woken(tmp_path) as (led, lease):
         assert await verdict_by(Router([led])) == ErrorCode.NOT_LEADER_OR_FOLLOWER
         lease.renew()
         assert await verdict_by(Router([led])) == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
-async def test_leader_that_hands_over_does_not_answer_offset_out_of_range(tmp_path):
+async def test_leader_in_handover_returns_not_leader_instead_of_offset_out_of_range(tmp_path):
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         assert await verdict_by(Router([led])) == ErrorCode.OFFSET_OUT_OF_RANGE
         led.replica.hand_over(hold_seconds=1)
         assert await verdict_by(Router([led])) == ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
-async def test_an_old_consumer_tries_again_after_a_failure_of_the_disk() -> None:
+async def test_storage_error_maps_to_not_leader_before_fetch_v6() -> None:
     assert await verdict(ErrorCode.KAFKA_STORAGE_ERROR, 5) == ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert await verdict(ErrorCode.KAFKA_STORAGE_ERROR, 6) == ErrorCode.KAFKA_STORAGE_ERROR

@@ -91,7 +91,7 @@ async def filled(partition: Partition, batches: int) -> int:
     return partition.log.size_bytes // batches
 
 
-async def test_a_fetch_asks_a_tier_that_does_not_answer_only_once(tmp_path: Path) -> None:
+async def test_fetch_reads_an_unresponsive_tier_only_once(tmp_path: Path) -> None:
     class SlowTier:
         reads = 0
 
@@ -118,27 +118,25 @@ async def test_a_fetch_asks_a_tier_that_does_not_answer_only_once(tmp_path: Path
     [{"max_bytes": 250}, {"of_each": 250}, {"min_bytes": 250, "max_bytes": 250}],
     ids=["whole answer", "each partition", "min as much as max"],
 )
-async def test_a_backlog_is_answered_at_once_though_the_limits_let_less_through_than_the_minimum(
-    limits: dict[str, int], tmp_path: Path
-) -> None:
+async def test_fetch_at_max_bytes_does_not_wait_for_min_bytes(limits: dict[str, int], tmp_path: Path) -> None:
     async with partition(tmp_path) as one:
         size = await filled(one, 10)
         (got,) = await asyncio.wait_for(Consumer(one).fetch(**{"min_bytes": 1 << 30, **limits}), 10)
         assert got == 250 // size * size
 
 
-async def test_a_fetch_is_answered_at_once_when_the_nodes_own_limit_is_reached(tmp_path: Path) -> None:
+async def test_fetch_at_the_broker_size_limit_does_not_wait_for_min_bytes(tmp_path: Path) -> None:
     async with partition(tmp_path) as one:
         size = await filled(one, 10)
         assert await Consumer(one, max_bytes=size).fetch(min_bytes=1 << 20) == [size]
         assert await Consumer(one, memory=ResponseMemory(2 * size)).fetch(min_bytes=1 << 20) == [size]
 
 
-async def test_a_fetch_of_nothing_is_answered_at_once() -> None:
+async def test_fetch_without_partitions_returns_immediately() -> None:
     assert await Consumer().fetch(min_bytes=1) == []
 
 
-async def test_a_fetch_with_too_little_waits_for_more_and_reads_each_record_once(tmp_path: Path) -> None:
+async def test_fetch_waits_for_min_bytes_and_reads_each_record_once(tmp_path: Path) -> None:
     async with partition(tmp_path / "a") as a, partition(tmp_path / "b") as b:
         size = await filled(a, 2)
         memory = ResponseMemory(1 << 20)

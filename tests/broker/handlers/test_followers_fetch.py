@@ -1,4 +1,4 @@
-"""A follower fetches all that a leader has, of which little is new."""
+"""Incremental follower fetches, in which few partitions have changed."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ class Follower:
         return {topic.topic_id: len(topic.partitions[0].records or b"") for topic in answer.responses}
 
 
-async def test_only_partitions_with_news_are_looked_at(tmp_path: Path, polls: Looks) -> None:
+async def test_follower_fetch_polls_only_changed_partitions(tmp_path: Path, polls: Looks) -> None:
     async with (
         partition(tmp_path / "a", (1, 2), (1, 2)) as a,
         partition(tmp_path / "b", (1, 2), (1, 2)) as b,
@@ -157,7 +157,7 @@ async def test_only_partitions_with_news_are_looked_at(tmp_path: Path, polls: Lo
         assert polls.count == 2
 
 
-async def test_a_follower_that_has_everything_waits_without_a_task(tmp_path: Path) -> None:
+async def test_caught_up_follower_fetch_waits_without_an_asyncio_task(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         sessions = FetchSessions(10, 60.0, random.Random(1))
         router = cast(Any, Router([found] * len(TOPICS)))
@@ -181,7 +181,7 @@ async def test_a_follower_that_has_everything_waits_without_a_task(tmp_path: Pat
         assert await follower.take(follower.begin({}, max_wait_ms=1)) == {}
 
 
-async def test_an_epoch_that_the_leader_does_not_know_is_an_error_each_time(tmp_path: Path) -> None:
+async def test_unknown_last_fetched_epoch_returns_an_error_on_every_fetch(tmp_path: Path) -> None:
     """An empty answer at once would make the follower ask again without a pause."""
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         send(found)
@@ -194,7 +194,7 @@ async def test_an_epoch_that_the_leader_does_not_know_is_an_error_each_time(tmp_
             assert follower.errors == [ErrorCode.OFFSET_OUT_OF_RANGE]
 
 
-async def test_a_follower_stays_in_sync_while_its_fetches_name_no_partition(tmp_path: Path) -> None:
+async def test_empty_incremental_fetches_keep_the_follower_in_the_isr(tmp_path: Path) -> None:
     now = 100.0
     async with partition(tmp_path, (1, 2), (1, 2), lambda: now) as led:
         follower = await up_to_date(led, lambda: now)
@@ -207,7 +207,7 @@ async def test_a_follower_stays_in_sync_while_its_fetches_name_no_partition(tmp_
         assert led.replica.proposed_isr(10.0, lambda *_: True) == (1,)
 
 
-async def test_a_follower_that_stops_fetching_one_partition_falls_behind_in_it(tmp_path: Path) -> None:
+async def test_follower_leaves_the_isr_of_a_partition_it_stops_fetching(tmp_path: Path) -> None:
     now = 100.0
     async with partition(tmp_path, (1, 2), (1, 2), lambda: now) as led:
         follower = await up_to_date(led, lambda: now)
@@ -236,7 +236,7 @@ def lead(epoch: int = 3, replicas: tuple[int, ...] = (1, 2), isr: tuple[int, ...
     ],
     ids=["new epoch", "not in sync", "no replica", "deleted", "damaged", "full", "closed", "appended"],
 )
-async def test_a_partition_is_looked_at_after_each_change(
+async def test_partition_is_polled_after_each_change(
     happens: Callable[..., None], tmp_path: Path, polls: Looks
 ) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
@@ -250,7 +250,7 @@ async def test_a_partition_is_looked_at_after_each_change(
         assert polls.count > before or follower.errors
 
 
-async def test_a_follower_that_may_not_join_yet_costs_nothing_more(tmp_path: Path, polls: Looks) -> None:
+async def test_caught_up_follower_outside_the_isr_causes_no_extra_polls(tmp_path: Path, polls: Looks) -> None:
     """A broker that restarts with thousands of partitions has all their records long before it is unfenced."""
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         follower = await up_to_date(led)
@@ -262,7 +262,7 @@ async def test_a_follower_that_may_not_join_yet_costs_nothing_more(tmp_path: Pat
         assert led.replica.proposed_isr(10.0, lambda *_: True) == (1, FOLLOWER)
 
 
-async def test_all_partitions_are_looked_at_if_the_follower_has_registered_again(tmp_path: Path) -> None:
+async def test_new_broker_epoch_of_a_follower_is_applied_to_idle_partitions(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         follower = await up_to_date(led)
         follower.broker_epoch += 1

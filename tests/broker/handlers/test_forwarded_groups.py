@@ -1,4 +1,4 @@
-"""A user's groups go along with the requests that nodes pass on."""
+"""Forwarded requests include the principal's groups."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from sprawl.cluster.calls.envelopes import call_envelope, opened_principal
 from sprawl_protocol.messages import DefaultPrincipalData
 
 
-def test_other_nodes_get_the_groups_and_older_nodes_the_user() -> None:
+def test_forwarded_principal_includes_groups_and_stays_backward_compatible() -> None:
     ann = Principal("User", "ann", groups=frozenset({"Group:staff", "Group:cn=ops,dc=org"}))
     packed = bytes(call_envelope(LOAD, NoQuery(), ann, "127.0.0.1").request_principal or b"")
     assert (opened_principal(packed), opened_principal(packed).groups) == (ann, ann.groups)

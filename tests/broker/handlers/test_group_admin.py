@@ -44,7 +44,7 @@ async def test_a_group_that_does_not_exist_is_dead(version: int) -> None:
 
 @pytest.mark.parametrize("version", versions_of(DescribeGroupsRequest))
 @on_virtual_time
-async def test_a_group_that_lives_elsewhere_is_not_described(version: int) -> None:
+async def test_describe_groups_on_the_wrong_broker_returns_not_coordinator(version: int) -> None:
     async with Coordinating() as it:
         it.led.resign(0)
         (group,) = (await ask(handlers_of(it).describe_groups, DescribeGroupsRequest(groups=["no"]), version)).groups
@@ -77,7 +77,7 @@ async def test_groups_are_listed(version: int) -> None:
     ],
 )
 @on_virtual_time
-async def test_lists_are_filtered(states: list[str], types: list[str], expected: set[str]) -> None:
+async def test_list_groups_filters_by_state_and_type(states: list[str], types: list[str], expected: set[str]) -> None:
     async with Coordinating() as it:
         await it.stable()
         await it.commit(1, group_id="simple")
@@ -88,7 +88,7 @@ async def test_lists_are_filtered(states: list[str], types: list[str], expected:
 
 @pytest.mark.parametrize("version", versions_of(DeleteGroupsRequest))
 @on_virtual_time
-async def test_groups_are_deleted_one_by_one(version: int) -> None:
+async def test_delete_groups_returns_a_result_per_group(version: int) -> None:
     async with Coordinating() as it:
         await it.stable()
         await it.commit(1, group_id="simple")

@@ -80,7 +80,7 @@ async def test_a_member_joins(version: int) -> None:
 
 @pytest.mark.parametrize("version", versions_of(JoinGroupRequest))
 @on_virtual_time
-async def test_a_refused_join_can_be_encoded(version: int) -> None:
+async def test_join_group_error_response_is_encodable_in_every_version(version: int) -> None:
     async with Coordinating() as it:
         refused = await ask(handlers_of(it).join_group, join_request(version, session_timeout_ms=1), version)
         assert refused.error_code == ErrorCode.INVALID_SESSION_TIMEOUT
@@ -89,7 +89,7 @@ async def test_a_refused_join_can_be_encoded(version: int) -> None:
 
 @pytest.mark.parametrize("version", [5, 8, 9])
 @on_virtual_time
-async def test_a_static_leader_comes_back(version: int) -> None:
+async def test_static_leader_rejoins_without_a_rebalance(version: int) -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
         first = await ask(handlers.join_group, join_request(version, group_instance_id="i"), version)
@@ -105,7 +105,7 @@ async def test_a_static_leader_comes_back(version: int) -> None:
 
 @pytest.mark.parametrize("version", versions_of(SyncGroupRequest))
 @on_virtual_time
-async def test_a_leader_brings_the_assignment(version: int) -> None:
+async def test_sync_group_returns_the_leaders_assignment(version: int) -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
         joined = await enter(handlers, 3)
@@ -115,7 +115,7 @@ async def test_a_leader_brings_the_assignment(version: int) -> None:
 
 
 @on_virtual_time
-async def test_sync_must_name_the_protocol_since_version_5() -> None:
+async def test_sync_group_v5_requires_the_protocol_name() -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
         joined = await enter(handlers, 3)
@@ -125,7 +125,7 @@ async def test_sync_must_name_the_protocol_since_version_5() -> None:
 
 @pytest.mark.parametrize("version", versions_of(HeartbeatRequest))
 @on_virtual_time
-async def test_heartbeats(version: int) -> None:
+async def test_heartbeat_validates_group_id_member_id_and_generation(version: int) -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
         joined = await enter(handlers, 3)
@@ -142,7 +142,7 @@ async def test_heartbeats(version: int) -> None:
 
 @pytest.mark.parametrize("version", versions_of(LeaveGroupRequest))
 @on_virtual_time
-async def test_members_leave(version: int) -> None:
+async def test_leave_group_accepts_known_members_and_rejects_unknown_ones(version: int) -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
         joined = await enter(handlers, 3)
@@ -163,7 +163,7 @@ async def test_members_leave(version: int) -> None:
 
 
 @on_virtual_time
-async def test_group_requests_without_read_acl_are_refused() -> None:
+async def test_group_requests_require_a_read_acl() -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it, denying=Denying({(Operation.READ, GROUP), (Operation.DESCRIBE, GROUP)}))
         answers = [

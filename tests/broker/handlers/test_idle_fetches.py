@@ -1,4 +1,4 @@
-"""A session looks at partitions with changes only, and answers as if it looked at all."""
+"""A fetch session polls only changed partitions, and returns the same response as a full scan."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ async def test_idle_fetch_returns_the_same_as_full_check(tmp_path: Path, seed: i
         assert short.polls < thorough.polls
 
 
-async def test_a_poll_costs_nothing_for_partitions_without_changes(tmp_path: Path) -> None:
+async def test_incremental_fetch_does_not_poll_unchanged_partitions(tmp_path: Path) -> None:
     async with two(tmp_path) as partitions:
         consumer = Consumer(partitions)
         for _ in range(3):
@@ -128,7 +128,7 @@ async def test_a_poll_costs_nothing_for_partitions_without_changes(tmp_path: Pat
 
 
 @pytest.mark.parametrize("at", [0, 1])
-async def test_a_record_ends_a_poll(tmp_path: Path, at: int) -> None:
+async def test_append_completes_a_long_poll(tmp_path: Path, at: int) -> None:
     async with two(tmp_path) as partitions:
         consumer = Consumer(partitions)
         for _ in range(2):
@@ -140,7 +140,7 @@ async def test_a_record_ends_a_poll(tmp_path: Path, at: int) -> None:
         assert [each.partition_index for each in response.responses[0].partitions] == [at]
 
 
-async def test_a_client_that_has_gone_gets_no_further_notice(tmp_path: Path) -> None:
+async def test_cancelled_fetch_stops_watching_its_partitions(tmp_path: Path) -> None:
     async with two(tmp_path) as partitions:
         consumer = Consumer(partitions)
         for _ in range(3):

@@ -57,7 +57,7 @@ async def test_new_leader_returns_no_latest_offset_before_high_watermark_is_know
         assert (await told(led, timestamp))[0] is ErrorCode.NONE
 
 
-async def test_a_new_leader_tells_the_place_of_what_it_knows_to_be_committed(tmp_path: Path) -> None:
+async def test_new_leader_serves_timestamp_lookups_below_the_high_watermark(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         for _ in range(2):
             send(led)
@@ -68,7 +68,7 @@ async def test_a_new_leader_tells_the_place_of_what_it_knows_to_be_committed(tmp
 
 
 @pytest.mark.parametrize(("timestamp", "since"), [(-3, 7), (-4, 8), (-5, 9), (-6, 11)])
-async def test_special_timestamp_needs_its_version(tmp_path: Path, timestamp: int, since: int) -> None:
+async def test_special_timestamp_requires_its_minimum_api_version(tmp_path: Path, timestamp: int, since: int) -> None:
     async with partition(tmp_path) as led:
         assert await told(led, timestamp, since - 1) == (ErrorCode.UNSUPPORTED_VERSION, -1)
         assert (await told(led, timestamp, since))[0] is ErrorCode.NONE

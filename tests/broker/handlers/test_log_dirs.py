@@ -24,7 +24,7 @@ from tests.broker.handlers.wired import versions_of
 
 
 @pytest.mark.parametrize("version", versions_of(DescribeLogDirsRequest))
-def test_the_log_directory(version: int) -> None:
+def test_describe_log_dirs_lists_the_requested_partitions(version: int) -> None:
     async def run(served: Served) -> None:
         batch = memoryview(build_batch([Record(0, 0, None, b"x" * 100)]))
         for name, index in (("topic", 0), ("topic", 1), ("other", 0)):
@@ -54,7 +54,7 @@ def test_the_log_directory(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", versions_of(AlterReplicaLogDirsRequest))
-def test_a_replica_moves_to_where_it_is_and_nowhere_else(version: int) -> None:
+def test_alter_replica_log_dirs_accepts_only_the_current_directory(version: int) -> None:
     async def run(served: Served) -> None:
         async def move(*wanted: tuple[str, str, int]) -> dict[tuple[str, int], int]:
             dirs = [

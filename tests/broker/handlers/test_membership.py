@@ -1,6 +1,6 @@
-"""UnregisterBroker, AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter: what is refused, and what one node can do.
+"""UnregisterBroker, AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter on a single node.
 
-Voters that come and go are in tests/scenarios/test_reassignment_simulated.py.
+tests/scenarios/test_reassignment_simulated.py covers adding and removing voters.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def test_a_broker_is_unregistered() -> None:
     serve(run)
 
 
-def test_a_controller_that_is_no_voter_needs_no_unregistration() -> None:
+def test_unregister_controller_accepts_only_a_registered_non_voter() -> None:
     async def run(served: Served) -> None:
         listener = ListenerImage("PLAINTEXT", "b", 1, 0)
         cluster_id = served.member.quorum.image.cluster_id
@@ -69,7 +69,7 @@ def test_a_controller_that_is_no_voter_needs_no_unregistration() -> None:
 
 
 @pytest.mark.parametrize("version", versions_of(AddRaftVoterRequest))
-def test_invalid_add_raft_voter_requests_are_refused(version: int) -> None:
+def test_add_raft_voter_rejects_invalid_requests(version: int) -> None:
     def add(voter: int, directory: UUID, cluster: str | None = None, port: int = 9092) -> AddRaftVoterRequest:
         listeners = [Listener(name="PEER", host="b", port=port)]
         return AddRaftVoterRequest(
@@ -96,7 +96,7 @@ def test_invalid_add_raft_voter_requests_are_refused(version: int) -> None:
     serve(run)
 
 
-def test_invalid_remove_raft_voter_requests_are_refused() -> None:
+def test_remove_raft_voter_rejects_invalid_requests() -> None:
     async def run(served: Served) -> None:
         def remove(voter: int, directory: UUID, cluster: str | None = None) -> RemoveRaftVoterRequest:
             return RemoveRaftVoterRequest(cluster_id=cluster, voter_id=voter, voter_directory_id=directory)

@@ -71,7 +71,7 @@ def test_metadata_lists_topics_brokers_and_leaders(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", range(10, MetadataRequest.MAX_VERSION + 1))
-def test_topics_by_id(version: int) -> None:
+def test_metadata_resolves_topic_ids_from_version_12(version: int) -> None:
     async def run(served: Served) -> None:
         (topic_id,) = await served.member.create("topic")
         unknown = UUID(int=4711)
@@ -87,7 +87,7 @@ def test_topics_by_id(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", versions_of(MetadataRequest))
-def test_a_topic_is_made_when_it_is_first_asked_for_if_the_broker_is_told_to(version: int) -> None:
+def test_metadata_auto_creates_a_topic_if_enabled(version: int) -> None:
     async def run(served: Served) -> None:
         allowed: dict[str, bool] = {"allow_auto_topic_creation": True} if version >= 4 else {}
         answer = await metadata(served, version, names("new", "no topic", "__consumer_offsets"), **allowed)
@@ -106,7 +106,7 @@ def test_a_topic_is_made_when_it_is_first_asked_for_if_the_broker_is_told_to(ver
     serve(run, {**AUTO, "num.partitions": "2"})
 
 
-def test_a_topic_that_is_made_on_demand_counts_against_the_quota_on_changes() -> None:
+def test_auto_creation_counts_toward_the_controller_mutation_quota() -> None:
     async def run(served: Served) -> None:
         served.quotas.update({frozenset({("user", None)}): {"controller_mutation_rate": 1.0}})
         for name, waits in (("first", True), ("second", True)):
@@ -151,7 +151,7 @@ def test_failed_auto_creation_returns_error_of_each_topic() -> None:
     serve(run, {**AUTO, "default.replication.factor": "3"})
 
 
-def test_a_topic_that_cannot_be_made_yet_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_auto_creation_without_a_controller_returns_unknown_topic(monkeypatch: pytest.MonkeyPatch) -> None:
     """librdkafka gives up all messages for a topic at once for any other error."""
 
     async def run(served: Served) -> None:
@@ -165,7 +165,7 @@ def test_a_topic_that_cannot_be_made_yet_is_unknown(monkeypatch: pytest.MonkeyPa
     serve(run, AUTO)
 
 
-def test_new_topic_has_the_defaults_of_the_asked_broker_before_those_of_the_controller(
+def test_auto_creation_prefers_the_receiving_brokers_defaults(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def run(served: Served) -> None:
@@ -228,7 +228,9 @@ def test_metadata_lists_authorized_operations_on_request(version: int) -> None:
         (12, ErrorCode.LISTENER_NOT_FOUND, [2, 1]),
     ],
 )
-def test_a_leader_without_the_clients_listener(version: int, error: ErrorCode, replicas: list[int]) -> None:
+def test_leader_without_the_clients_listener_is_reported_offline(
+    version: int, error: ErrorCode, replicas: list[int]
+) -> None:
     async def run(served: Served) -> None:
         controller, quorum = served.member.controller, served.member.quorum
         epoch = await controller.brokers.register(

@@ -148,7 +148,7 @@ async def test_offset_fetch_is_retriable_while_the_coordinator_is_unknown(versio
 
 @pytest.mark.parametrize("version", versions_of(OffsetFetchRequest))
 @on_virtual_time
-async def test_a_group_without_offsets_has_none(version: int) -> None:
+async def test_offset_fetch_returns_minus_one_without_a_commit(version: int) -> None:
     async with Coordinating() as it:
         assert await fetch(handlers_of(it), version) == (ErrorCode.NONE, {"t": [(0, -1, ErrorCode.NONE)]})
 
@@ -166,7 +166,7 @@ async def test_offset_fetch_from_wrong_coordinator_returns_error_of_its_version(
 
 
 @on_virtual_time
-async def test_several_groups_at_once() -> None:
+async def test_offset_fetch_returns_a_result_for_each_group() -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it, Denying({(Operation.DESCRIBE, "secret")}))
         await commit(handlers, 9)
@@ -182,7 +182,7 @@ async def test_several_groups_at_once() -> None:
 
 
 @on_virtual_time
-async def test_offset_requests_name_unknown_topics_and_partitions() -> None:
+async def test_offset_apis_handle_unknown_topics_and_partitions() -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
         assert await commit(handlers, 9, STRANGE) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -199,7 +199,7 @@ async def test_offset_requests_name_unknown_topics_and_partitions() -> None:
 
 
 @on_virtual_time
-async def test_a_topic_made_anew_begins_without_offsets() -> None:
+async def test_recreated_topic_has_no_committed_offsets() -> None:
     async with Coordinating() as it:
         await commit(handlers_of(it), 9)
         anew = handlers_of(it, image=FakeImage(FakeTopic("t", U, (0, 1, 2))))
@@ -208,7 +208,7 @@ async def test_a_topic_made_anew_begins_without_offsets() -> None:
 
 
 @on_virtual_time
-async def test_long_notes_are_refused_and_the_rest_is_committed() -> None:
+async def test_oversized_offset_metadata_fails_only_its_partition() -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
         request = commit_request(9, metadata="x" * 4097)
@@ -225,7 +225,7 @@ async def test_long_notes_are_refused_and_the_rest_is_committed() -> None:
 
 @pytest.mark.parametrize("version", versions_of(OffsetCommitRequest))
 @on_virtual_time
-async def test_members_commit_by_their_generation(version: int) -> None:
+async def test_offset_commit_validates_member_id_and_generation(version: int) -> None:
     async with Coordinating() as it:
         handlers = handlers_of(it)
         joined = await it.stable()
@@ -275,7 +275,7 @@ async def test_offsets_are_deleted() -> None:
 
 
 @on_virtual_time
-async def test_access_to_groups_and_topics() -> None:
+async def test_offset_apis_require_group_and_topic_acls() -> None:
     async with Coordinating() as it:
         await commit(handlers_of(it), 9)
         no_group = handlers_of(

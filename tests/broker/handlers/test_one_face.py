@@ -1,4 +1,4 @@
-"""`sprawl.routing=any`: what clients route by names one broker for all; what operators look at names every one."""
+"""With `sprawl.routing=any`, routing metadata advertises a single broker, while admin APIs list all brokers."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ async def told(served: Served, version: int) -> Any:
 
 
 @pytest.mark.parametrize("version", versions_of(MetadataRequest))
-def test_metadata_names_one_broker_that_leads_everything(version: int) -> None:
+def test_metadata_advertises_one_broker_as_leader_of_all_partitions(version: int) -> None:
     async def run(served: Served) -> None:
         for number in (2, 3):
             await join(served, number)
@@ -89,7 +89,7 @@ def test_metadata_names_one_broker_that_leads_everything(version: int) -> None:
     serve(run, endpoints=endpoints)
 
 
-def test_it_is_the_same_broker_whether_it_is_fenced_or_not() -> None:
+def test_advertised_broker_id_does_not_depend_on_fencing() -> None:
     async def run(served: Served) -> None:
         await join(served, 0, active=False)
         await join(served, 2)
@@ -106,7 +106,7 @@ def test_it_is_the_same_broker_whether_it_is_fenced_or_not() -> None:
 
 
 @pytest.mark.parametrize("is_one_address", [False, True])
-def test_clients_keep_a_broker_when_the_last_one_is_fenced(is_one_address) -> None:
+def test_metadata_still_lists_the_last_broker_when_it_is_fenced(is_one_address) -> None:
     async def run(served: Served) -> None:
         controller, quorum = served.member.controller, served.member.quorum
         await controller.create_topics([WantedTopic("topic", 1, 1)])
@@ -119,7 +119,7 @@ def test_clients_keep_a_broker_when_the_last_one_is_fenced(is_one_address) -> No
     serve(run, endpoints=endpoints if is_one_address else None)
 
 
-def test_without_an_advertised_address_clients_are_told_the_one_they_came_through() -> None:
+def test_advertised_address_defaults_to_the_address_the_client_connected_to() -> None:
     async def run(served: Served) -> None:
         await join(served, 2)
         routes = endpoints(served, advertised=False).routes(context())
@@ -128,7 +128,7 @@ def test_without_an_advertised_address_clients_are_told_the_one_they_came_throug
     serve(run)
 
 
-def test_a_groups_coordinator_is_that_broker_too() -> None:
+def test_coordinator_is_the_single_advertised_broker() -> None:
     async def run(served: Served) -> None:
         for number in (2, 3):
             await join(served, number)
@@ -172,7 +172,7 @@ def test_leader_hints_name_the_single_advertised_broker() -> None:
     serve(run)
 
 
-def test_java_is_told_every_broker_and_the_true_leaders() -> None:
+def test_java_client_gets_all_brokers_and_the_actual_leaders() -> None:
     async def run(served: Served) -> None:
         for number in (2, 3):
             await join(served, number)

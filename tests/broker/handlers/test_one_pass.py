@@ -1,4 +1,4 @@
-"""Produce and fetch decide about a topic once, and still notice each change of the client's rights."""
+"""Produce and Fetch authorize a topic once, and still apply every ACL change."""
 
 import asyncio
 import random
@@ -44,7 +44,7 @@ def batches_for(topic, count):
     return TopicProduceData(name=topic, partition_data=data)
 
 
-async def test_produce_checks_an_allowed_topic_once_and_refuses_each_batch_of_another(tmp_path):
+async def test_produce_authorizes_an_allowed_topic_once_and_a_denied_topic_per_batch(tmp_path):
     async with partition(tmp_path) as led:
         rights = Rights(("ann", "orders"))
         handlers = unguarded.produce_handlers(Router([led]), rights, lambda: 1)
@@ -100,7 +100,7 @@ async def test_other_user_cannot_read_through_a_fetch_session(tmp_path):
         assert await session.fetch("bob", 0) == (ErrorCode.TOPIC_AUTHORIZATION_FAILED, False)
 
 
-async def test_waiting_fetch_gets_no_records_after_its_right_is_taken_away(tmp_path):
+async def test_pending_fetch_fails_after_its_acl_is_revoked(tmp_path):
     async with partition(tmp_path) as led:
         rights = Rights(("ann", "orders"))
         waiting = asyncio.ensure_future(Session(led, rights).fetch("ann", 0, max_wait_ms=60_000))

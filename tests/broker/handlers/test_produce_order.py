@@ -1,4 +1,4 @@
-"""Records of one connection are appended in the order in which they came, also where some go through a thread."""
+"""Records from one connection are appended in arrival order, even if some are validated in a thread."""
 
 from __future__ import annotations
 
@@ -94,7 +94,7 @@ async def test_produce_requests_of_one_connection_are_handled_in_order() -> None
     assert node.taken[-1] == 4, "at once again"
 
 
-async def test_partitions_of_a_request_are_answered_one_by_one() -> None:
+async def test_produce_returns_a_result_per_partition() -> None:
     node = Node()
     node.may_work.set()
     refused = (await response_of(node.send(connection(), LARGE, SMALL, LARGE, key=None))).responses[0]
@@ -126,14 +126,14 @@ async def test_queued_records_of_disconnected_producer_are_appended_only_with_ac
     assert node.taken == [LARGE]
 
 
-async def test_a_refusal_without_an_answer_closes_the_connection() -> None:
+async def test_rejected_produce_with_acks_0_closes_the_connection() -> None:
     node = Node()
     node.may_work.set()
     with pytest.raises(Hangup, match="has no key"):
         await response_of(node.send(connection(), LARGE, key=None, acks=0))
 
 
-async def test_a_client_pauses_after_a_batch_that_becomes_too_large(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_client_is_muted_after_a_batch_exceeds_the_decompression_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     node, client = Node(), connection()
     monkeypatch.setattr("sprawl_protocol.produced.MAX_DECOMPRESSED", 4 << 20)
     node.may_work.set()
@@ -142,7 +142,7 @@ async def test_a_client_pauses_after_a_batch_that_becomes_too_large(monkeypatch:
     assert client.mute_seconds > 0
 
 
-async def test_requests_of_a_lost_connection_are_dropped_in_their_turn() -> None:
+async def test_cancelled_produce_is_skipped_without_reordering_the_others() -> None:
     node, client = Node(), connection()
     answers = [asyncio.ensure_future(response_of(node.send(client, count))) for count in (LARGE, 2, 3)]
     await asyncio.sleep(0)
@@ -153,7 +153,7 @@ async def test_requests_of_a_lost_connection_are_dropped_in_their_turn() -> None
     assert node.taken == [LARGE, 3]
 
 
-async def test_many_waiting_requests_are_appended_in_several_turns() -> None:
+async def test_queued_produce_requests_are_appended_over_several_loop_iterations() -> None:
     node, client = Node(), connection()
     answers = [asyncio.ensure_future(response_of(node.send(client, count))) for count in (LARGE, *range(1, 30))]
     await asyncio.sleep(0)

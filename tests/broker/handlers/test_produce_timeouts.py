@@ -1,4 +1,4 @@
-"""The timeout of a produce request is for other replicas, as in Kafka."""
+"""The produce timeout applies only to the wait for replication, as in Kafka."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ async def test_produce_times_out_only_while_waiting_for_replicas(monkeypatch: py
 @pytest.mark.parametrize(
     ("isr", "all_replicas", "by_replicas"), [((1,), True, False), ((1, 2), True, True), ((1, 2), False, False)]
 )
-async def test_a_commit_tells_whether_other_replicas_are_awaited(
+async def test_pending_commit_reports_whether_it_waits_for_followers(
     isr: tuple[int, ...], all_replicas: bool, by_replicas: bool, tmp_path: Path
 ) -> None:
     async with partition(tmp_path, isr, isr, sprawl_durability="fsync") as led:

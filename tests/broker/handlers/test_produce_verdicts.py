@@ -1,4 +1,4 @@
-"""The leader's answer to a wrong sequence number, and when it must not answer."""
+"""Produce error codes for sequence and storage errors when leadership is uncertain."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ async def refusal(code: ErrorCode, monkeypatch: pytest.MonkeyPatch, *, certain: 
 
 
 @pytest.mark.parametrize("code", [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.INVALID_PRODUCER_EPOCH])
-async def test_a_leader_that_may_have_a_successor_sends_producers_there_instead_of_judging_their_sequence(
+async def test_leader_without_a_lease_returns_not_leader_instead_of_a_sequence_error(
     code: ErrorCode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert await refusal(code, monkeypatch, certain=True) == code

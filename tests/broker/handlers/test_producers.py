@@ -95,7 +95,7 @@ def test_describe_producers_is_answered_by_replicas_and_redirected_by_other_brok
     tell("direct", 2, story)
 
 
-def test_describe_producers_is_answered_by_any_node_with_any_node_routing() -> None:
+def test_every_node_serves_describe_producers_if_routing_is_any() -> None:
     async def story(links: ClientLinks, names: list[str]) -> None:
         for partition in range(3):
             await write(links, names[0], partition, producer_id=partition, count=partition + 1)
@@ -111,7 +111,7 @@ def test_describe_producers_is_answered_by_any_node_with_any_node_routing() -> N
     tell("any", 1, story)
 
 
-def test_describe_producers_without_read_acl_is_refused() -> None:
+def test_describe_producers_requires_a_read_acl() -> None:
     nothing = cast(Any, None)  # the refusal comes before anything is looked up
     handlers = ProducerHandlers(nothing, nothing, nothing, Denying({(Operation.READ, "secret")}), lambda: 0)
     answer = asyncio.run(ask(handlers.describe_producers, asking(("secret", [4])), 0))

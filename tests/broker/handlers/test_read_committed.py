@@ -67,7 +67,7 @@ def aborted(data: PartitionData) -> list[tuple[int, int]]:
     return [(each.producer_id, each.first_offset) for each in data.aborted_transactions or ()]
 
 
-async def test_aborted_records_are_given_to_all_and_named_to_read_committed(tmp_path: Path) -> None:
+async def test_fetch_lists_aborted_transactions_only_for_read_committed(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         await begin(led)  # 0
         end(led, commit=False)  # 1
@@ -95,7 +95,7 @@ async def test_a_waiting_fetch_wakes_when_a_transaction_ends(tmp_path: Path) -> 
         assert (offsets(found), aborted(found)) == ([0, 1], [(7, 0)])
 
 
-async def test_the_latest_offset_is_the_last_stable_one(tmp_path: Path) -> None:
+async def test_list_offsets_returns_the_last_stable_offset_for_read_committed(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         send(led)
         await begin(led)
@@ -110,7 +110,7 @@ async def test_the_latest_offset_is_the_last_stable_one(tmp_path: Path) -> None:
         assert (await latest(COMMITTED), await latest(UNCOMMITTED)) == (1, 3)
 
 
-async def test_records_of_the_tier_come_with_the_tiers_aborted_transactions(tmp_path: Path) -> None:
+async def test_tiered_fetch_includes_aborted_transactions_from_the_tier(tmp_path: Path) -> None:
     """The log on this node knows no transaction that ended before it begins."""
 
     class Tier:

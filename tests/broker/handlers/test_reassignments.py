@@ -44,7 +44,7 @@ def moves(**targets: list[int] | None) -> AlterPartitionReassignmentsRequest:
 
 
 @pytest.mark.parametrize("version", versions_of(AlterPartitionReassignmentsRequest))
-def test_each_partition_is_answered_by_itself(version: int) -> None:
+def test_alter_reassignments_returns_a_result_per_partition(version: int) -> None:
     async def run(served: Served) -> None:
         await second_broker(served)
         await served.member.create("a", "b")

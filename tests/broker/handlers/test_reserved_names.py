@@ -78,7 +78,7 @@ def errors_in(answer: Any) -> set[ErrorCode]:
         (list(ways_into_transaction("sprawl-delays-any-0")), ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
     ],
 )
-async def test_each_way_into_a_reserved_name_is_refused(
+async def test_requests_for_reserved_group_and_transactional_ids_are_rejected(
     sprawl_cluster: Cluster, requests: list[tuple[Request, int]], error: ErrorCode
 ) -> None:
     sprawl_cluster.create_topic("orders", partitions=1)

@@ -76,7 +76,7 @@ async def share_through_faults(directory: Path, seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_members_timeouts_and_new_leaders_at_once_lose_nothing(tmp_path: Path, seed: int) -> None:
+def test_lock_timeouts_and_leader_changes_lose_no_records(tmp_path: Path, seed: int) -> None:
     share_through_faults(tmp_path, seed)
 
 
@@ -109,13 +109,13 @@ MISTAKES = (
 
 
 @pytest.mark.parametrize("mistake", MISTAKES, ids=lambda mistake: mistake.name)
-def test_planted_mistakes_are_found(tmp_path: Path, mistake: Mutant) -> None:
+def test_planted_bugs_are_caught(tmp_path: Path, mistake: Mutant) -> None:
     with planted(mistake), pytest.raises((AssertionError, TimeoutError)):
         for seed in range(20):
             share_through_faults(tmp_path / str(seed), seed)
 
 
-def test_a_start_offset_that_is_not_stored_is_found(tmp_path: Path) -> None:
+def test_planted_bug_that_skips_storing_the_start_offset_is_caught(tmp_path: Path) -> None:
     mistake = Mutant(
         "latest-resolved-twice",
         "sprawl.broker.share.led_share_partition:LedSharePartition._load",

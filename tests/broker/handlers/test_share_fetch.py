@@ -253,7 +253,7 @@ async def test_the_end_of_a_connection_or_session_releases_records_at_once(tmp_p
         assert await Member(node, "m3", 3).fetch() == [(0, 0, 3)]
 
 
-async def test_a_group_without_members_is_forgotten_when_another_one_begins(tmp_path: Path) -> None:
+async def test_idle_share_group_is_evicted_when_another_group_starts_fetching(tmp_path: Path) -> None:
     async with shared(tmp_path) as node:
         await node.states.client.initialize("h", 1, {(TOPIC, 0): 0})
         first = Member(node)
@@ -267,7 +267,7 @@ async def test_a_group_without_members_is_forgotten_when_another_one_begins(tmp_
             node.partitions.disconnected(2)
 
 
-async def test_an_error_names_no_leader_if_there_is_no_new_one(tmp_path: Path) -> None:
+async def test_error_response_has_leader_id_minus_one_without_a_new_leader(tmp_path: Path) -> None:
     """franz-go follows any leader id from 0 on, also to a broker that does not exist."""
     async with shared(tmp_path) as node:
         member, missing = Member(node), UUID(int=1)
@@ -285,7 +285,7 @@ async def test_an_error_names_no_leader_if_there_is_no_new_one(tmp_path: Path) -
         assert response.responses[0].partitions[0].current_leader.leader_id == -1
 
 
-async def test_share_groups_end_when_the_cluster_lowers_their_feature(tmp_path: Path) -> None:
+async def test_downgrading_share_version_closes_sessions_and_releases_locks(tmp_path: Path) -> None:
     async with shared(tmp_path) as node:
         await produce(node.led, 1)
         member = Member(node)
@@ -298,7 +298,7 @@ async def test_share_groups_end_when_the_cluster_lowers_their_feature(tmp_path: 
 
 
 @on_virtual_time
-async def test_a_lock_that_ends_lets_another_member_go_on(tmp_path: Path) -> None:
+async def test_record_is_redelivered_to_another_member_after_its_lock_expires(tmp_path: Path) -> None:
     async with shared(tmp_path, settings=DeliverySettings(lock_ms=20)) as node:
         await produce(node.led, 1)
         first, second = Member(node), Member(node, "m2", 2)
@@ -307,7 +307,7 @@ async def test_a_lock_that_ends_lets_another_member_go_on(tmp_path: Path) -> Non
         assert await first.acknowledge((0, 0, ACCEPT)) is ErrorCode.INVALID_RECORD_STATE
 
 
-async def test_the_first_request_of_a_session_has_no_acknowledgements(tmp_path: Path) -> None:
+async def test_acknowledgements_in_the_first_request_of_a_session_are_rejected(tmp_path: Path) -> None:
     async with shared(tmp_path) as node:
         response = await Member(node).raw_fetch((0, 0, ACCEPT))
         assert response.error_code == ErrorCode.INVALID_REQUEST
@@ -325,7 +325,7 @@ async def test_a_request_that_renews_locks_fetches_nothing(tmp_path: Path) -> No
         assert await member.acknowledge((0, 0, RENEW)) is ErrorCode.NONE
 
 
-async def test_a_state_that_cannot_be_stored_fails_the_acknowledgement(tmp_path: Path) -> None:
+async def test_failed_state_write_fails_the_acknowledgement(tmp_path: Path) -> None:
     async with shared(tmp_path) as node:
         await produce(node.led, 1)
         member = Member(node)
@@ -344,7 +344,7 @@ async def test_latest_is_resolved_once_and_stored(tmp_path: Path) -> None:
         assert await Member(node, "m2").fetch() == [(3, 3, 1)]
 
 
-async def test_earliest_begins_with_the_oldest_record(tmp_path: Path) -> None:
+async def test_offset_reset_earliest_starts_at_the_log_start_offset(tmp_path: Path) -> None:
     async with shared(tmp_path, start=-1, **{"share.auto.offset.reset": "earliest"}) as node:
         await produce(node.led, 3)
         node.led.delete_records(1)
@@ -364,7 +364,7 @@ async def test_read_committed_members_see_no_aborted_records(tmp_path: Path) -> 
         assert await member.fetch((1, 2, ACCEPT)) == [(3, 5, 1)]
 
 
-async def test_a_new_leader_goes_on_from_the_stored_state(tmp_path: Path) -> None:
+async def test_new_leader_resumes_from_the_stored_share_state(tmp_path: Path) -> None:
     async with shared(tmp_path) as node:
         await produce(node.led, 4)
         member = Member(node)
@@ -376,7 +376,7 @@ async def test_a_new_leader_goes_on_from_the_stored_state(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("order", ["off", "strict"])
 @on_virtual_time
-async def test_a_leader_that_may_have_a_successor_delivers_nothing(tmp_path: Path, order: str) -> None:
+async def test_leader_without_a_lease_delivers_no_records(tmp_path: Path, order: str) -> None:
     """Members of the successor may have finished the records already."""
     async with woken(tmp_path) as (led, lease), ShareStates() as states:
         await states.client.initialize("g", 1, {(TOPIC, 0): 0})
@@ -396,7 +396,7 @@ async def test_a_leader_that_may_have_a_successor_delivers_nothing(tmp_path: Pat
         node.partitions.stop()
 
 
-async def test_new_offsets_of_an_administrator_take_effect_at_once(tmp_path: Path) -> None:
+async def test_altered_share_offsets_fence_acknowledgements_and_apply_immediately(tmp_path: Path) -> None:
     async with shared(tmp_path) as node:
         await produce(node.led, 4)
         member = Member(node)
@@ -439,7 +439,7 @@ async def test_only_batches_with_acquired_records_are_sent(tmp_path: Path) -> No
         assert [header.base_offset for _, header in headers(found.records or b"")] == [2, 3]
 
 
-async def test_rejected_records_go_to_the_dead_letter_queue_and_the_group_goes_on(tmp_path: Path) -> None:
+async def test_rejected_record_is_dead_lettered_and_the_start_offset_advances(tmp_path: Path) -> None:
     async with shared(tmp_path, **{"errors.deadletterqueue.topic.name": "dlq.orders"}) as node:
         await produce(node.led, 2)
         member = Member(node)
@@ -452,7 +452,7 @@ async def test_rejected_records_go_to_the_dead_letter_queue_and_the_group_goes_o
 
 
 @on_virtual_time
-async def test_members_hear_nothing_of_a_share_coordinator_that_moves(tmp_path: Path) -> None:
+async def test_share_fetch_hides_share_coordinator_failover_from_members(tmp_path: Path) -> None:
     """Java's `poll` fails for good with an error that it does not know."""
     async with shared(tmp_path) as node:
         await produce(node.led, 1)
@@ -466,7 +466,7 @@ async def test_members_hear_nothing_of_a_share_coordinator_that_moves(tmp_path: 
 
 
 @on_virtual_time
-async def test_a_partition_that_is_being_loaded_holds_up_no_other(tmp_path: Path) -> None:
+async def test_loading_partition_does_not_block_other_partitions(tmp_path: Path) -> None:
     async with shared(tmp_path) as node:
         await node.states.client.initialize("g", 1, {(TOPIC, 1): 0})
         await produce(node.led, 1)
@@ -489,7 +489,7 @@ async def test_a_partition_that_is_being_loaded_holds_up_no_other(tmp_path: Path
 
 
 @on_virtual_time
-async def test_the_count_of_a_released_record_outlives_a_coordinator_that_is_away(tmp_path: Path) -> None:
+async def test_delivery_count_is_persisted_after_a_failed_state_write(tmp_path: Path) -> None:
     """Otherwise the next leader delivers the record beyond its limit."""
     async with shared(tmp_path, settings=DeliverySettings(lock_ms=20)) as node:
         await produce(node.led, 1)
@@ -501,7 +501,7 @@ async def test_the_count_of_a_released_record_outlives_a_coordinator_that_is_awa
         assert await Member(node, "m2").fetch() == [(0, 0, 2)]
 
 
-async def test_only_the_first_answer_of_a_session_lists_partitions_without_records(tmp_path: Path) -> None:
+async def test_only_the_first_response_of_a_session_lists_empty_partitions(tmp_path: Path) -> None:
     async with shared(tmp_path) as node:
         member = Member(node)
         (topic,) = (await member.raw_fetch()).responses
@@ -509,7 +509,7 @@ async def test_only_the_first_answer_of_a_session_lists_partitions_without_recor
         assert not (await member.raw_fetch()).responses
 
 
-async def test_a_node_with_old_rights_delivers_no_newer_record(tmp_path: Path) -> None:
+async def test_broker_with_stale_acls_delivers_no_newer_records(tmp_path: Path) -> None:
     async with shared(tmp_path) as node:
         await produce(node.led, 1)
         node.old_rights.begin([node.led])

@@ -137,7 +137,7 @@ async def test_a_group_that_does_not_exist_has_no_offsets() -> None:
 
 
 @on_virtual_time
-async def test_a_cluster_without_the_feature_refuses_share_groups_as_kafka_does() -> None:
+async def test_share_group_apis_return_unsupported_version_if_the_feature_is_off() -> None:
     """A cluster that an older version made has the feature at level 0."""
     async with asked() as it:
         it.follow(replace(IMAGE, features={}))

@@ -45,7 +45,7 @@ def offsets(acquired: Sequence[tuple[int, int, int]]) -> list[int]:
     return [offset for first, last, _ in acquired for offset in range(first, last + 1)]
 
 
-async def test_members_have_one_record_of_a_key_at_a_time(tmp_path: Path) -> None:
+async def test_only_one_record_per_key_is_acquired_at_a_time(tmp_path: Path) -> None:
     async with ordered(tmp_path) as node:
         await produce(node.led, "a", "b", "a", "a", "c", "b")
         first, second = Member(node), Member(node, "m2", 2)
@@ -57,7 +57,7 @@ async def test_members_have_one_record_of_a_key_at_a_time(tmp_path: Path) -> Non
         assert offsets(await first.fetch()) == [5]
 
 
-async def test_the_next_record_of_a_key_comes_with_the_fetch_that_acknowledges_the_last_one(tmp_path: Path) -> None:
+async def test_acknowledging_fetch_returns_the_next_record_of_the_key(tmp_path: Path) -> None:
     async with ordered(tmp_path) as node:
         await produce(node.led, "a", "a", "a")
         member = Member(node)
@@ -75,13 +75,13 @@ async def test_a_released_record_comes_before_the_next_one_of_its_key(tmp_path: 
         assert await member.fetch((0, 0, ACCEPT), max_wait_ms=LONG_MS) == [(1, 1, 1)]
 
 
-async def test_records_without_a_key_wait_for_nobody_but_an_empty_key_is_a_key(tmp_path: Path) -> None:
+async def test_null_keys_are_unordered_but_empty_keys_are_ordered(tmp_path: Path) -> None:
     async with ordered(tmp_path) as node:
         await produce(node.led, None, None, "", "")
         assert offsets(await Member(node).fetch()) == [0, 1, 2]
 
 
-async def test_a_key_waits_until_the_end_of_its_record_is_stored(tmp_path: Path) -> None:
+async def test_key_stays_blocked_until_its_acknowledgement_is_persisted(tmp_path: Path) -> None:
     async with ordered(tmp_path) as node:
         await produce(node.led, "a", "a")
         first, second = Member(node), Member(node, "m2", 2)
@@ -94,7 +94,7 @@ async def test_a_key_waits_until_the_end_of_its_record_is_stored(tmp_path: Path)
 
 
 @on_virtual_time
-async def test_a_record_that_was_delivered_too_often_frees_its_key(tmp_path: Path) -> None:
+async def test_reaching_the_delivery_limit_unblocks_the_key(tmp_path: Path) -> None:
     settings = DeliverySettings(delivery_limit=2, lock_ms=20)
     async with ordered(tmp_path, settings=settings) as node:
         await produce(node.led, "a", "a")
@@ -105,7 +105,7 @@ async def test_a_record_that_was_delivered_too_often_frees_its_key(tmp_path: Pat
 
 
 @pytest.mark.parametrize("codec", list(Codec))
-async def test_an_answer_has_no_more_than_twice_the_bytes_of_its_records(tmp_path: Path, codec: Codec) -> None:
+async def test_response_is_at_most_twice_the_size_of_its_acquired_records(tmp_path: Path, codec: Codec) -> None:
     async with ordered(tmp_path) as node:
         await produce(node.led, *"abbbbbbbbbbc", size=1000, compression=codec)
         member = Member(node)
@@ -129,7 +129,7 @@ async def test_a_new_leader_keeps_the_order(tmp_path: Path) -> None:
         assert offsets(await Member(node, "m2").fetch()) == [0, 3]
 
 
-async def test_a_changed_setting_covers_records_that_are_out_already(tmp_path: Path) -> None:
+async def test_enabling_key_order_applies_to_already_acquired_records(tmp_path: Path) -> None:
     async with ordered(tmp_path, **{"share.key.order.mode": "off"}) as node:
         await produce(node.led, "a", "a", "b", "a")
         first, second = Member(node), Member(node, "m2", 2)
@@ -144,7 +144,7 @@ async def test_a_changed_setting_covers_records_that_are_out_already(tmp_path: P
         assert await first.fetch() == [(3, 3, 1)], "without an order"
 
 
-async def test_a_new_leader_reads_the_keys_of_records_below_the_newest_stored_one(tmp_path: Path) -> None:
+async def test_new_leader_rebuilds_key_order_for_unacknowledged_records(tmp_path: Path) -> None:
     async with ordered(tmp_path, **{"share.key.order.mode": "off"}) as node:
         await produce(node.led, "a", "b", "a", "c")
         member = Member(node)
@@ -175,7 +175,7 @@ async def test_a_deleted_record_frees_its_key(tmp_path: Path) -> None:
         assert await member.fetch(max_wait_ms=LONG_MS) == [(2, 2, 1)]
 
 
-async def test_a_rejected_record_becomes_a_dead_letter_and_its_key_goes_on(tmp_path: Path) -> None:
+async def test_rejected_record_is_dead_lettered_and_unblocks_its_key(tmp_path: Path) -> None:
     async with ordered(tmp_path, **{"errors.deadletterqueue.topic.name": "dlq.orders"}) as node:
         await produce(node.led, "a", "a")
         member = Member(node)
@@ -184,15 +184,15 @@ async def test_a_rejected_record_becomes_a_dead_letter_and_its_key_goes_on(tmp_p
         assert [letters[:2] for letters in node.letters] == [(0, 1)]
 
 
-def test_a_dead_letter_that_keeps_its_key_is_found(tmp_path: Path) -> None:
+def test_planted_bug_that_blocks_a_dead_lettered_key_is_caught(tmp_path: Path) -> None:
     written = "sprawl.broker.share.queued_share_partition:QueuedSharePartition.written"
     bug = Mutant("", written, "ended += offsets", "ended += [] if state is RecordState.ARCHIVING else offsets")
     with planted(bug), pytest.raises(AssertionError):
-        on_virtual_time(test_a_rejected_record_becomes_a_dead_letter_and_its_key_goes_on)(tmp_path)
+        on_virtual_time(test_rejected_record_is_dead_lettered_and_unblocks_its_key)(tmp_path)
 
 
 @on_virtual_time
-async def test_a_failed_record_pauses_and_holds_up_only_its_key(tmp_path: Path) -> None:
+async def test_release_backoff_blocks_only_the_records_key(tmp_path: Path) -> None:
     pause = {"share.release.backoff.mode": "exponential", "share.release.backoff.ms": "50"}
     settings = DeliverySettings(max_locks=2)
     async with ordered(tmp_path, settings=settings, **pause) as node:
@@ -207,7 +207,7 @@ async def test_a_failed_record_pauses_and_holds_up_only_its_key(tmp_path: Path) 
 
 
 @on_virtual_time
-async def test_pauses_work_without_an_order(tmp_path: Path) -> None:
+async def test_release_backoff_works_without_key_order(tmp_path: Path) -> None:
     pause = {"share.release.backoff.mode": "fixed", "share.release.backoff.ms": "40"}
     async with shared(tmp_path, **pause) as node:
         await produce(node.led, *"aabcd")
@@ -220,7 +220,7 @@ async def test_pauses_work_without_an_order(tmp_path: Path) -> None:
         assert await second.fetch() == [(1, 1, 2)], "the consumer has closed, so there is no pause"
 
 
-async def test_a_member_may_have_a_whole_key_in_batches(tmp_path: Path) -> None:
+async def test_batch_mode_delivers_several_records_of_a_key_to_one_member(tmp_path: Path) -> None:
     async with ordered(tmp_path, **{"share.key.order.mode": "batch"}) as node:
         await produce(node.led, *"aabab")
         first, second = Member(node), Member(node, "m2", 2)
@@ -233,7 +233,7 @@ async def test_a_member_may_have_a_whole_key_in_batches(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("in_one_request", [True, False])
-async def test_a_record_that_the_client_cannot_read_repeats_only_its_key_and_only_once(
+async def test_undeserializable_record_causes_one_redelivery_of_later_records_of_its_key(
     tmp_path: Path, in_one_request: bool
 ) -> None:
     """Java releases a record that its deserializer refuses, and hands the later ones to the application."""
@@ -253,7 +253,7 @@ async def test_a_record_that_the_client_cannot_read_repeats_only_its_key_and_onl
         assert node.partitions.of_group("g")[0].records.start_offset == 5
 
 
-async def test_a_last_release_beside_a_refused_acknowledgement_ends_its_record(tmp_path: Path) -> None:
+async def test_release_at_the_delivery_limit_archives_the_record_despite_a_rejected_ack(tmp_path: Path) -> None:
     settings = DeliverySettings(delivery_limit=1)
     async with ordered(tmp_path, settings=settings, **{"share.key.order.mode": "batch"}) as node:
         await produce(node.led, "a", "a")
@@ -282,7 +282,7 @@ async def test_a_backlog_of_many_keys_is_not_reported(tmp_path: Path) -> None:
         assert node.partitions.stuck() == {}
 
 
-async def test_two_records_of_a_key_that_end_together_do_not_come_again(tmp_path: Path) -> None:
+async def test_records_of_a_key_accepted_together_are_not_redelivered(tmp_path: Path) -> None:
     async with ordered(tmp_path, **{"share.key.order.mode": "batch"}) as node:
         await produce(node.led, "a", "b", "a")
         member = Member(node)
@@ -304,7 +304,7 @@ async def test_waiting_dead_letters_keep_the_key_mask_of_their_topic(tmp_path, m
         assert [record.key for record in waiting] == keys
 
 
-async def test_waiting_records_say_why_they_wait(tmp_path: Path) -> None:
+async def test_waiting_records_report_their_wait_reason(tmp_path: Path) -> None:
     pause = {"share.release.backoff.mode": "fixed", "share.release.backoff.ms": "60000"}
     async with ordered(tmp_path, **pause) as node:
         await produce(node.led, *"aabbc")
@@ -327,7 +327,7 @@ async def test_waiting_records_say_why_they_wait(tmp_path: Path) -> None:
         assert (summary.locked, summary.waiting, summary.paused) == (2, 2, 1)
 
 
-async def test_a_key_that_holds_up_a_whole_partition_is_told_by_its_offset(
+async def test_key_that_blocks_a_partition_is_reported_by_offset(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sprawl.broker.share.key_order.CROWDED", 0)
@@ -350,9 +350,7 @@ async def test_a_key_that_holds_up_a_whole_partition_is_told_by_its_offset(
         assert node.partitions.stuck() == {}
 
 
-async def test_an_answer_has_all_records_that_it_gives_to_the_member(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_response_contains_every_acquired_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients acknowledge a missing record as a gap, and it would be lost."""
     async with ordered(tmp_path) as node:
         for key in "abac":
@@ -426,7 +424,7 @@ def test_the_next_record_of_a_key_follows_at_once(tmp_path: Path) -> None:
     next_of_a_key(tmp_path)
 
 
-async def test_a_group_that_is_set_back_gets_all_records_again_in_order(tmp_path: Path) -> None:
+async def test_offset_reset_redelivers_all_records_in_key_order(tmp_path: Path) -> None:
     pause = {"share.release.backoff.mode": "fixed", "share.release.backoff.ms": "60000"}
     async with ordered(tmp_path, **pause) as node:
         await produce(node.led, *"aabb")
@@ -441,7 +439,7 @@ async def test_a_group_that_is_set_back_gets_all_records_again_in_order(tmp_path
 
 
 @pytest.mark.parametrize("order", ["strict", "batch"])
-async def test_other_keys_pass_a_busy_key_also_with_a_new_leader(tmp_path: Path, order: str) -> None:
+async def test_hot_key_does_not_block_other_keys_even_after_a_leader_change(tmp_path: Path, order: str) -> None:
     async with asyncio.timeout(60), ordered(tmp_path, **{"share.key.order.mode": order}) as node:
         for _ in range(30):
             await produce(node.led, *["hot"] * 2_000)
@@ -460,7 +458,7 @@ async def test_other_keys_pass_a_busy_key_also_with_a_new_leader(tmp_path: Path,
 
 
 @pytest.mark.parametrize("codec", [Codec.NONE, Codec.ZSTD])
-async def test_one_member_gets_other_keys_beside_a_busy_one_whose_batches_are_forgotten(
+async def test_hot_key_with_evicted_batches_is_delivered_in_order_without_blocking_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, codec: Codec
 ) -> None:
     monkeypatch.setattr("sprawl.broker.share.key_order.CROWDED", 4)
@@ -475,7 +473,7 @@ async def test_one_member_gets_other_keys_beside_a_busy_one_whose_batches_are_fo
             assert await member.fetch((earlier, earlier, ACCEPT), max_wait_ms=LONG_MS) == [(offset, offset, 1)]
 
 
-async def test_the_stored_state_stays_small_and_the_oldest_records_go_on(
+async def test_stored_state_is_bounded_and_the_oldest_records_are_still_delivered(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sprawl.broker.share.queued_share_partition.MAX_STORED_RANGES", 5)
@@ -518,7 +516,7 @@ async def test_compaction_removes_the_backlog_of_a_busy_key(tmp_path: Path, monk
         assert summary.waiting == 0
 
 
-async def test_a_transaction_marker_behind_the_last_record_is_no_lag(tmp_path: Path) -> None:
+async def test_trailing_transaction_marker_does_not_count_as_lag(tmp_path: Path) -> None:
     async with ordered(tmp_path) as node:
         await begin(node.led)
         member = Member(node)

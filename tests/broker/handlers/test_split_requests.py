@@ -1,4 +1,4 @@
-"""Parts of a request that other nodes answer: who is asked again, and what the client is told in the end."""
+"""Requests that are split across nodes: retries, and the errors that reach the client."""
 
 from __future__ import annotations
 
@@ -38,13 +38,13 @@ def ask(answers: Sequence[ErrorCode], *, repeatable: bool) -> tuple[Answer, int]
     return told, asked
 
 
-def test_a_node_that_is_starting_is_asked_again() -> None:
+def test_request_to_a_starting_broker_is_retried() -> None:
     told, asked = ask([ErrorCode.BROKER_NOT_AVAILABLE, ErrorCode.NONE], repeatable=True)
     assert told == ("a", 0)
     assert asked == 2
 
 
-def test_a_client_hears_at_once_that_its_leader_epoch_is_old() -> None:
+def test_fenced_leader_epoch_is_returned_without_a_retry() -> None:
     told, asked = ask([ErrorCode.FENCED_LEADER_EPOCH], repeatable=True)
     assert (told, asked) == (("a", int(ErrorCode.FENCED_LEADER_EPOCH)), 1)
 

@@ -98,7 +98,7 @@ async def test_the_broker_creates_internal_topics() -> None:
 
 
 @on_virtual_time
-async def test_failures_to_create_topics_are_told_in_the_status() -> None:
+async def test_heartbeat_status_reports_internal_topic_creation_failures() -> None:
     async with asked(MayNotCreate()) as it:
         answer = await it.beat()
         assert "Unauthorized to CREATE on topics app-changelog" in answer.status[0].status_detail
@@ -129,7 +129,7 @@ async def test_failures_to_create_topics_are_told_in_the_status() -> None:
         (0, {"topology": {"subtopologies": [{"source_topics": ["no name"]}]}}, ErrorCode.STREAMS_INVALID_TOPOLOGY),
     ],
 )
-def test_d5_heartbeats_that_are_refused(epoch: int, fields: dict[str, Any], code: ErrorCode) -> None:
+def test_invalid_streams_heartbeat_is_rejected(epoch: int, fields: dict[str, Any], code: ErrorCode) -> None:
     @on_virtual_time
     async def run() -> None:
         async with asked() as it:
@@ -162,7 +162,7 @@ async def test_a_group_is_described_with_its_topology_and_tasks() -> None:
 
 
 @on_virtual_time
-async def test_descriptions_of_topologies_are_not_kept() -> None:
+async def test_topology_description_update_returns_unsupported_version() -> None:
     async with asked() as it:
         answer = await it.ask(StreamsGroupTopologyDescriptionUpdateRequest, group_id=GROUP, member_id="m1")
         assert answer.error_code == ErrorCode.UNSUPPORTED_VERSION

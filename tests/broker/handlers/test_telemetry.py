@@ -91,7 +91,7 @@ def test_telemetry_is_announced_to_librdkafka_only_if_there_is_a_subscription() 
     assert list(telemetry.announced(served, python)) == served
 
 
-def test_without_a_subscription_clients_are_told_to_push_nothing() -> None:
+def test_no_metrics_are_requested_without_a_subscription() -> None:
     told = World().get()
     assert (told.error_code, told.requested_metrics, told.push_interval_ms) == (0, [], 300_000)
     assert told.client_instance_id != NO_ID
@@ -123,7 +123,7 @@ async def test_a_push_needs_a_client_instance_id() -> None:
     assert await World().push(told) == ErrorCode.INVALID_REQUEST
 
 
-async def test_a_changed_subscription_is_told_at_once() -> None:
+async def test_push_after_a_subscription_change_returns_unknown_subscription_id() -> None:
     world = World({"all": {"metrics": "one."}})
     told = world.get()
     assert await world.push(told) == 0

@@ -1,4 +1,4 @@
-"""Requests for the controller while there is none: every kind is answered, with the reason, on the connection."""
+"""Controller requests get an error response with the reason while no controller is available."""
 
 from __future__ import annotations
 
@@ -69,14 +69,14 @@ def answer(request: Request, version: int, problem: Exception | None = None) -> 
 
 
 @pytest.mark.parametrize("version", versions_of(CreateTopicsRequest))
-def test_topics_that_cannot_be_created_are_refused_one_by_one(version: int) -> None:
+def test_create_topics_without_a_controller_times_out_per_topic(version: int) -> None:
     wanted = [CreatableTopic(name=name, num_partitions=1, replication_factor=1) for name in ("a", "b")]
     found = answer(CreateTopicsRequest(topics=wanted), version).topics
     told = [(each.name, each.error_code, each.error_message) for each in found]
     assert told == [(name, ErrorCode.REQUEST_TIMED_OUT, WHY) for name in ("a", "b")]
 
 
-def test_topics_that_cannot_be_deleted_are_named_as_they_were_asked_for() -> None:
+def test_delete_topics_error_echoes_the_requested_names_and_ids() -> None:
     one = UUID(int=1)
     by_state = DeleteTopicsRequest(topics=[DeleteTopicState(name="a"), DeleteTopicState(name=None, topic_id=one)])
     found = answer(by_state, DeleteTopicsRequest.MAX_VERSION).responses
@@ -102,7 +102,7 @@ def test_topics_that_cannot_be_deleted_are_named_as_they_were_asked_for() -> Non
     ],
     ids=["CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs"],
 )
-def test_other_kinds_are_refused_item_by_item_too(request_: Request, answers: str) -> None:
+def test_other_controller_requests_time_out_per_item(request_: Request, answers: str) -> None:
     (item,) = getattr(answer(request_, request_.MAX_VERSION), answers)
     assert (item.error_code, item.error_message) == (ErrorCode.REQUEST_TIMED_OUT, WHY)
     assert getattr(item, "name", None) or item.resource_name == "a"
@@ -115,7 +115,7 @@ def test_unanswered_controller_request_reports_unknown_outcome() -> None:
     assert "may have applied the request" in found.error_message
 
 
-def test_a_kind_with_an_error_of_its_own_is_refused_as_a_whole() -> None:
+def test_elect_leaders_without_a_controller_returns_a_top_level_error() -> None:
     refused = answer(ElectLeadersRequest(topic_partitions=None), ElectLeadersRequest.MAX_VERSION)
     assert refused.error_code == ErrorCode.REQUEST_TIMED_OUT
 
@@ -159,7 +159,9 @@ def created(*codes: int) -> CreateTopicsResponse:
         (_moved(ErrorCode.NONE), False),
     ],
 )
-def test_request_refused_by_resigning_controller_goes_to_next_controller(answer: Response, passed_on: bool) -> None:
+def test_request_rejected_by_a_resigning_controller_is_forwarded_to_its_successor(
+    answer: Response, passed_on: bool
+) -> None:
     node, request = NextController(), CreateTopicsRequest()
     context = RequestContext(7, "client", "127.0.0.1", ANONYMOUS, "PLAINTEXT", 1)
     handler = ActiveController().route(lambda _, __: answer, cast("Forwarder", node))
@@ -185,7 +187,7 @@ class Starting:
         return now
 
 
-def test_a_controller_that_is_still_starting_is_asked_again() -> None:
+def test_request_to_a_starting_controller_is_retried() -> None:
     busy = ErrorCode.BROKER_NOT_AVAILABLE
     node = Starting(ApiError(busy, "still starting"), EnvelopeResponse(error_code=int(busy)), EnvelopeResponse())
 

@@ -1,4 +1,4 @@
-"""CreateTopics, DeleteTopics, CreatePartitions in every version: what is made, and what each refusal says."""
+"""CreateTopics, DeleteTopics and CreatePartitions in every version: results and errors."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def create(
 
 
 @pytest.mark.parametrize("version", versions_of(CreateTopicsRequest))
-def test_a_topic_is_made(version: int) -> None:
+def test_create_topics_creates_the_topic_and_returns_its_configs(version: int) -> None:
     async def run(served: Served) -> None:
         (made,) = await create(served, creatable("events", 3, retention_ms="60000"), version=version)
         topic = served.member.quorum.image.topics["events"]
@@ -62,7 +62,7 @@ def test_a_topic_is_made(version: int) -> None:
 
 
 @pytest.mark.parametrize("version", versions_of(CreateTopicsRequest))
-def test_asking_whether_it_could_be_made_makes_nothing(version: int) -> None:
+def test_validate_only_creates_no_topic(version: int) -> None:
     async def run(served: Served) -> None:
         (made,) = await create(served, creatable("events"), version=version, validate_only=True)
         assert made.error_code == 0
@@ -96,7 +96,9 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("asked", "code", "told"), REFUSED, ids=lambda value: getattr(value, "name", str(value))[:30])
-def test_invalid_topic_is_refused_and_others_are_created(asked: CreatableTopic, code: ErrorCode, told: str) -> None:
+def test_invalid_topic_is_rejected_and_the_others_are_created(
+    asked: CreatableTopic, code: ErrorCode, told: str
+) -> None:
     async def run(served: Served) -> None:
         await served.member.create("present", "taken_name")
         good, refused = await create(served, creatable("good"), asked)
@@ -130,7 +132,7 @@ def assigned(**homes: list[int]) -> CreatableTopic:
         (assigned(p0=[7]), ErrorCode.INVALID_REPLICA_ASSIGNMENT, "broker 7"),
     ],
 )
-def test_a_manual_assignment(asked: CreatableTopic, code: ErrorCode, told: str) -> None:
+def test_create_topics_validates_a_manual_assignment(asked: CreatableTopic, code: ErrorCode, told: str) -> None:
     async def run(served: Served) -> None:
         (answer,) = await create(served, asked)
         assert (answer.error_code, told in (answer.error_message or "")) == (code, True), answer.error_message
@@ -138,7 +140,7 @@ def test_a_manual_assignment(asked: CreatableTopic, code: ErrorCode, told: str) 
     serve(run)
 
 
-def test_manual_assignment_with_partition_count_is_refused() -> None:
+def test_manual_assignment_with_a_partition_count_is_an_invalid_request() -> None:
     async def run(served: Served) -> None:
         asked = assigned(p0=[1])
         asked.num_partitions = 1
@@ -148,7 +150,7 @@ def test_manual_assignment_with_partition_count_is_refused() -> None:
     serve(run)
 
 
-def test_the_brokers_defaults_stand_in_for_minus_one() -> None:
+def test_minus_one_selects_the_default_partitions_and_replication_factor() -> None:
     async def run(served: Served) -> None:
         (answer,) = await create(served, creatable("events", -1, -1))
         assert (answer.error_code, answer.num_partitions, answer.replication_factor) == (0, 4, 1)
@@ -156,7 +158,7 @@ def test_the_brokers_defaults_stand_in_for_minus_one() -> None:
     serve(run, {"num.partitions": "4"})
 
 
-def test_a_topic_named_twice_is_not_made() -> None:
+def test_duplicate_topic_name_in_a_request_is_rejected() -> None:
     async def run(served: Served) -> None:
         answers = await create(served, creatable("twice"), creatable("twice"), creatable("once"))
         assert {each.name: each.error_code for each in answers} == {"twice": ErrorCode.INVALID_REQUEST, "once": 0}
@@ -164,7 +166,7 @@ def test_a_topic_named_twice_is_not_made() -> None:
     serve(run)
 
 
-def test_create_topics_without_create_acl_is_refused() -> None:
+def test_create_topics_requires_a_create_acl() -> None:
     async def run(served: Served) -> None:
         served.access.forbidden = {
             (Operation.CREATE, "kafka-cluster"),
@@ -226,7 +228,7 @@ def test_internal_topics_are_protected_from_deletion() -> None:
     serve(run)
 
 
-def test_a_topic_named_by_name_and_by_id_is_not_deleted() -> None:
+def test_deleting_a_topic_by_both_name_and_id_is_rejected() -> None:
     async def run(served: Served) -> None:
         (topic_id,) = await served.member.create("topic")
         states = [DeleteTopicState(name="topic"), DeleteTopicState(topic_id=topic_id)]
@@ -304,7 +306,7 @@ def test_partitions_are_added(version: int) -> None:
     serve(run)
 
 
-def test_refused_topics_and_partitions_do_not_use_up_the_quota() -> None:
+def test_rejected_requests_do_not_consume_the_mutation_quota() -> None:
     async def run(served: Served) -> None:
         await served.member.create("present")
         served.quotas.update({frozenset({("user", None)}): {"controller_mutation_rate": 1.0}})
@@ -326,7 +328,7 @@ def test_refused_topics_and_partitions_do_not_use_up_the_quota() -> None:
     serve(run)
 
 
-def test_nodes_create_internal_topics_whatever_the_default_quota_says() -> None:
+def test_internal_topic_creation_is_exempt_from_the_mutation_quota() -> None:
     async def run(served: Served) -> None:
         served.quotas.update({frozenset({("user", None)}): {"controller_mutation_rate": 1.0}})
         served.peer = PeerIdentity(2, "directory", "cluster")
@@ -337,7 +339,7 @@ def test_nodes_create_internal_topics_whatever_the_default_quota_says() -> None:
     serve(run)
 
 
-def test_a_broker_without_a_default_replication_factor_creates_topics_that_name_theirs() -> None:
+def test_replication_factor_is_required_if_the_broker_has_no_default() -> None:
     async def run(served: Served) -> None:
         named, unnamed = await create(served, creatable("named"), creatable("unnamed", replication=-1))
         assert (named.error_code, unnamed.error_code) == (0, ErrorCode.INVALID_REPLICATION_FACTOR)

@@ -71,7 +71,7 @@ async def test_offsets_are_committed_in_transactions_in_every_version(version: i
 
 @pytest.mark.parametrize("version", [each for each in versions_of(OffsetFetchRequest) if each >= 7])
 @on_virtual_time
-async def test_stable_offsets_are_refused_while_a_transaction_is_open(version: int) -> None:
+async def test_require_stable_returns_unstable_offset_commit_during_a_transaction(version: int) -> None:
     async with Coordinating() as it:
         handlers = offset_handlers_of(it)
         await it.commit(1)
@@ -84,7 +84,7 @@ async def test_stable_offsets_are_refused_while_a_transaction_is_open(version: i
 
 @pytest.mark.parametrize("version", VERSIONS)
 @on_virtual_time
-async def test_commits_in_transactions_are_refused_with_the_errors_of_their_version(version: int) -> None:
+async def test_txn_offset_commit_returns_version_specific_errors(version: int) -> None:
     async with Coordinating() as it:
         unknown = ErrorCode.UNKNOWN_TOPIC_ID if version >= 6 else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         assert await commit(it, version, STRANGE) == unknown
@@ -99,7 +99,7 @@ async def test_commits_in_transactions_are_refused_with_the_errors_of_their_vers
 
 
 @on_virtual_time
-async def test_commits_in_transactions_need_rights_on_the_transaction_the_group_and_the_topic() -> None:
+async def test_txn_offset_commit_requires_transactional_id_group_and_topic_acls() -> None:
     async with Coordinating() as it:
         for operation, name, error in (
             (Operation.WRITE, "id", ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED),

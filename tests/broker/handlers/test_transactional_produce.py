@@ -1,4 +1,4 @@
-"""Transactional produce requests: refusals, and their order while a coordinator is asked."""
+"""Transactional produce requests: errors, and ordering during verification with the coordinator."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ async def outcome(answer: Any) -> tuple[ErrorCode, int]:
     return ErrorCode(found.error_code), found.base_offset
 
 
-async def test_a_producers_batches_stay_in_order_while_the_coordinator_is_asked(tmp_path: Path) -> None:
+async def test_batches_stay_in_order_during_transaction_verification(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         coordinator = Coordinator()
         coordinator.may_answer.clear()
@@ -78,7 +78,7 @@ async def test_a_producers_batches_stay_in_order_while_the_coordinator_is_asked(
         assert await outcome(node.send(batch(sequence=3))) == (ErrorCode.NONE, 4)
 
 
-async def test_a_request_that_wants_no_answer_waits_for_the_coordinator_too(tmp_path: Path) -> None:
+async def test_produce_with_acks_0_is_also_verified_with_the_coordinator(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         coordinator = Coordinator()
         coordinator.may_answer.clear()
@@ -95,7 +95,7 @@ async def test_a_request_that_wants_no_answer_waits_for_the_coordinator_too(tmp_
             await response_of(refusing.send(batch(8), acks=0))
 
 
-async def test_a_request_has_batches_of_one_producer(tmp_path: Path) -> None:
+async def test_request_with_several_producer_ids_is_rejected(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         node = Node(led, Coordinator())
         with pytest.raises(ApiError) as refused:
@@ -106,7 +106,7 @@ async def test_a_request_has_batches_of_one_producer(tmp_path: Path) -> None:
         assert led.log.log_end_offset == 0
 
 
-async def test_a_plain_batch_is_refused_while_the_producers_transaction_is_open(tmp_path: Path) -> None:
+async def test_non_transactional_batch_in_an_open_transaction_is_rejected(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         node = Node(led, Coordinator())
         assert await outcome(node.send(batch())) == (ErrorCode.NONE, 0)
@@ -114,7 +114,7 @@ async def test_a_plain_batch_is_refused_while_the_producers_transaction_is_open(
         assert await outcome(node.send(plain, name=None)) == (ErrorCode.INVALID_TXN_STATE, -1)
 
 
-async def test_control_batches_of_clients_are_refused(tmp_path: Path) -> None:
+async def test_clients_cannot_produce_control_batches(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         control = build_batch([Record(0, NOW, b"", b"")], producer_id=7, producer_epoch=0, control=True)
         assert await outcome(Node(led, Coordinator()).send(control)) == (ErrorCode.INVALID_RECORD, -1)

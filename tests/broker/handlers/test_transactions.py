@@ -86,7 +86,7 @@ def results(topics: Any) -> dict[tuple[str, int], ErrorCode]:
 
 @pytest.mark.parametrize("version", versions_of(EndTxnRequest))
 @on_virtual_time
-async def test_a_transaction_in_every_version(version: int) -> None:
+async def test_transaction_commits_in_every_api_version(version: int) -> None:
     async with TransactionCoordinating() as it:
         handlers = Handlers(it)
         assert await handlers.init(min(version, 5)) is ErrorCode.NONE
@@ -101,7 +101,7 @@ async def test_a_transaction_in_every_version(version: int) -> None:
 
 
 @on_virtual_time
-async def test_a_producer_sends_id_and_epoch_or_neither() -> None:
+async def test_init_producer_id_requires_both_id_and_epoch_or_neither() -> None:
     async with TransactionCoordinating() as it:
         handlers = Handlers(it)
         assert await handlers.init(producer_id=1) is ErrorCode.INVALID_REQUEST
@@ -110,7 +110,7 @@ async def test_a_producer_sends_id_and_epoch_or_neither() -> None:
 
 
 @on_virtual_time
-async def test_older_clients_are_told_of_an_invalid_epoch_instead_of_a_fence() -> None:
+async def test_old_versions_get_invalid_producer_epoch_instead_of_producer_fenced() -> None:
     async with TransactionCoordinating() as it:
         handlers = Handlers(it)
         await handlers.init()
@@ -126,7 +126,7 @@ async def test_older_clients_are_told_of_an_invalid_epoch_instead_of_a_fence() -
 
 
 @on_virtual_time
-async def test_partitions_are_added_all_or_none() -> None:
+async def test_add_partitions_to_txn_is_atomic() -> None:
     async with TransactionCoordinating() as it:
         handlers = Handlers(it, Denying({(Operation.WRITE, "secret")}))
         await handlers.init()
@@ -177,7 +177,7 @@ async def test_nodes_verify_and_add_partitions_of_many_transactions_at_once() ->
 
 
 @on_virtual_time
-async def test_offsets_of_a_group_take_part_as_a_partition() -> None:
+async def test_add_offsets_to_txn_adds_the_groups_offsets_partition() -> None:
     async with TransactionCoordinating() as it:
         handlers = Handlers(it)
         await handlers.init()
@@ -213,7 +213,7 @@ async def test_transactions_are_described_and_listed_only_with_describe_acl() ->
 
 
 @on_virtual_time
-async def test_two_phase_commit_is_refused() -> None:
+async def test_init_producer_id_rejects_two_phase_commit() -> None:
     async with TransactionCoordinating() as it:
         handlers = Handlers(it)
         assert await handlers.init(6, enable2_pc=True) is ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
@@ -223,7 +223,7 @@ async def test_two_phase_commit_is_refused() -> None:
 @pytest.mark.parametrize(("restarts", "count"), [(1, 0), (3, 1)])
 @pytest.mark.parametrize("step", ["add", "end", "init"])
 @on_virtual_time
-async def test_a_producer_that_is_fenced_again_and_again_is_named(step: str, restarts: int, count: int) -> None:
+async def test_repeatedly_fenced_producer_is_reported(step: str, restarts: int, count: int) -> None:
     async with TransactionCoordinating() as it:
         handlers, rival = Handlers(it), Handlers(it)
         for poll in range(6):

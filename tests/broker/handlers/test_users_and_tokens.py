@@ -1,4 +1,4 @@
-"""SCRAM users and delegation tokens on a node's real quorum: what is asked, what is stored, who logs in by it."""
+"""SCRAM users and delegation tokens on a real quorum: requests, storage and authentication."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def upsertion(name: str, iterations: int = 4096, mechanism: int = 1) -> ScramCre
     )
 
 
-def test_users_are_made_described_and_deleted() -> None:
+def test_scram_users_are_created_described_and_deleted() -> None:
     async def test(served: Served) -> None:
         async def alter(**fields: Any) -> dict[str, int]:
             answer = await served.ask(AlterUserScramCredentialsRequest(**fields))
@@ -129,7 +129,7 @@ def test_users_are_made_described_and_deleted() -> None:
     serve(test)
 
 
-def test_unacceptable_credentials_are_refused_one_by_one() -> None:
+def test_invalid_scram_credentials_are_rejected_per_user() -> None:
     async def test(served: Served) -> None:
         empty = upsertion("empty")
         empty.salted_password = b""
@@ -162,7 +162,7 @@ def test_unacceptable_credentials_are_refused_one_by_one() -> None:
     serve(test)
 
 
-def test_the_owner_logs_in_by_a_token_until_it_ends() -> None:
+def test_delegation_token_authenticates_its_owner_until_it_expires() -> None:
     async def test(served: Served) -> None:
         renewers = [TokenPrincipal(principal_type="User", principal_name="bob")]
         made = await served.ask(CreateDelegationTokenRequest(renewers=renewers, max_lifetime_ms=-1))
@@ -190,7 +190,7 @@ def test_the_owner_logs_in_by_a_token_until_it_ends() -> None:
     serve(test)
 
 
-def test_clients_of_every_version_make_and_list_tokens() -> None:
+def test_delegation_tokens_are_created_and_described_in_every_version() -> None:
     async def test(served: Served) -> None:
         for version in range(CreateDelegationTokenRequest.MIN_VERSION, CreateDelegationTokenRequest.MAX_VERSION + 1):
             made = await served.ask(CreateDelegationTokenRequest(max_lifetime_ms=-1), version=version)
@@ -202,7 +202,7 @@ def test_clients_of_every_version_make_and_list_tokens() -> None:
 
 
 @pytest.mark.parametrize("principal", [BY_TOKEN, ANONYMOUS])
-def test_only_clients_with_a_login_of_their_own_may_ask_about_tokens(principal: Principal) -> None:
+def test_delegation_token_apis_require_non_token_authentication(principal: Principal) -> None:
     async def test(served: Served) -> None:
         for request in (
             CreateDelegationTokenRequest(max_lifetime_ms=-1),
@@ -216,7 +216,7 @@ def test_only_clients_with_a_login_of_their_own_may_ask_about_tokens(principal: 
     serve(test)
 
 
-def test_without_a_secret_key_there_are_no_tokens() -> None:
+def test_delegation_tokens_are_disabled_without_a_secret_key() -> None:
     async def test(served: Served) -> None:
         answer = await served.ask(CreateDelegationTokenRequest(max_lifetime_ms=-1))
         assert answer.error_code == ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED
@@ -224,7 +224,7 @@ def test_without_a_secret_key_there_are_no_tokens() -> None:
     serve(test, key=None)
 
 
-def test_tokens_for_others_and_of_others_need_rights() -> None:
+def test_creating_or_describing_tokens_of_other_users_requires_acls() -> None:
     async def test(served: Served) -> None:
         for_bob = CreateDelegationTokenRequest(
             owner_principal_type="User", owner_principal_name="bob", max_lifetime_ms=-1
@@ -247,7 +247,7 @@ def test_tokens_for_others_and_of_others_need_rights() -> None:
     serve(test)
 
 
-def test_a_passed_on_request_still_tells_that_its_client_logged_in_by_a_token() -> None:
+def test_forwarded_request_preserves_the_token_authenticated_flag() -> None:
     async def test(served: Served) -> None:
         asked = CreateDelegationTokenRequest(max_lifetime_ms=-1)
         for principal, code in ((ALICE, 0), (BY_TOKEN, int(ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED))):

@@ -40,7 +40,7 @@ def sent(times: tuple[int, ...] = TIMES, **settings: Any) -> bytearray:
 @pytest.mark.parametrize(
     "told", [-1, 0, TIMES[0], TIMES[2], NOW + 3_600_001, 2**63 - 1], ids=["-1", "0", "first", "last", "ahead", "never"]
 )
-async def test_the_largest_timestamp_is_that_of_the_records(tmp_path: Path, told: int, codec: Codec) -> None:
+async def test_max_timestamp_is_recomputed_from_the_records(tmp_path: Path, told: int, codec: Codec) -> None:
     """Sarama before 1.45.1 writes -1 into the header, librdkafka 0 where a time is negative."""
     async with partition(tmp_path) as led:
         produce(led, changed(sent(compression=codec), max_timestamp=told))
@@ -53,13 +53,13 @@ async def test_the_largest_timestamp_is_that_of_the_records(tmp_path: Path, told
         assert await led.log.reader.max_timestamp_offset() == (1, TIMES[1], 3)
 
 
-async def test_records_without_a_time_leave_the_header_without_one(tmp_path: Path) -> None:
+async def test_max_timestamp_is_minus_one_if_no_record_has_a_timestamp(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         produce(led, changed(sent((-5, -7)), max_timestamp=0))
         assert read_header((await led.log.reader.read(0, 1 << 20, 2)).buffers[0]).max_timestamp == -1
 
 
-async def test_a_producer_that_sends_old_records_is_remembered_as_long_as_any(tmp_path: Path) -> None:
+async def test_producer_expiry_uses_broker_time_instead_of_record_timestamps(tmp_path: Path) -> None:
     """Its silence is measured by the broker's clock, not by its records' timestamps."""
     async with partition(tmp_path) as led:
         data = sent((1_000,), producer_id=7, producer_epoch=0, base_sequence=0)
@@ -81,7 +81,7 @@ LONG_CHECKS = {
 
 
 @pytest.mark.parametrize("kind", LONG_CHECKS)
-async def test_a_long_check_is_left_to_a_thread(tmp_path: Path, kind: str) -> None:
+async def test_expensive_validation_is_deferred_to_a_thread(tmp_path: Path, kind: str) -> None:
     async with partition(tmp_path) as led:
         data = LONG_CHECKS[kind]()
         check = unguarded.check_produce(data, led, 12, NOW, ValidationBudget())
@@ -89,7 +89,7 @@ async def test_a_long_check_is_left_to_a_thread(tmp_path: Path, kind: str) -> No
         assert check()[0] == data
 
 
-async def test_only_few_records_are_compressed_on_the_loop(tmp_path: Path) -> None:
+async def test_only_small_batches_are_recompressed_on_the_event_loop(tmp_path: Path) -> None:
     async with partition(tmp_path, compression_type="zstd") as led:
         assert not callable(unguarded.check_produce(sent(), led, 12, NOW, ValidationBudget()))
         large = build_batch([Record(0, NOW, None, bytes(50_000))], compression=Codec.GZIP)
@@ -97,7 +97,7 @@ async def test_only_few_records_are_compressed_on_the_loop(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("count", [3, 400])
-async def test_good_batches_earn_a_connection_no_trust(tmp_path: Path, count: int) -> None:
+async def test_batches_are_still_validated_after_many_valid_ones(tmp_path: Path, count: int) -> None:
     async with partition(tmp_path) as led:
         checks, good = ValidationBudget(), sent((NOW,) * count)
         for _ in range(70):
@@ -106,7 +106,7 @@ async def test_good_batches_earn_a_connection_no_trust(tmp_path: Path, count: in
                 checked(unguarded.check_produce(changed(good, attributes=Codec.LZ4), led, 12, NOW, checks))
 
 
-async def test_many_batches_of_one_request_end_its_turn(tmp_path: Path) -> None:
+async def test_many_batches_exhaust_the_validation_budget(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         checks = ValidationBudget()
         data = build_batch([Record(0, NOW, b"k", b"v" * 100)] * 200, compression=Codec.GZIP)
@@ -118,7 +118,7 @@ async def test_many_batches_of_one_request_end_its_turn(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("count", [1, 1000])
-async def test_a_batch_may_not_become_too_large_to_be_stored(tmp_path: Path, count: int) -> None:
+async def test_batch_above_max_message_bytes_after_recompression_is_rejected(tmp_path: Path, count: int) -> None:
     async with partition(tmp_path, compression_type="uncompressed", max_message_bytes="20000") as led:
         records = [Record(0, NOW, None, bytes(20_000 // count)) for _ in range(count)]
         with pytest.raises(ApiError) as refusal:
@@ -127,7 +127,7 @@ async def test_a_batch_may_not_become_too_large_to_be_stored(tmp_path: Path, cou
         assert led.log.log_end_offset == 0
 
 
-async def test_a_number_of_records_that_is_wrong_is_refused(tmp_path: Path) -> None:
+async def test_wrong_record_count_returns_invalid_record(tmp_path: Path) -> None:
     """Offsets are given by it."""
     async with partition(tmp_path) as led:
         with raises_code(ErrorCode.INVALID_RECORD, "last record"):

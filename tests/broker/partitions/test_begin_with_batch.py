@@ -11,7 +11,7 @@ from tests.broker.partitions.test_partition import partition, send
 from tools.harness.waiting import eventually
 
 
-async def test_a_follower_drops_other_records_that_an_unclean_leader_has_deleted(tmp_path: Path) -> None:
+async def test_follower_drops_divergent_records_below_an_unclean_leaders_log_start(tmp_path: Path) -> None:
     async with partition(tmp_path) as found:
         send(found)
         send(found)
@@ -22,7 +22,7 @@ async def test_a_follower_drops_other_records_that_an_unclean_leader_has_deleted
         assert (found.log.log_start_offset, found.log.log_end_offset) == (1, 4)
 
 
-async def test_a_follower_sets_committed_records_aside_before_it_cuts_them(tmp_path):
+async def test_follower_saves_a_copy_of_committed_records_before_truncating_them(tmp_path):
     async with partition(tmp_path) as replica:
         for _ in range(3):
             send(replica)

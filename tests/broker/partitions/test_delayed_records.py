@@ -22,7 +22,7 @@ def due_times(*headers: list[tuple[str, bytes | None]], after_ms: int = 0, times
     return [due_ms - NOW for _, due_ms, _ in found]
 
 
-def test_headers_and_the_topics_delay() -> None:
+def test_due_time_comes_from_headers_or_the_topic_default() -> None:
     at = ("deliverAt", str(NOW + 5000).encode())
     after = ("deliverAfter", b"7000")
     assert due_times([at], [after], [("x", b"1")], [], after_ms=60) == [5000, 7000, 60, 60]
@@ -43,7 +43,7 @@ def test_headers_and_the_topics_delay() -> None:
         (("deliverAfter", b"999999999999"), "exceeds the maximum delay"),
     ],
 )
-def test_wrong_headers(header: tuple[str, bytes | None], reason: str) -> None:
+def test_invalid_delay_header_is_rejected(header: tuple[str, bytes | None], reason: str) -> None:
     with pytest.raises(RecordsRefused, match=f"record 1 of the batch: .*{reason}") as refusal:
         due_times([], [header], [], after_ms=60)
     assert refusal.value.code is ErrorCode.INVALID_RECORD
@@ -80,7 +80,7 @@ def test_a_delay_needs_a_timestamp() -> None:
         ("runtime", b"python3.11"),
     ],
 )
-def test_other_headers_never_decide(header: tuple[str, bytes | None]) -> None:
+def test_unrecognized_headers_do_not_set_the_due_time(header: tuple[str, bytes | None]) -> None:
     with pytest.raises(RecordsRefused, match=f"record 1 .*{header[0]}.* add deliverAt") as refusal:
         due_times([("deliverAfter", b"0")], [("id", b"7"), header], [])
     assert refusal.value.wrong == (1, 2)
@@ -88,7 +88,7 @@ def test_other_headers_never_decide(header: tuple[str, bytes | None]) -> None:
     assert due_times([header], [], after_ms=60) == [60, 60]
 
 
-def test_a_cancellation_and_a_moved_record_need_no_header() -> None:
+def test_tombstones_and_moved_records_need_no_delay_header() -> None:
     moved = Record(0, NOW, b"k", b"v", [("sprawl.delayed.offset", b"5")])
     batch = build_batch([moved, Record(1, NOW, b"k", None)])
     check_delays(batch[HEADER_SIZE:], read_header(batch), TopicConfig.of({"cleanup.policy": "compact"}))

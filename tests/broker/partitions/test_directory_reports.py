@@ -53,7 +53,7 @@ def reports(
     return DirectoryReports(1, HOME, lambda: partitions, lambda: closed, controller.assign, lambda: 7)
 
 
-async def test_a_replica_that_is_open_again_is_reported_in_its_directory(tmp_path: Path) -> None:
+async def test_reopened_replica_is_reported_in_its_log_directory(tmp_path: Path) -> None:
     controller = FakeController(HOME, OFFLINE, LOST)
     async with partition(tmp_path, (1, 2), (1, 2)) as replica:
         sent = reports(controller, replica, closed=(CLOSED,))
@@ -67,7 +67,7 @@ async def test_a_replica_that_is_open_again_is_reported_in_its_directory(tmp_pat
         assert controller.asked == [], "the controller knows it"
 
 
-async def test_a_controller_that_knows_no_offline_replicas_is_told_that_they_are_lost() -> None:
+async def test_offline_replicas_are_reported_as_lost_to_an_older_controller() -> None:
     controller = FakeController(HOME, LOST)
     sent = reports(controller, closed=(CLOSED,))
     assert not await sent.send()

@@ -1,4 +1,4 @@
-"""The fetching side of sessions names thousands of partitions step by step."""
+"""A follower adds thousands of partitions to its fetch session incrementally."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def named(request: FetchRequest) -> list[int]:
     return [each.partition for topic in request.topics for each in topic.partitions]
 
 
-def test_many_partitions_are_named_in_several_requests_and_only_the_last_one_waits() -> None:
+def test_large_session_is_built_in_several_fetches_and_only_the_last_one_waits() -> None:
     requests, found = begun(), []
     while len(found) < len(MANY):
         request = requests.request(broker_epoch=7)
@@ -36,7 +36,7 @@ def test_many_partitions_are_named_in_several_requests_and_only_the_last_one_wai
 
 
 @pytest.mark.long
-def test_the_leader_hears_at_once_where_partitions_go_on() -> None:
+def test_all_changed_fetch_offsets_are_sent_in_the_next_request() -> None:
     """It would send the same records again."""
     requests = begun()
     for _ in range(4):
@@ -47,7 +47,7 @@ def test_the_leader_hears_at_once_where_partitions_go_on() -> None:
     assert named(requests.request(broker_epoch=7)) == list(MANY)
 
 
-def test_a_partition_that_is_left_out_for_a_moment_stays_in_the_session() -> None:
+def test_removed_and_readded_partition_stays_in_the_session() -> None:
     requests = begun()
     requests.request(broker_epoch=7)
     requests.answered(session_id=5)
@@ -60,14 +60,14 @@ def test_a_partition_that_is_left_out_for_a_moment_stays_in_the_session() -> Non
     assert not request.forgotten_topics_data
 
 
-def test_answers_do_not_count_for_partitions_that_the_leader_was_not_asked_for() -> None:
+def test_partition_has_no_requested_position_until_it_is_sent() -> None:
     requests = begun()
     requests.request(broker_epoch=7)
     assert requests.requested_position(fetch_key(TOPIC_ID, 0)).fetch_offset == 0
     assert requests.requested_position(fetch_key(TOPIC_ID, 999)) is None
 
 
-def test_a_leader_that_keeps_no_session_is_told_all_at_once() -> None:
+def test_follower_sends_a_full_fetch_if_the_leader_grants_no_session() -> None:
     requests = begun()
     requests.request(broker_epoch=7)
     requests.answered(session_id=0)

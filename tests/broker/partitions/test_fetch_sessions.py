@@ -52,12 +52,12 @@ def client() -> Client:
     return Client(FetchSessions(slots=2, eviction_seconds=120, rng=random.Random(1)))
 
 
-def test_a_request_without_session_gets_none(client: Client) -> None:
+def test_sessionless_fetch_creates_no_session(client: Client) -> None:
     assert client.ask(0, -1, [wanted(0)]).id == 0
     assert len(client.sessions) == 0
 
 
-def test_an_incremental_request_reads_what_the_session_remembers(client: Client) -> None:
+def test_incremental_fetch_reads_all_partitions_of_the_session(client: Client) -> None:
     first = client.ask(0, 0, [wanted(0), wanted(1)])
     assert first.id > 0
     assert due(client.ask(first.id, 1, [wanted(1, offset=7)])) == [(0, 0), (1, 7)]
@@ -68,7 +68,7 @@ def test_forgotten_partitions_are_not_read_again(client: Client) -> None:
     assert due(client.ask(first.id, 1, [], forgotten=[0])) == [(1, 0)]
 
 
-def test_a_partition_with_data_goes_to_the_end_of_the_line(client: Client) -> None:
+def test_served_partition_moves_to_the_end_of_the_fetch_order(client: Client) -> None:
     first = client.ask(0, 0, [wanted(0), wanted(1), wanted(2)])
     first.sent_until[next(iter(first.due))] = 1
     first.move_served_to_end()
@@ -79,14 +79,16 @@ def test_a_partition_with_data_goes_to_the_end_of_the_line(client: Client) -> No
     ("session_offset", "epoch", "code"),
     [(0, 2, ErrorCode.INVALID_FETCH_SESSION_EPOCH), (1, 1, ErrorCode.FETCH_SESSION_ID_NOT_FOUND)],
 )
-def test_a_wrong_epoch_or_session_is_refused(client: Client, session_offset: int, epoch: int, code: ErrorCode) -> None:
+def test_wrong_session_id_or_epoch_is_rejected(
+    client: Client, session_offset: int, epoch: int, code: ErrorCode
+) -> None:
     first = client.ask(0, 0, [wanted(0)])
     with pytest.raises(ApiError) as refused:
         client.ask(first.id + session_offset, epoch, [])
     assert refused.value.code is code
 
 
-def test_a_session_made_with_names_refuses_topic_ids(client: Client) -> None:
+def test_name_based_session_rejects_topic_ids(client: Client) -> None:
     first = client.ask(0, 0, [wanted(0)])
     with pytest.raises(ApiError) as refused:
         client.ask(first.id, 1, [], by_topic_id=True)
@@ -100,7 +102,7 @@ def test_the_final_epoch_closes_the_session(client: Client) -> None:
     assert len(client.sessions) == 0
 
 
-def test_without_room_a_client_is_served_without_a_session(client: Client) -> None:
+def test_full_session_cache_falls_back_to_a_sessionless_fetch(client: Client) -> None:
     ids = {client.ask(0, 0, [wanted(0)]).id for _ in range(2)}
     assert 0 not in ids
     assert client.ask(0, 0, [wanted(0)]).id == 0
@@ -109,14 +111,14 @@ def test_without_room_a_client_is_served_without_a_session(client: Client) -> No
     assert len(client.sessions) == 2
 
 
-def test_a_replica_gets_a_session_though_consumers_have_taken_all(client: Client) -> None:
+def test_follower_gets_a_session_even_if_the_cache_is_full(client: Client) -> None:
     for _ in range(2):
         client.ask(0, 0, [wanted(0)])
     request = FetchRequest(session_epoch=0, topics=[FetchTopic(topic="orders", partitions=[wanted(0)])])
     assert client.sessions.of(request, by_topic_id=False, now=0.0, replica=2).id > 0
 
 
-def test_a_replica_that_begins_anew_leaves_no_session_behind(client: Client) -> None:
+def test_new_follower_session_replaces_its_previous_one(client: Client) -> None:
     request = FetchRequest(session_epoch=0, topics=[FetchTopic(topic="orders", partitions=[wanted(0)])])
     client.ask(0, 0, [wanted(0)])
     for _ in range(3):

@@ -66,7 +66,7 @@ class Sender(Leader):
         return FetchResponse(responses=[FetchableTopicResponse(topic_id=TOPIC_ID, partitions=self.answers.pop())])
 
 
-async def test_very_many_batches_are_appended_in_turns(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_large_fetch_response_is_appended_in_chunks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         appended: list[int] = []
         append = type(found.log).append_replicated
@@ -90,7 +90,7 @@ def single_records(*base_offsets):
     return b"".join(batches)
 
 
-async def test_small_answers_of_many_partitions_share_turns(tmp_path):
+async def test_append_limit_per_loop_iteration_is_shared_by_all_partitions(tmp_path):
     """Each has fewer batches than a turn may take, and all together have four times as many."""
     async with AsyncExitStack() as stack:
         followers = [await stack.enter_async_context(partition(tmp_path / str(n), (1, 2), (1, 2))) for n in range(8)]
@@ -109,7 +109,7 @@ async def test_small_answers_of_many_partitions_share_turns(tmp_path):
         assert appended == {0, 500, 1_000, 1_500, 2_000}
 
 
-async def test_a_mirror_appends_batches_without_gaps_in_one_turn(tmp_path):
+async def test_mirror_appends_contiguous_batches_in_one_loop_iteration(tmp_path):
     async with partition(tmp_path, (1, 2), (1, 2)) as copy:
         appending = asyncio.create_task(append_fetched(copy, single_records(*range(300)), fills_gaps=True))
         await asyncio.sleep(0)
@@ -117,7 +117,7 @@ async def test_a_mirror_appends_batches_without_gaps_in_one_turn(tmp_path):
         assert await appending == 300
 
 
-async def test_a_mirror_fills_no_gap_that_a_full_disk_has_left(tmp_path):
+async def test_mirror_does_not_pad_offsets_rolled_back_by_a_full_disk(tmp_path):
     async with partition(tmp_path, (1, 2), (1, 2)) as copy:
         appending = asyncio.create_task(append_fetched(copy, single_records(0, 1, 5), fills_gaps=True))
         await asyncio.sleep(0)
@@ -126,7 +126,7 @@ async def test_a_mirror_fills_no_gap_that_a_full_disk_has_left(tmp_path):
         assert copy.log.log_end_offset == 0
 
 
-async def test_an_old_batch_behind_a_new_one_is_refused(tmp_path):
+async def test_out_of_order_fetched_batch_is_rejected(tmp_path):
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         send(found)
         with pytest.raises(ValueError, match="offset 0 is out of sequence"):
@@ -134,7 +134,7 @@ async def test_an_old_batch_behind_a_new_one_is_refused(tmp_path):
         assert found.log.log_end_offset == 1
 
 
-async def test_a_replica_goes_on_within_what_its_leader_has_compacted(tmp_path: Path) -> None:
+async def test_follower_resumes_inside_a_range_that_the_leader_has_compacted(tmp_path: Path) -> None:
     """The leader left one empty batch in place of several, and the replica had only the first of them."""
     last = build_batch([Record(0, 1_000, None, b"x")])
     stamp(last, 0, 10, 4)
@@ -158,7 +158,7 @@ async def test_gaps_that_kafkas_compaction_left_become_empty_batches(tmp_path: P
         assert await offsets(new.log) == [0, 5, 6, 9]
 
 
-async def test_a_new_replica_begins_with_the_whole_batch_in_which_the_leaders_log_begins(tmp_path: Path) -> None:
+async def test_new_replica_handles_a_log_start_offset_inside_a_batch(tmp_path: Path) -> None:
     """DeleteRecords takes any offset, and records are sent in whole batches."""
     batch = build_batch([Record(0, 1_000, None, b"x")] * 5)
     stamp(batch, 0, 10, 4)
@@ -171,7 +171,7 @@ async def test_a_new_replica_begins_with_the_whole_batch_in_which_the_leaders_lo
         assert await offsets(found.log) == [12, 13, 14]
 
 
-async def test_an_empty_replica_begins_anew_where_its_leaders_log_ends_before_it(tmp_path: Path) -> None:
+async def test_empty_follower_resets_its_log_if_it_is_ahead_of_the_leader(tmp_path: Path) -> None:
     """An unclean election has made a replica the leader that lacks records, which were deleted here."""
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         found.follow(image(4, (1, 2), (1, 2), leader=2))
@@ -181,7 +181,7 @@ async def test_an_empty_replica_begins_anew_where_its_leaders_log_ends_before_it
         assert found.log.log_start_offset == 3
 
 
-async def test_records_of_a_later_leader_are_not_taken_from_the_former_one(tmp_path: Path) -> None:
+async def test_follower_ignores_batches_newer_than_its_current_leader_epoch(tmp_path: Path) -> None:
     """It follows the later one by now, and may have truncated records that this replica still has (KAFKA-18723)."""
     batch = build_batch([Record(0, 1_000, None, b"x")])
     stamp(batch, 0, 1, 5)
@@ -223,7 +223,7 @@ class CountingThrottle(ReplicationThrottle):
         return super().is_throttled(partition)
 
 
-async def test_a_fetch_costs_nothing_for_partitions_without_changes(tmp_path: Path) -> None:
+async def test_incremental_fetch_omits_unchanged_partitions(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         send(found)
         await found.replica.until_durable()
@@ -235,7 +235,7 @@ async def test_a_fetch_costs_nothing_for_partitions_without_changes(tmp_path: Pa
     assert throttle.polls == 1
 
 
-async def test_the_leader_is_told_of_a_log_start_that_retention_has_moved(tmp_path: Path) -> None:
+async def test_follower_reports_its_new_log_start_offset_once_it_is_durable(tmp_path: Path) -> None:
     clock = RealRuntime().clock
 
     async def move_start() -> None:
@@ -275,7 +275,7 @@ class BriefThrottle(ReplicationThrottle):
         return held
 
 
-async def test_a_copy_that_was_held_for_a_moment_goes_on(tmp_path: Path) -> None:
+async def test_briefly_throttled_follower_resumes_fetching(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         found.follow(image(4, (1, 2), (2,), leader=2))
         throttle = BriefThrottle(1, lambda: 1 << 30, RealRuntime().clock.monotonic)
@@ -299,7 +299,7 @@ async def following(
     await asyncio.gather(running, return_exceptions=True)
 
 
-async def test_a_leader_that_follows_now_fetches_once_what_it_took_itself_is_durable(tmp_path: Path) -> None:
+async def test_former_leader_fetches_only_after_its_own_appends_are_durable(tmp_path: Path) -> None:
     """The new leader would count on it, and call it committed."""
     async with partition(tmp_path, (1, 2), (1, 2), sprawl_durability="fsync") as found:
         disk = Faulty(found.log)
@@ -319,7 +319,7 @@ async def test_a_leader_that_follows_now_fetches_once_what_it_took_itself_is_dur
             assert found.log.durable_offset == 1
 
 
-async def test_records_that_a_full_disk_takes_back_are_not_acknowledged(tmp_path: Path) -> None:
+async def test_fetch_offset_excludes_records_rolled_back_by_a_full_disk(tmp_path: Path) -> None:
     """The next fetch is encoded while the disk syncs, and names the offset after them."""
     async with partition(tmp_path, (1, 2), (1, 2), sprawl_durability="fsync") as found:
         Faulty(found.log).appending = disk_full
@@ -334,7 +334,7 @@ async def test_records_that_a_full_disk_takes_back_are_not_acknowledged(tmp_path
 
 
 @pytest.mark.parametrize(("error", "level"), [("UNKNOWN_TOPIC_ID", "INFO"), ("KAFKA_STORAGE_ERROR", "WARNING")])
-async def test_a_leader_with_other_metadata_is_no_reason_for_a_warning(
+async def test_fetch_errors_from_stale_metadata_are_not_logged_as_warnings(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, error: str, level: str
 ) -> None:
     caplog.set_level("INFO", "sprawl.partitions.fetcher")

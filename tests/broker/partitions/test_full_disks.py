@@ -1,4 +1,4 @@
-"""A replica without room on its disk: when it leaves the in-sync set, and what that does to its leadership."""
+"""How a full disk affects a replica's ISR membership and leadership."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_isr_keeps_followers_with_disk_space_while_leader_disk_is_full(
     assert insync.without_full_disks(leader_end=9, leader_is_full=full, min_isr=min_isr) == wanted
 
 
-async def test_a_leader_that_gives_up_its_partition_acknowledges_nothing_alone(tmp_path: Path) -> None:
+async def test_leader_leaving_the_isr_waits_for_followers_even_with_acks_1(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2, 3), (1, 2, 3)) as led:
         assert led.replica.insync is not None
         led.replica.insync.pending = (2, 3)
@@ -64,7 +64,7 @@ async def test_a_leader_that_gives_up_its_partition_acknowledges_nothing_alone(t
         await asyncio.wait_for(commit.wait(), 10)
 
 
-async def test_a_refused_write_is_a_reason_to_look_for_another_leader(tmp_path: Path) -> None:
+async def test_leader_with_a_full_disk_proposes_an_isr_without_itself(tmp_path: Path) -> None:
     due: list[object] = []
     async with partition(tmp_path, (1, 2), (1, 2), events=ReplicaEvents(isr_due=due.append)) as led:
         led.replica.fetched_by(2, ROOM, 0)
@@ -84,7 +84,7 @@ class Listener(Sender):
         return await super().request(node_id, request, **more)
 
 
-async def test_a_follower_says_that_its_disk_is_full(tmp_path: Path) -> None:
+async def test_follower_reports_a_full_disk_in_its_fetch(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         found.follow(image(4, (1, 2), (1, 2), leader=2))
         found.log.full = True
@@ -94,7 +94,7 @@ async def test_a_follower_says_that_its_disk_is_full(tmp_path: Path) -> None:
         assert leader.epoch == DISK_FULL_EPOCH
 
 
-async def test_a_follower_with_a_full_disk_still_learns_that_records_were_deleted(tmp_path: Path) -> None:
+async def test_follower_with_a_full_disk_still_advances_its_log_start_offset(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         send(found)
         await found.replica.until_durable()

@@ -1,4 +1,4 @@
-"""The requests of a leader for other in-sync sets."""
+"""A leader's AlterPartition requests to expand and shrink the ISR."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ FOLLOWER = 2
 BROKER_EPOCH = 7
 
 
-async def test_a_follower_joins_only_while_it_has_all_committed_records(tmp_path: Path) -> None:
+async def test_follower_joins_the_isr_only_with_all_committed_records(tmp_path: Path) -> None:
     """It could be elected at once, and truncate what it lacks."""
     seconds = 0.0
     async with partition(tmp_path, (1, FOLLOWER), (1,), lambda: seconds, sprawl_durability="disk") as led:
@@ -80,7 +80,7 @@ async def test_a_follower_joins_only_while_it_has_all_committed_records(tmp_path
         await asyncio.gather(running, return_exceptions=True)
 
 
-async def test_a_follower_joins_while_producers_never_pause(tmp_path: Path) -> None:
+async def test_follower_joins_the_isr_under_continuous_produce_load(tmp_path: Path) -> None:
     """It always lacks the records that came since its last fetch."""
     seconds = 0.0
     async with partition(tmp_path, (1, FOLLOWER), (1,), lambda: seconds, sprawl_durability="disk") as led:
@@ -102,7 +102,7 @@ async def test_a_follower_joins_while_producers_never_pause(tmp_path: Path) -> N
         assert led.high_watermark == 3, "producers do not wait for a follower that has fallen silent"
 
 
-async def test_producers_do_not_wait_for_a_follower_that_the_controller_has_refused(tmp_path: Path) -> None:
+async def test_rejected_isr_expansion_does_not_block_producers(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, FOLLOWER), (1,), sprawl_durability="disk") as led:
         sent: asyncio.Future[Commit] = asyncio.get_running_loop().create_future()
 
@@ -122,7 +122,7 @@ async def test_producers_do_not_wait_for_a_follower_that_the_controller_has_refu
         await asyncio.gather(running, return_exceptions=True)
 
 
-async def test_a_refused_change_is_requested_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_rejected_alter_partition_is_retried(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The controller may allow it by then, and the leader may know that already."""
     monkeypatch.setattr("sprawl.broker.partitions.isr_keeper.JOIN_SECONDS", 0.0)
     async with partition(tmp_path, (1, FOLLOWER), (1,), sprawl_durability="disk") as led:
@@ -145,7 +145,7 @@ async def test_a_refused_change_is_requested_again(tmp_path: Path, monkeypatch: 
         await asyncio.gather(running, return_exceptions=True)
 
 
-async def test_change_refused_as_out_of_date_is_requested_again_if_no_image_comes(tmp_path: Path) -> None:
+async def test_stale_alter_partition_is_retried_if_no_metadata_update_arrives(tmp_path: Path) -> None:
     """The controller may have judged by a proposal that its successor does not have."""
     async with partition(tmp_path, (1, FOLLOWER), (1,), sprawl_durability="disk") as led:
         requests, again = list[AlterPartitionRequest](), asyncio.Event()
@@ -197,7 +197,7 @@ async def test_a_follower_joins_once_its_broker_is_unfenced(tmp_path: Path) -> N
         await asyncio.gather(running, return_exceptions=True)
 
 
-async def test_thousands_of_changes_take_several_requests() -> None:
+async def test_thousands_of_isr_changes_are_split_into_several_requests() -> None:
     """A controller may never answer in time if it has to make all of them at once."""
 
     class Led:
@@ -252,7 +252,7 @@ async def test_a_leader_that_is_being_removed_drops_a_silent_follower_at_once(tm
 
 
 @on_virtual_time
-async def test_all_leaders_are_looked_at_while_one_has_news_all_the_time() -> None:
+async def test_busy_partition_does_not_starve_periodic_isr_checks() -> None:
     """A follower that stays outside of an ISR is news with each fetch. Other followers may lag meanwhile."""
     busy, quiet = (Mock(insync=None, proposed_isr=Mock(return_value=None)) for _ in range(2))
     busy.expect_joining = lambda _: False

@@ -17,7 +17,7 @@ def test_a_waiting_request_does_not_find_a_partition_that_was_closed_meanwhile()
     assert by_name == by_id == partitions.all == {}
 
 
-def test_closing_a_deleted_topic_leaves_the_name_to_its_successor():
+def test_closing_a_deleted_topic_keeps_the_recreated_topic_open():
     partitions = OpenPartitions()
     partitions.add(OLD)
     partitions.add(NEW)

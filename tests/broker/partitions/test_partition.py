@@ -93,7 +93,7 @@ async def test_consumer_cannot_read_uncommitted_records(tmp_path: Path) -> None:
         assert read.next_offset == 1
 
 
-async def test_a_repeated_batch_is_answered_with_its_first_place(tmp_path: Path) -> None:
+async def test_duplicate_batch_returns_its_original_offset(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         first = send(led, producer_id=7, producer_epoch=0, base_sequence=0)
         again = send(led, producer_id=7, producer_epoch=0, base_sequence=0)
@@ -104,13 +104,13 @@ async def test_a_repeated_batch_is_answered_with_its_first_place(tmp_path: Path)
         assert (led.appends, led.records_in, led.bytes_in) == (1, 1, led.log.size_bytes), "and counted once"
 
 
-async def test_a_repeated_batch_is_answered_with_its_first_time(tmp_path: Path) -> None:
+async def test_duplicate_batch_returns_its_original_log_append_time(tmp_path: Path) -> None:
     async with partition(tmp_path, message_timestamp_type="LogAppendTime") as led:
         times = [append(led, producer_id=7, producer_epoch=0, base_sequence=0).log_append_time_ms for _ in range(2)]
         assert times == [5_000, 5_000]
 
 
-async def test_a_gap_that_a_full_disk_has_made_is_not_the_producers(tmp_path: Path) -> None:
+async def test_full_disk_causes_no_out_of_order_sequence_error(tmp_path: Path) -> None:
     """librdkafka, told of a gap, raises its epoch, and sends again what it has no answer to: elsewhere, too."""
     async with partition(tmp_path) as led:
         await send(led, producer_id=7, producer_epoch=0, base_sequence=0).wait()
@@ -124,7 +124,7 @@ async def test_a_gap_that_a_full_disk_has_made_is_not_the_producers(tmp_path: Pa
         assert again.settled, "what is here is told"
 
 
-async def test_a_gap_in_sequences_is_refused(tmp_path: Path) -> None:
+async def test_sequence_gap_returns_out_of_order_sequence_number(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         send(led, producer_id=7, producer_epoch=0, base_sequence=0)
         with pytest.raises(ApiError) as refused:
@@ -132,7 +132,7 @@ async def test_a_gap_in_sequences_is_refused(tmp_path: Path) -> None:
         assert refused.value.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
 
-async def test_a_new_leader_expects_that_a_gap_is_filled(tmp_path: Path) -> None:
+async def test_new_leader_returns_a_retriable_error_for_a_sequence_gap(tmp_path: Path) -> None:
     """A batch that was sent to the old leader, or forwarded by another node, may arrive after later ones."""
     async with partition(tmp_path, (1, 2)) as led:
         await send(led, producer_id=7, producer_epoch=0, base_sequence=0).wait()
@@ -143,14 +143,14 @@ async def test_a_new_leader_expects_that_a_gap_is_filled(tmp_path: Path) -> None
             await send(led, producer_id=7, producer_epoch=0, base_sequence=sequence).wait()
 
 
-async def test_acks_all_goes_on_while_the_only_replica_gets_a_second_one(tmp_path):
+async def test_acks_all_succeeds_while_a_second_replica_is_being_added(tmp_path):
     async with partition(tmp_path, min_insync_replicas="2") as led:
         led.lead(replace(image(3, (1, 2), (1,), epoch=1), adding_replicas=(2,)))
         await send(led).wait()
         assert led.high_watermark == 1
 
 
-async def test_acks_all_is_refused_with_too_few_in_sync_replicas(tmp_path: Path) -> None:
+async def test_acks_all_below_min_isr_returns_not_enough_replicas(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), min_insync_replicas="2") as led:
         with pytest.raises(ApiError) as refused:
             send(led)
@@ -187,7 +187,7 @@ async def test_a_waiting_fetch_wakes_when_records_are_committed(tmp_path: Path) 
             assert not await more.within(0.01)
 
 
-async def test_a_follower_hears_of_records_once_they_can_be_read(tmp_path: Path) -> None:
+async def test_follower_fetch_wakes_once_records_are_readable(tmp_path: Path) -> None:
     """A sync of earlier records may end while new ones are not written yet."""
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         readable: list[int] = []
@@ -198,7 +198,7 @@ async def test_a_follower_hears_of_records_once_they_can_be_read(tmp_path: Path)
         assert readable == [1]
 
 
-async def test_follower_hears_of_records_at_offsets_that_truncated_ones_had(tmp_path: Path) -> None:
+async def test_follower_fetch_wakes_for_records_appended_after_truncation(tmp_path: Path) -> None:
     async with partition(tmp_path, replicas=(1, 2)) as led:
         waiter = Mock()
         led.watchers.add(waiter, commits=False, appends=True)
@@ -215,7 +215,7 @@ async def test_follower_hears_of_records_at_offsets_that_truncated_ones_had(tmp_
 
 
 @pytest.mark.parametrize(("epoch", "code"), [(2, ErrorCode.FENCED_LEADER_EPOCH), (4, ErrorCode.UNKNOWN_LEADER_EPOCH)])
-async def test_another_leader_epoch_is_refused(tmp_path: Path, epoch: int, code: ErrorCode) -> None:
+async def test_mismatched_leader_epoch_is_rejected(tmp_path: Path, epoch: int, code: ErrorCode) -> None:
     async with partition(tmp_path) as led:
         led.check_epoch(-1)
         led.check_epoch(3)
@@ -259,13 +259,13 @@ async def test_records_are_committed_once_every_replica_in_sync_has_them(tmp_pat
         assert led.high_watermark == 1
 
 
-async def test_acks_of_the_leader_alone_do_not_wait_for_followers(tmp_path: Path) -> None:
+async def test_acks_1_does_not_wait_for_followers(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         await send(led, all_replicas=False).wait()
         assert led.high_watermark == 0
 
 
-async def test_nothing_is_committed_below_the_least_number_of_replicas(tmp_path: Path) -> None:
+async def test_high_watermark_does_not_advance_below_min_isr(tmp_path: Path) -> None:
     """Strict min ISR (KIP-966): readers do not see records that only one replica has."""
     async with partition(tmp_path, (1, 2, 3), (1,), min_insync_replicas="2") as led:
         await send(led, all_replicas=False).wait()
@@ -277,7 +277,7 @@ async def test_nothing_is_committed_below_the_least_number_of_replicas(tmp_path:
         assert led.high_watermark == 1
 
 
-async def test_a_replica_that_joins_counts_before_the_controller_has_said_yes(tmp_path: Path) -> None:
+async def test_commit_waits_for_a_follower_with_a_pending_isr_expansion(tmp_path: Path) -> None:
     """The controller may have taken it in and the answer be lost: it could be the next leader (KIP-497)."""
     async with partition(tmp_path, (1, 2), (1,)) as led:
         assert led.replica.insync is not None
@@ -303,7 +303,7 @@ async def test_former_leader_fails_pending_produce_with_not_leader(tmp_path: Pat
         assert refused.value.code is ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
-async def test_records_that_wait_at_the_end_of_a_move_are_acknowledged_by_the_same_leader(tmp_path: Path) -> None:
+async def test_pending_produce_survives_the_epoch_bump_of_a_reassignment(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2, 3), (1, 2, 3)) as led:
         commit = send(led)
         await led.replica.until_durable()
@@ -313,7 +313,7 @@ async def test_records_that_wait_at_the_end_of_a_move_are_acknowledged_by_the_sa
         assert (commit.settled, commit.error) == (True, None)
 
 
-async def test_records_that_wait_are_refused_if_another_node_may_have_led_meanwhile(tmp_path: Path) -> None:
+async def test_pending_produce_fails_if_a_leader_epoch_was_skipped(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         commit = send(led)
         led.lead(image(5, (1, 2), (1, 2)))
@@ -321,7 +321,7 @@ async def test_records_that_wait_are_refused_if_another_node_may_have_led_meanwh
         assert commit.error.code is ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
-async def test_a_new_leader_is_established_once_it_knows_what_was_committed(tmp_path: Path) -> None:
+async def test_new_leader_is_established_once_its_high_watermark_is_known(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         send(led)
         await led.replica.until_durable()
@@ -381,7 +381,7 @@ async def woken(
         yield led, lease
 
 
-async def test_a_leader_that_woke_up_acknowledges_nothing_before_it_is_confirmed(tmp_path: Path) -> None:
+async def test_leader_with_an_expired_lease_delays_acks_until_renewal(tmp_path: Path) -> None:
     async with woken(tmp_path) as (led, lease):
         commit = send(led, all_replicas=False)
         await led.replica.until_durable()
@@ -390,7 +390,7 @@ async def test_a_leader_that_woke_up_acknowledges_nothing_before_it_is_confirmed
         assert (commit.settled, commit.error) == (True, None)
 
 
-async def test_a_leader_that_woke_up_and_has_a_successor_refuses_what_it_took(tmp_path: Path) -> None:
+async def test_deposed_leader_with_an_expired_lease_fails_pending_produce(tmp_path: Path) -> None:
     async with woken(tmp_path) as (led, _):
         commit = send(led, all_replicas=False)
         await led.replica.until_durable()
@@ -399,7 +399,7 @@ async def test_a_leader_that_woke_up_and_has_a_successor_refuses_what_it_took(tm
         assert commit.error.code is ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
-async def test_an_unconfirmed_leader_acknowledges_what_all_in_sync_replicas_have(tmp_path: Path) -> None:
+async def test_leader_without_a_lease_acknowledges_fully_replicated_records(tmp_path: Path) -> None:
     async with woken(tmp_path) as (led, _):
         commits = [send(led, all_replicas=False) for _ in range(2)]
         await led.replica.until_durable()
@@ -407,7 +407,7 @@ async def test_an_unconfirmed_leader_acknowledges_what_all_in_sync_replicas_have
         assert [commit.settled for commit in commits] == [True, False]
 
 
-async def test_an_unconfirmed_leader_does_not_acknowledge_a_repeated_batch_either(tmp_path: Path) -> None:
+async def test_leader_without_a_lease_does_not_acknowledge_a_duplicate_batch(tmp_path: Path) -> None:
     async with woken(tmp_path) as (led, _):
         for _ in range(2):
             commit = send(led, all_replicas=False, producer_id=7, producer_epoch=0, base_sequence=0)
@@ -415,12 +415,12 @@ async def test_an_unconfirmed_leader_does_not_acknowledge_a_repeated_batch_eithe
             assert not commit.settled
 
 
-async def test_an_only_replica_needs_no_confirmation(tmp_path: Path) -> None:
+async def test_sole_replica_acknowledges_without_a_lease(tmp_path: Path) -> None:
     async with woken(tmp_path, (1,)) as (led, _):
         await asyncio.wait_for(send(led, all_replicas=False).wait(), 10)
 
 
-async def test_a_new_leader_recognizes_the_last_batches_of_its_predecessor_behind_its_own(tmp_path: Path) -> None:
+async def test_new_leader_detects_duplicates_of_the_previous_leaders_last_batches(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
 
         def offset_of(sequence: int, epoch: int = 0) -> int:

@@ -19,7 +19,7 @@ ORDERS = TopicImage("orders", TOPIC_ID, tuple(PartitionImage(i, 1, 0, 0, (1,), (
 IMAGE = MetadataImage("cluster", offset=7, topics={"orders": ORDERS}, topics_by_id={TOPIC_ID: ORDERS})
 
 
-async def test_several_logs_are_opened_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_logs_are_opened_concurrently(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each waits for the disk: one after the other, thousands would keep a node from starting for minutes."""
     disk = Disk(tmp_path / "data")
     async with disk.manager() as logs:
@@ -39,9 +39,7 @@ async def test_several_logs_are_opened_at_once(tmp_path: Path, monkeypatch: pyte
         await partitions.stop()
 
 
-async def test_other_tasks_have_their_turns_while_many_partitions_change_their_role(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_bulk_role_changes_yield_to_other_tasks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A node may have to lead thousands of partitions because another one has failed."""
     monkeypatch.setattr("sprawl.broker.partitions.manager._ROLES_PER_ITERATION", 1)
     disk, replicas = Disk(tmp_path / "data"), (1, 2)
@@ -62,7 +60,7 @@ async def test_other_tasks_have_their_turns_while_many_partitions_change_their_r
         await partitions.stop()
 
 
-async def test_only_changed_partitions_of_a_topic_get_their_role_again(
+async def test_metadata_update_applies_roles_only_to_changed_partitions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """In a topic with thousands of partitions, in-sync sets change one by one while a node restarts."""
@@ -83,7 +81,7 @@ async def test_only_changed_partitions_of_a_topic_get_their_role_again(
         await partitions.stop()
 
 
-async def test_partitions_beyond_the_open_files_wait_and_are_no_damage(
+async def test_opening_partitions_is_retried_when_file_descriptors_run_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sprawl.broker.partitions.manager._RETRY_SECONDS", 0.01)

@@ -1,4 +1,4 @@
-"""Gaps in a producer's sequence that are none of its making."""
+"""Sequence gaps that the broker caused return retriable errors."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.storage.files.test_producers import batch
 TOO_FEW = ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one is in sync")
 
 
-def test_what_follows_a_refused_batch_is_refused_for_the_same_reason() -> None:
+def test_batches_after_a_rejected_batch_get_the_same_error() -> None:
     some = RejectedBatches()
     some.observe(batch(5), TOO_FEW, 0.0)
     assert some.error_for_gap(batch(6), 1.0) is TOO_FEW
@@ -33,7 +33,7 @@ def test_what_follows_a_refused_batch_is_refused_for_the_same_reason() -> None:
     assert some.error_for_gap(batch(9), 1.0) is None
 
 
-def test_sequence_0_follows_the_last_one() -> None:
+def test_rejected_batch_tracking_handles_sequence_wraparound() -> None:
     some, last = RejectedBatches(), 2**31 - 1
     some.observe(batch(last), TOO_FEW, 0.0)
     assert some.error_for_gap(batch(0), 1.0) is TOO_FEW
@@ -43,14 +43,14 @@ def test_sequence_0_follows_the_last_one() -> None:
     assert some.error_for_gap(batch(2), 1.0) is None
 
 
-def test_a_batch_that_its_producer_has_given_up_is_a_gap() -> None:
+def test_rejected_batch_that_is_never_retried_becomes_a_sequence_gap() -> None:
     some = RejectedBatches()
     some.observe(batch(5), TOO_FEW, 0.0)
     assert some.error_for_gap(batch(6), WAIT_LIMIT_SECONDS) is TOO_FEW
     assert some.error_for_gap(batch(6), WAIT_LIMIT_SECONDS + 0.1) is None, "that it came again does not count"
 
 
-def test_a_new_leader_knows_of_no_gap_for_a_while() -> None:
+def test_sequence_gap_is_retriable_during_a_new_leaders_grace_period() -> None:
     some = RejectedBatches()
     some.took_over(100.0)
     reason = some.error_for_gap(batch(6), 100.0 + TAKEOVER_GRACE_SECONDS - 0.1)
@@ -59,7 +59,7 @@ def test_a_new_leader_knows_of_no_gap_for_a_while() -> None:
     assert some.error_for_gap(batch(6), 100.0 + TAKEOVER_GRACE_SECONDS) is None
 
 
-async def test_a_new_leader_takes_the_first_batches_of_a_producer_in_their_order(tmp_path: Path) -> None:
+async def test_new_leader_keeps_the_first_batches_of_a_producer_in_order(tmp_path: Path) -> None:
     """The client has sent five batches, and the leader was ready for the last of them."""
     now = 0.0
     async with partition(tmp_path, (1, 2), (1, 2), lambda: now) as led:
@@ -71,7 +71,7 @@ async def test_a_new_leader_takes_the_first_batches_of_a_producer_in_their_order
         send(led, producer_id=8, producer_epoch=0, base_sequence=4)  # the log has forgotten this one
 
 
-async def test_a_partition_that_has_enough_replicas_again_takes_batches_in_their_order(tmp_path: Path) -> None:
+async def test_batches_stay_in_order_after_the_isr_recovers(tmp_path: Path) -> None:
     long_since = chain((0.0,), repeat(TAKEOVER_GRACE_SECONDS)).__next__
     async with partition(tmp_path, (1, 2), (1, 2), long_since, min_insync_replicas="2") as led:
         send(led, producer_id=7, producer_epoch=0, base_sequence=0)
@@ -95,7 +95,7 @@ async def test_a_partition_that_has_enough_replicas_again_takes_batches_in_their
         assert led.log.log_end_offset == 3
 
 
-async def test_a_diskless_partition_may_have_dropped_a_batch_in_its_first_epoch(tmp_path: Path) -> None:
+async def test_diskless_sequence_gap_is_retriable_even_in_the_first_epoch(tmp_path: Path) -> None:
     async with Disk(tmp_path / "data").log(diskless_enable="true") as log:
         clock = TestClock(lambda: 0.0)
         led = Partition(unguarded.replica(log, node_id=1, clock=clock), clock)
@@ -106,7 +106,7 @@ async def test_a_diskless_partition_may_have_dropped_a_batch_in_its_first_epoch(
         assert refused.value.code is ErrorCode.NOT_ENOUGH_REPLICAS
 
 
-async def test_a_new_leader_takes_the_first_batch_that_a_coordinator_writes_for_a_producer(tmp_path):
+async def test_new_leader_accepts_a_coordinator_batch_without_a_sequence(tmp_path):
     async with partition(tmp_path, (1, 2), (1, 2)) as led:
         with raises_code(ErrorCode.NOT_ENOUGH_REPLICAS, "new leader"):
             send(led, producer_id=7, producer_epoch=0, base_sequence=5)

@@ -1,4 +1,4 @@
-"""A damaged segment is made whole with no more from elsewhere than what is bad in it."""
+"""Segment repair copies only the damaged batches from another replica."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def flipped(at: int) -> Callable[[bytes], bytes]:
     return lambda data: data[:at] + bytes([data[at] ^ 4]) + data[at + 1 :]
 
 
-async def test_two_replicas_that_are_damaged_at_different_places_mend_each_other(tmp_path: Path) -> None:
+async def test_replicas_damaged_at_different_positions_repair_each_other(tmp_path: Path) -> None:
     one = await filled(tmp_path / "one")
     sound = [each.read_bytes() for each in one.segments]
     shutil.copytree(tmp_path / "one", tmp_path / "two")
@@ -175,7 +175,7 @@ async def test_segment_damaged_on_all_replicas_is_not_patched(tmp_path: Path) ->
 
 @pytest.mark.parametrize("marker_at", range(3), ids=["first offset", "middle", "last offset"])
 @pytest.mark.parametrize("has_marker", [True, False])
-async def test_repair_requires_the_abort_marker_even_if_the_size_fits(tmp_path, marker_at, has_marker):
+async def test_repair_is_rejected_if_the_source_lacks_an_abort_marker(tmp_path, marker_at, has_marker):
     aborted = build_batch(
         [Record(0, 1000, b"", b"")], producer_id=7, producer_epoch=0, base_sequence=0, transactional=True
     )

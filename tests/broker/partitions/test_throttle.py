@@ -1,4 +1,4 @@
-"""Copies that are to be made slowly."""
+"""Replication throttling on leaders and followers."""
 
 from __future__ import annotations
 
@@ -52,15 +52,15 @@ def test_follower_pauses_after_exceeding_replication_throttle(replicas: str) -> 
 @pytest.mark.parametrize(
     "partition", [Copied(""), Copied("3:2"), Copied("1:1"), Copied("*", in_isr=True)], ids=lambda one: one.replicas
 )
-def test_other_replicas_are_copied_at_once(partition: Copied) -> None:
+def test_unthrottled_replicas_are_not_delayed(partition: Copied) -> None:
     assert World(rate=1000).waits(partition, 5000) == 0.0
 
 
-def test_a_copy_that_has_nearly_caught_up_is_not_held_back() -> None:
+def test_fetch_within_the_throttle_rate_is_not_delayed() -> None:
     assert World(rate=1000).waits(Copied("*"), 999) == 0.0
 
 
-def test_without_a_rate_nothing_waits() -> None:
+def test_unlimited_rate_does_not_throttle() -> None:
     assert World(rate=UNLIMITED).waits(Copied("*"), 5000) == 0.0
 
 
@@ -71,7 +71,7 @@ def test_follower_continues_once_throttle_is_removed() -> None:
     assert not world.throttle.is_throttled(Copied("*"))  # type: ignore[arg-type]
 
 
-def test_a_raised_rate_counts_at_once_for_what_was_copied_before() -> None:
+def test_raising_the_rate_shortens_the_current_throttle_delay() -> None:
     world = World(rate=10)
     world.throttle.record_fetched(Copied("*"), 900_000)  # type: ignore[arg-type]
     world.now += 4
@@ -80,7 +80,7 @@ def test_a_raised_rate_counts_at_once_for_what_was_copied_before() -> None:
     assert world.waits(Copied("*"), 0) <= 4.0
 
 
-def test_all_copies_share_one_rate() -> None:
+def test_throttled_replicas_share_one_rate() -> None:
     world = World(rate=1000)
     world.throttle.record_fetched(Copied("*", index=1), 2000)  # type: ignore[arg-type]
     assert world.waits(Copied("*", index=2), 1000) == 2.0

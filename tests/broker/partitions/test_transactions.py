@@ -92,7 +92,7 @@ def refused_marker(led: Partition, **fields: Any) -> ErrorCode:
     return refusal.value.code
 
 
-async def test_a_producer_sends_again_after_a_leader_epoch_began_during_the_verification(tmp_path: Path) -> None:
+async def test_leader_epoch_change_during_verification_returns_a_retriable_error(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         coordinator = Coordinator()
         coordinator.may_answer.clear()
@@ -138,7 +138,7 @@ async def test_an_older_coordinator_is_fenced(tmp_path: Path) -> None:
         end(led, coordinator=4)
 
 
-async def test_a_marker_is_refused_while_too_few_replicas_are_in_sync(tmp_path: Path) -> None:
+async def test_marker_write_requires_min_isr_and_leadership(tmp_path: Path) -> None:
     async with partition(tmp_path, (1, 2), min_insync_replicas="2") as led:
         assert refused_marker(led) is ErrorCode.NOT_ENOUGH_REPLICAS
         led.follow(image(4, (1, 2), leader=2))
@@ -221,7 +221,7 @@ async def test_failed_transaction_verification_returns_error_for_client_version(
                 assert refused(led) is ErrorCode[told]
 
 
-async def test_the_broker_asks_again_while_the_last_transaction_is_ending(tmp_path: Path) -> None:
+async def test_verification_is_retried_on_concurrent_transactions(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         coordinator = Coordinator(ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.NONE)
         guard = guard_of(
@@ -232,7 +232,7 @@ async def test_the_broker_asks_again_while_the_last_transaction_is_ending(tmp_pa
         assert len(coordinator.asked) == 3
 
 
-async def test_older_clients_can_be_left_unverified(tmp_path: Path) -> None:
+async def test_verification_can_be_disabled_only_for_older_clients(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         coordinator = Coordinator()
         guard = guard_of(coordinator, transaction_partition_verification_enable=False)
@@ -260,7 +260,7 @@ async def test_transaction_marker_invalidates_pending_verification(tmp_path: Pat
         assert refused(led) is ErrorCode.INVALID_TXN_STATE
 
 
-async def test_a_marker_of_version_2_leaves_the_next_transaction_verified(tmp_path: Path) -> None:
+async def test_repeated_v2_marker_does_not_invalidate_the_next_verification(tmp_path: Path) -> None:
     """The next transaction has the marker's epoch, and a coordinator may send the marker again."""
     async with partition(tmp_path) as led:
         await guard_of(Coordinator()).admit("pay", [(led, header(epoch=5))], ADDED)
@@ -276,7 +276,7 @@ async def test_a_producer_of_version_2_begins_with_sequence_0(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("support", [VERIFIED, ADDED])
-async def test_a_transaction_goes_on_behind_a_batch_that_is_repeated_to_a_new_leader(tmp_path, support):
+async def test_transaction_continues_after_a_duplicate_batch_on_a_new_leader(tmp_path, support):
     async with partition(tmp_path) as led:
         await begin(led, support)
         led.lead(image(4, (1,), (1,)))
@@ -293,7 +293,7 @@ async def test_a_late_copy_of_a_batch_does_not_hold_up_the_next_transaction(tmp_
         assert (await begin(led, sequence=1)).base_offset == 2
 
 
-async def test_a_stale_epoch_is_told_before_a_missing_verification(tmp_path: Path) -> None:
+async def test_stale_producer_epoch_is_rejected_before_verification(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         end(led, epoch=5)
         coordinator = Coordinator()
@@ -314,7 +314,7 @@ async def test_a_batch_does_not_overtake_one_whose_verification_failed(tmp_path:
             write(led, sequence=sequence)
 
 
-def test_the_first_batch_of_a_transaction_may_have_the_last_sequence() -> None:
+def test_verification_handles_sequence_wraparound() -> None:
     verifications, last = Verifications(), 2**31 - 1
     for sequence in (last, 0):
         verifications.begin(header(sequence=sequence), VERIFIED).verified = True
@@ -323,7 +323,7 @@ def test_the_first_batch_of_a_transaction_may_have_the_last_sequence() -> None:
         verifications.check(header(sequence=0), known=False)
 
 
-async def test_a_refused_batch_is_told_its_reason_while_the_coordinator_is_asked_about_the_next(tmp_path: Path) -> None:
+async def test_verification_error_is_kept_while_the_next_batch_is_verified(tmp_path: Path) -> None:
     """A thread may still check the records of the first batch. INVALID_TXN_STATE would fail the transaction."""
     async with partition(tmp_path) as led:
         coordinator = Coordinator(ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.NONE)
@@ -339,14 +339,14 @@ async def test_a_refused_batch_is_told_its_reason_while_the_coordinator_is_asked
         assert refused(led, sequence=1) is ErrorCode.CONCURRENT_TRANSACTIONS
 
 
-async def test_a_new_leader_verifies_anew(tmp_path: Path) -> None:
+async def test_leader_change_invalidates_verification(tmp_path: Path) -> None:
     async with partition(tmp_path) as led:
         await guard_of(Coordinator()).admit("pay", [(led, header())], VERIFIED)
         led.lead(image(9))
         assert refused(led) is ErrorCode.INVALID_TXN_STATE
 
 
-async def test_a_coordinators_batches_have_no_sequences(tmp_path: Path) -> None:
+async def test_transactional_offset_commits_need_no_sequence_numbers(tmp_path: Path) -> None:
     """Transactional offset commits, several in one transaction."""
     async with partition(tmp_path) as led:
         for offset in range(3):

@@ -1,4 +1,4 @@
-"""Cold reads run after produce requests, one at a time, and never too late."""
+"""Cold reads yield to produce requests and run one at a time, with a bounded delay."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def endless_patience(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("endless_patience")
-async def test_a_reader_waits_until_the_producer_has_its_answer() -> None:
+async def test_cold_read_waits_for_a_pending_produce() -> None:
     read_scheduler, done = ReadScheduler(), list[str]()
     read_scheduler.begin_producer_wait()
     reader = asyncio.create_task(read(read_scheduler, "reader", done))
@@ -41,7 +41,7 @@ async def test_a_reader_waits_until_the_producer_has_its_answer() -> None:
 
 
 @pytest.mark.usefixtures("endless_patience")
-async def test_readers_go_one_in_a_turn_so_that_a_producer_can_come_between_them() -> None:
+async def test_cold_reads_are_released_one_per_loop_iteration() -> None:
     read_scheduler, done = ReadScheduler(), list[str]()
     readers = [asyncio.create_task(read(read_scheduler, name, done)) for name in ("first", "second", "third")]
     while not done:
@@ -55,7 +55,7 @@ async def test_readers_go_one_in_a_turn_so_that_a_producer_can_come_between_them
     assert done == ["first", "second", "third"]
 
 
-def test_readers_do_not_wait_for_ever_for_producers_that_never_pause_nor_go_all_at_once() -> None:
+def test_continuous_produce_load_releases_one_read_per_wait_limit() -> None:
     async def story() -> list[float]:
         read_scheduler, loop = ReadScheduler(), asyncio.get_running_loop()
         went: list[float] = []
@@ -74,7 +74,7 @@ def test_readers_do_not_wait_for_ever_for_producers_that_never_pause_nor_go_all_
     assert [first, second - first, third - second] == pytest.approx([WAIT_LIMIT_SECONDS] * 3, rel=0.3)
 
 
-def test_while_records_are_expected_the_loop_is_free_between_readers() -> None:
+def test_cold_reads_are_spaced_only_while_producers_are_active() -> None:
     async def story() -> list[float]:
         read_scheduler, loop = ReadScheduler(), asyncio.get_running_loop()
         read_scheduler.begin_producer_wait()
@@ -109,7 +109,7 @@ async def test_cancelled_read_does_not_block_next_read() -> None:
 
 
 @pytest.mark.usefixtures("endless_patience")
-async def test_produced_bytes_let_readers_pass_while_producers_never_pause() -> None:
+async def test_produced_bytes_earn_credit_for_cold_reads() -> None:
     read_scheduler, done = ReadScheduler(), list[str]()
     read_scheduler.begin_producer_wait()
     readers = [asyncio.create_task(read(read_scheduler, name, done)) for name in ("first", "second", "third")]

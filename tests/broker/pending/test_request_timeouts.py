@@ -1,4 +1,4 @@
-"""Requests that wait get their timeout, and answered ones are let go."""
+"""Pending requests time out at their deadline, and completed requests are released."""
 
 import asyncio
 import weakref
@@ -22,7 +22,7 @@ def run(scenario):
         world.run(scenario(), limit=100)
 
 
-def test_answered_request_leaves_the_memory_at_once():
+def test_cancelled_timeout_releases_its_request():
     async def scenario():
         request = Request()
         timeout = RequestTimeouts().start(30, request.give_up)
@@ -34,7 +34,7 @@ def test_answered_request_leaves_the_memory_at_once():
     run(scenario)
 
 
-def test_each_request_ends_at_its_own_time():
+def test_each_request_times_out_at_its_own_deadline():
     async def scenario():
         timeouts, deadlines = RequestTimeouts(), {}
         for _ in range(3):
@@ -51,7 +51,7 @@ def test_each_request_ends_at_its_own_time():
 
 
 @pytest.mark.parametrize(("late", "largest_portion"), [(0, EXPIRIES_PER_ITERATION), (MAX_DELAY_SECONDS, 100)])
-async def test_simultaneous_timeouts_expire_in_portions_unless_they_are_late(monkeypatch, late, largest_portion):
+async def test_simultaneous_timeouts_expire_in_chunks_unless_overdue(monkeypatch, late, largest_portion):
     now = asyncio.get_running_loop().time()
     monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: now)
     timeouts = RequestTimeouts()
@@ -83,7 +83,7 @@ def test_cancelled_timeout_does_not_end_or_delay_the_others():
     run(scenario)
 
 
-def test_request_that_is_answered_in_the_turn_of_its_timeout_gets_none():
+def test_timeout_cancelled_in_its_expiry_iteration_does_not_fire():
     async def scenario():
         timeouts, request = RequestTimeouts(), Request()
         timeouts.start(0.5, lambda: timeout.cancel())
@@ -94,7 +94,7 @@ def test_request_that_is_answered_in_the_turn_of_its_timeout_gets_none():
     run(scenario)
 
 
-def test_different_timeouts_of_answered_requests_do_not_gather():
+def test_cancelled_timeouts_leave_no_queues():
     async def scenario():
         timeouts = RequestTimeouts()
         for seconds in range(1000, 2000):

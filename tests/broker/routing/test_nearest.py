@@ -46,7 +46,7 @@ def chosen(rack: str, *busy: int, offset: int = 10) -> int | None:
         ("", (1,), None),
     ],
 )
-def test_a_busy_node_is_avoided_where_another_has_the_records(
+def test_read_replica_selection_avoids_overloaded_brokers(
     rack: str, busy: tuple[int, ...], expected: int | None
 ) -> None:
     assert chosen(rack, *busy) == expected

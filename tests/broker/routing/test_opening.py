@@ -123,7 +123,7 @@ async def test_first_requests_wait_until_the_partition_is_open_and_keep_their_or
         assert await asked == (0, 0)
 
 
-async def test_awaited_partitions_are_opened_first_and_other_connections_go_on(
+async def test_requested_partitions_open_first_without_blocking_other_connections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with new_topic(tmp_path, monkeypatch) as node:
@@ -140,9 +140,7 @@ async def test_awaited_partitions_are_opened_first_and_other_connections_go_on(
             node.free.release()
 
 
-async def test_a_request_may_come_before_the_metadata_of_its_topic(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_produce_waits_for_the_metadata_of_a_new_topic(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The client has the metadata from another node."""
     monkeypatch.setattr("sprawl.broker.routing.router._METADATA_SECONDS", 20)
     async with new_topic(tmp_path, monkeypatch, is_known=False) as node:
@@ -155,12 +153,14 @@ async def test_a_request_may_come_before_the_metadata_of_its_topic(
         assert await sent == (0, 0)
 
 
-async def test_a_topic_stays_unknown_without_metadata(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_produce_returns_unknown_topic_if_no_metadata_arrives(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with new_topic(tmp_path, monkeypatch, is_known=False) as node:
         assert await node.produce(connection(), 0, timeout_ms=1) == (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, -1)
 
 
-async def test_partitions_and_pipelined_requests_wait_in_vain_together(
+async def test_pipelined_requests_share_one_wait_for_missing_metadata(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Their client has requests for other topics behind them."""
@@ -200,7 +200,7 @@ async def test_a_request_waits_no_longer_than_its_timeout(tmp_path: Path, monkey
         assert await node.produce(connection(), 0, timeout_ms=1) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)
 
 
-async def test_a_request_learns_why_the_partition_did_not_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failed_partition_open_returns_a_storage_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with new_topic(tmp_path, monkeypatch) as node:
         (tmp_path / "data" / "orders-0").write_text("in the way")
         sent = node.produce(connection(), 0)

@@ -1,5 +1,4 @@
-"""New partitions go to the nodes that take them; where these are too few the request is refused, nothing else
-breaks."""
+"""New partitions are placed on eligible nodes. With too few of them, only that request fails."""
 
 from __future__ import annotations
 
@@ -29,25 +28,25 @@ def placement(
     return ring, sorted({each for nodes in homes for each in nodes})
 
 
-def test_drained_nodes_are_given_nothing() -> None:
+def test_drained_nodes_get_no_replicas() -> None:
     assert placement({1, 2})[1] == [3, 4, 5, 6]
 
 
-def test_with_too_few_nodes_left_the_topic_is_refused() -> None:
+def test_placement_fails_with_too_few_undrained_nodes() -> None:
     with raises_code(ErrorCode.INVALID_REPLICATION_FACTOR, "factor 3", "(2)", "Drained"):
         placement({1, 2, 3, 4})
 
 
-def test_a_fenced_node_is_taken_where_the_others_are_drained() -> None:
+def test_placement_uses_a_fenced_node_if_the_others_are_drained() -> None:
     assert placement({1, 2, 3}, fenced={4})[1] == [4, 5, 6]
 
 
-def test_a_stopped_node_is_taken_where_the_others_are_drained() -> None:
+def test_placement_uses_a_stopped_node_if_the_others_are_drained() -> None:
     assert placement({1, 2, 3}, fenced={4}, stopped={4})[1] == [4, 5, 6]
 
 
 @pytest.mark.parametrize(("replicas", "nodes"), [(3, {3, 4, 5, 6}), (5, {1, 2, 3, 4, 5, 6})])
-def test_a_node_with_a_slow_disk_is_taken_only_where_the_others_are_too_few(replicas: int, nodes: set[int]) -> None:
+def test_placement_uses_a_node_with_a_slow_disk_only_as_a_last_resort(replicas: int, nodes: set[int]) -> None:
     image = with_slow({1, 2}, at([1], 1, [1]))
     ring = RingPlacement(lambda: image, lambda broker: str(broker.id), lambda _: 1.0)
     homes = ring.propose(NEW, range(6), replicas, list(image.brokers.values()))

@@ -22,7 +22,7 @@ from tools.simulate.clients import TOPIC
 TOPIC_KIND = 2
 
 
-def test_what_left_the_disk_is_read_from_the_tier() -> None:
+def test_locally_deleted_records_are_read_from_the_tier() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start()
         world.produce()

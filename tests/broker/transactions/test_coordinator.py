@@ -46,7 +46,7 @@ async def test_the_transactional_id_and_the_timeout_are_checked() -> None:
 @pytest.mark.parametrize("commit", [True, False])
 @pytest.mark.parametrize("protocol", [V1, V2])
 @on_virtual_time
-async def test_the_answer_comes_before_the_markers(commit: bool, protocol: object) -> None:
+async def test_end_txn_responds_before_the_markers_are_written(commit: bool, protocol: object) -> None:
     async with TransactionCoordinating() as it:
         version = V1 if protocol is V1 else V2
         identity = await it.init()
@@ -93,7 +93,7 @@ async def test_resigned_transaction_coordinator_fails_unwritten_commit() -> None
 
 
 @on_virtual_time
-async def test_markers_are_sent_until_each_partition_has_its_own() -> None:
+async def test_markers_are_retried_until_every_partition_has_one() -> None:
     async with TransactionCoordinating() as it:
         identity = await it.init()
         await it.add(identity, 0, 1)
@@ -181,7 +181,7 @@ async def test_a_completion_that_cannot_be_written_is_written_later() -> None:
 
 
 @on_virtual_time
-async def test_a_decision_that_cannot_be_written_is_no_decision() -> None:
+async def test_failed_end_txn_write_leaves_the_transaction_ongoing() -> None:
     async with TransactionCoordinating() as it:
         identity = await it.init()
         await it.add(identity, 0)

@@ -43,7 +43,7 @@ def test_transaction_record_is_encoded_as_in_kafka() -> None:
 
 
 @pytest.mark.parametrize("status", [each for each in TransactionStatus if each < TransactionStatus.DEAD])
-def test_a_state_is_read_as_it_was_written(status: TransactionStatus) -> None:
+def test_transaction_metadata_round_trips(status: TransactionStatus) -> None:
     partitions = frozenset() if status is TransactionStatus.EMPTY else OPEN.partitions
     metadata = replace(OPEN, status=status, partitions=partitions, protocol=TransactionProtocol.V1, next_producer_id=9)
     assert decode(*encode(TransactionRecord("id", metadata))) == TransactionRecord("id", metadata)
@@ -61,7 +61,7 @@ def test_a_record_of_an_older_kafka_is_read() -> None:
     assert found.metadata == TransactionMetadata(7, 3, 60_000, TransactionStatus.EMPTY, 2000)
 
 
-def test_unknown_records_are_skipped_and_damaged_ones_refused() -> None:
+def test_unknown_records_are_skipped_and_corrupt_ones_raise_protocol_error() -> None:
     assert decode(b"\x00\x09rest", None) is None
     assert decode(KEY, b"\x00\x09rest") is None
     for value in (b"", b"\x00", b"\x00\x01\x00", b"\x00\x00" + bytes(14) + b"\x63" + bytes(20)):

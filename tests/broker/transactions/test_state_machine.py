@@ -101,7 +101,7 @@ def code_of(ask: Callable[[], object]) -> ErrorCode:
     return ErrorCode.NONE
 
 
-def test_the_manual_draws_the_transitions() -> None:
+def test_documented_transaction_states_match_the_transitions() -> None:
     page = (Path(__file__).parents[3] / "docs" / "inside" / "transactions.md").read_text("utf-8")
     drawn = set(re.findall(r"^    (\w+) --> (\w+):", page, re.MULTILINE))
     allowed = {(before.label, after.label) for before, following in TRANSITIONS.items() for after in following}
@@ -111,14 +111,14 @@ def test_the_manual_draws_the_transitions() -> None:
 # InitProducerId
 
 
-def test_each_start_of_a_producer_raises_the_epoch() -> None:
+def test_init_producer_id_bumps_the_epoch() -> None:
     driver = Driver()
     first = driver.started()
     assert first.epoch == 0
     assert driver.started() == ProducerIdentity(first.producer_id, 1)
 
 
-def test_an_open_transaction_is_aborted_and_its_fencing_epoch_is_never_given_away() -> None:
+def test_init_producer_id_aborts_an_open_transaction_and_skips_the_fencing_epoch() -> None:
     driver = Driver()
     first = driver.started()
     driver.add(first)
@@ -137,7 +137,7 @@ def test_an_open_transaction_is_aborted_and_its_fencing_epoch_is_never_given_awa
     assert driver.init().epoch == first.epoch + 2
 
 
-def test_a_producer_that_aborts_its_own_transaction_by_starting_anew_is_not_fenced() -> None:
+def test_producer_that_reinitializes_during_its_transaction_is_not_fenced() -> None:
     driver = Driver()
     first = driver.started()
     driver.add(first)
@@ -147,7 +147,7 @@ def test_a_producer_that_aborts_its_own_transaction_by_starting_anew_is_not_fenc
     assert driver.init(first).epoch == first.epoch + 2, "the answer may have been lost"
 
 
-def test_a_claimed_epoch_is_raised_and_a_repeated_claim_is_answered_again() -> None:
+def test_init_producer_id_with_the_current_epoch_bumps_it_idempotently() -> None:
     driver = Driver()
     first = driver.started()
     second = driver.init(first).identity
@@ -172,7 +172,7 @@ def exhausted() -> Driver:
     return Driver(TransactionMetadata(7, LAST_EPOCH, TIMEOUT_MS, TransactionStatus.EMPTY, 0))
 
 
-def test_used_up_epochs_give_a_new_producer_id_and_a_repeated_claim_is_known() -> None:
+def test_epoch_exhaustion_assigns_a_new_producer_id_idempotently() -> None:
     driver = exhausted()
     old = driver.identity
     new = driver.init(old).identity
@@ -185,7 +185,7 @@ def test_used_up_epochs_give_a_new_producer_id_and_a_repeated_claim_is_known() -
     assert code_of(lambda: other.init(old)) is ErrorCode.PRODUCER_FENCED, "a later producer has the id"
 
 
-def test_the_last_epoch_can_be_fenced() -> None:
+def test_producer_at_the_maximum_epoch_can_be_fenced() -> None:
     driver = exhausted()
     old = driver.identity
     driver.add(old)
@@ -196,7 +196,7 @@ def test_the_last_epoch_can_be_fenced() -> None:
     assert code_of(lambda: driver.add(old)) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
 
 
-def test_requests_during_a_write_or_before_the_last_marker_are_refused_and_never_wait() -> None:
+def test_requests_during_a_pending_transition_return_concurrent_transactions() -> None:
     driver = Driver()
     first = driver.started()
     driver.writes = False
@@ -223,7 +223,7 @@ def test_a_failed_write_changes_nothing() -> None:
     assert code_of(lambda: driver.end(first, V1, commit=True)) is ErrorCode.INVALID_TXN_STATE
 
 
-def test_partitions_can_be_added_at_the_same_time() -> None:
+def test_partitions_can_be_added_concurrently() -> None:
     driver = Driver()
     first = driver.started()
     driver.writes = False
@@ -240,7 +240,7 @@ def test_partitions_can_be_added_at_the_same_time() -> None:
 # EndTxn
 
 
-def test_v1_ends() -> None:
+def test_end_txn_v1_validates_state_and_epoch_and_is_idempotent() -> None:
     driver = Driver()
     first = driver.started()
     assert code_of(lambda: driver.end(first, V1, commit=True)) is ErrorCode.INVALID_TXN_STATE
@@ -279,7 +279,9 @@ FENCED, WRONG, NO_CHANGE, RAISED = "PRODUCER_FENCED", "INVALID_TXN_STATE", "ok, 
         ("committed", True, False, WRONG),
     ],
 )
-def test_v2_ends(state: str, commit: bool, retry: bool, expected: str, reloaded: bool) -> None:
+def test_end_txn_v2_result_depends_on_state_and_epoch(
+    state: str, commit: bool, retry: bool, expected: str, reloaded: bool
+) -> None:
     driver = Driver()
     driver.started()
     before = driver.started()
@@ -318,7 +320,7 @@ def test_each_transaction_of_v2_has_its_own_epoch() -> None:
         assert identity == driver.identity
 
 
-def test_a_commit_after_the_timeout_is_fenced_and_an_abort_goes_on() -> None:
+def test_after_a_timeout_commit_is_fenced_and_abort_succeeds() -> None:
     driver = Driver()
     first = driver.started()
     driver.add(first, V2)
@@ -330,7 +332,7 @@ def test_a_commit_after_the_timeout_is_fenced_and_an_abort_goes_on() -> None:
     assert driver.now.next_identity.epoch == first.epoch + 1
 
 
-def test_an_overflowing_epoch_gives_the_new_producer_id_at_once() -> None:
+def test_end_txn_returns_a_new_producer_id_on_epoch_overflow() -> None:
     driver = exhausted()
     old = driver.identity
     driver.add(old, V2)
@@ -349,7 +351,7 @@ def test_an_overflowing_epoch_gives_the_new_producer_id_at_once() -> None:
     assert code_of(lambda: driver.end(old, V2, commit=True)) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
 
 
-def test_an_epoch_that_no_producer_gets_is_refused() -> None:
+def test_end_txn_with_the_reserved_fencing_epoch_is_rejected() -> None:
     driver = Driver(TransactionMetadata(7, LAST_EPOCH + 1, TIMEOUT_MS, TransactionStatus.COMPLETE_ABORT, 0))
     for protocol in (V1, V2):
         assert code_of(lambda p=protocol: driver.end(driver.identity, p, commit=False)) is ErrorCode.PRODUCER_FENCED
@@ -373,7 +375,7 @@ def test_only_partitions_of_the_open_transaction_are_verified() -> None:
     assert code_of(lambda: driver.machine.missing(first, T0)) is ErrorCode.PRODUCER_FENCED
 
 
-def test_a_timeout_counts_from_the_first_partition_and_raises_the_epoch() -> None:
+def test_transaction_timeout_starts_at_the_first_partition_and_bumps_the_epoch() -> None:
     driver = Driver()
     first = driver.started()
     driver.now_ms += 10 * TIMEOUT_MS

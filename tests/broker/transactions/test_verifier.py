@@ -1,4 +1,4 @@
-"""Questions of partition leaders to transaction coordinators."""
+"""Partition leaders verify transactions with their coordinators."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class Coordinators:
 
 
 @on_virtual_time
-async def test_each_question_gets_its_own_answer() -> None:
+async def test_batched_verifications_each_get_their_own_result() -> None:
     coordinators = Coordinators()
     client = CoordinatorClient(COORDINATORS.get, coordinators, image_of)
     answers = await asyncio.gather(
@@ -80,7 +80,7 @@ async def test_each_question_gets_its_own_answer() -> None:
 
 
 @on_virtual_time
-async def test_a_coordinator_that_cannot_answer_is_an_error() -> None:
+async def test_verification_fails_if_the_coordinator_is_unavailable() -> None:
     coordinators = Coordinators()
     client = CoordinatorClient(COORDINATORS.get, coordinators, image_of)
 

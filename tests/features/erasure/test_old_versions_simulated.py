@@ -104,7 +104,7 @@ def test_a_failed_query_does_not_count_as_an_empty_result(story):
     tell(1, story, settings=SETTINGS)
 
 
-def test_the_check_removes_the_old_versions_with_the_value_in_both_regions():
+def test_erasure_check_deletes_old_object_versions_in_both_regions():
     tell(1, versions_are_removed, settings=SETTINGS)
 
 

@@ -1,4 +1,4 @@
-"""A query reaches its topics, and nothing else."""
+"""A SQL query can access only its own topics."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.features.sql.asking import answer, ask
 ORDERS = [b'{"who": {"name": "ada"}, "amount": 12}', b'{"who": {"name": "bob"}, "amount": 0.5}']
 
 
-def test_fields_are_columns() -> None:
+def test_record_fields_are_queryable_as_columns() -> None:
     query = "SELECT who.name, sum(amount), max(kafka.offset) FROM orders GROUP BY 1 ORDER BY 1"
     assert answer(query, {"orders": ORDERS}) == [["ada", 12, 0], ["bob", 0.5, 1]]
 

@@ -202,7 +202,7 @@ def test_another_node_takes_care_of_the_table(story: Callable[..., Coroutine[Any
 
 
 @pytest.mark.parametrize("damaged", [False, True])
-def test_old_records_are_read_from_files(damaged: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_table_writer_reads_old_records_from_segment_files(damaged: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """If a file is damaged, the leader of its partition reads the records."""
     bucket, found, find = Bucket(), {}, NodeRequests.find_in_file
     led: set[bool] = set()

@@ -1,4 +1,4 @@
-"""Topics refuse records that break their schema rules, on a node with its own registry."""
+"""Topics reject records that violate their schema rules, on a node with its own registry."""
 
 from __future__ import annotations
 
@@ -187,7 +187,7 @@ async def test_contents_must_fit(tmp_path: Path, kind: str, schema: str, right: 
         assert bool(await shop.refusal(b'{"price": 1}')) is (kind != "JSON")
 
 
-async def test_plain_json_must_fit_the_newest_schema(tmp_path: Path) -> None:
+async def test_plain_json_is_validated_against_the_latest_schema(tmp_path: Path) -> None:
     async with shop_with(tmp_path, {"sprawl.schema.content.validation": "true"}) as shop:
         assert "orders-value" in await shop.refusal(b"{}")
         await shop.register("orders-value", JSON, "JSON")

@@ -90,13 +90,13 @@ def mixed(**fields: str) -> tuple[Member, ClassicMember]:
     return consumer, classic
 
 
-def test_classic_member_is_asked_to_join_again_when_partitions_are_free() -> None:
+def test_classic_member_rejoins_to_get_released_partitions() -> None:
     consumer, classic = mixed()
     assert {index for _, index in consumer.owned} == {0, 1, 2, 3} - set(classic.owned)
     assert classic.group.state.status == "Stable"
 
 
-def test_cooperative_member_gives_up_partitions_before_it_gets_a_new_epoch() -> None:
+def test_cooperative_member_revokes_partitions_before_its_epoch_is_bumped() -> None:
     group = Coordinated(IMAGE)
     classic = ClassicMember(group, "classic", strategy="cooperative-sticky")
     classic.join()
@@ -114,7 +114,7 @@ def test_cooperative_member_gives_up_partitions_before_it_gets_a_new_epoch() -> 
     classic.heartbeat()
 
 
-def test_requests_of_strangers_and_of_other_generations_are_refused() -> None:
+def test_unknown_member_id_or_wrong_generation_is_rejected() -> None:
     consumer, classic = mixed()
     for member_id, generation, code in (
         ("stranger", classic.generation, ErrorCode.UNKNOWN_MEMBER_ID),
@@ -138,7 +138,7 @@ def test_requests_of_strangers_and_of_other_generations_are_refused() -> None:
         check(consumer.member_id, None, consumer.epoch, (), transactional=False, knows_epochs=False)
 
 
-def test_dynamic_member_gets_its_id_first() -> None:
+def test_first_join_of_a_dynamic_member_returns_member_id_required() -> None:
     classic = ClassicMember(Coordinated(IMAGE))
     assert classic.join().error is ErrorCode.MEMBER_ID_REQUIRED
     assert classic.join().error is ErrorCode.NONE

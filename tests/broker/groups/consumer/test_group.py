@@ -38,7 +38,7 @@ def test_first_member_gets_all_partitions_with_its_first_heartbeat() -> None:
     assert member.assigned == at(IMAGE, "t", 0, 1, 2, 3)
 
 
-def test_known_previous_epoch_is_accepted_only_with_partitions_that_were_assigned() -> None:
+def test_previous_member_epoch_is_accepted_only_if_owned_partitions_are_assigned() -> None:
     group = Coordinated(IMAGE)
     a, b = Member(group, "a"), Member(group, "b")
     run_until_stable([a])
@@ -58,7 +58,7 @@ def test_known_previous_epoch_is_accepted_only_with_partitions_that_were_assigne
     assert refusal_of(Member(group, "c", epoch=3)) is ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def test_partition_goes_to_its_new_owner_only_when_the_old_one_has_let_go() -> None:
+def test_partition_is_assigned_only_after_its_previous_owner_revokes_it() -> None:
     group = Coordinated(IMAGE)
     a, b = Member(group, "a"), Member(group, "b")
     run_until_stable([a])
@@ -76,7 +76,7 @@ def test_partition_goes_to_its_new_owner_only_when_the_old_one_has_let_go() -> N
     assert len(b.assigned) == 2 and not b.assigned & a.assigned
 
 
-def test_member_that_does_not_give_up_partitions_is_fenced() -> None:
+def test_member_that_does_not_revoke_partitions_is_fenced() -> None:
     group = Coordinated(IMAGE)
     a, b = Member(group, "a", rebalance_timeout_ms=20_000), Member(group, "b")
     run_until_stable([a])
@@ -127,7 +127,7 @@ def test_member_that_waits_for_partitions_heartbeats_every_second() -> None:
     assert settled is not None and settled.heartbeat_interval_ms == 5_000
 
 
-def test_assignment_of_a_former_epoch_is_taken_and_another_one_follows() -> None:
+def test_assignment_for_a_stale_group_epoch_is_applied_and_then_recomputed() -> None:
     group = Coordinated(IMAGE)
     a, b = Member(group, "a"), Member(group, "b")
     run_until_stable([a])
@@ -145,7 +145,7 @@ def test_assignment_of_a_former_epoch_is_taken_and_another_one_follows() -> None
     assert group.group.state.status == "Stable"
 
 
-def test_commits_with_an_older_epoch_count_for_partitions_assigned_since_then() -> None:
+def test_commit_with_an_older_epoch_is_accepted_only_for_partitions_still_owned() -> None:
     group = Coordinated(IMAGE)
     a, b = Member(group, "a"), Member(group, "b")
     run_until_stable([a])
@@ -179,7 +179,7 @@ def test_static_member_returns_to_its_partitions_without_a_rebalance() -> None:
     assert group.group.state.status == "Stable"
 
 
-def test_members_that_start_together_cost_few_assignments() -> None:
+def test_concurrent_joins_trigger_few_assignment_computations() -> None:
     group = Coordinated(image_of({"t": 200}), replace(SETTINGS, assignment_interval_ms=1_000))
     members = [Member(group, str(number)) for number in range(50)]
     epochs = set()
@@ -193,7 +193,7 @@ def test_members_that_start_together_cost_few_assignments() -> None:
     assert len(epochs) <= 3
 
 
-def test_49_of_50_members_read_on_while_one_leaves() -> None:
+def test_remaining_members_keep_their_partitions_when_one_leaves() -> None:
     """Each member keeps its partitions at all times, and commits their offsets. Only those of the leaver move."""
     group = Coordinated(image_of({"t": 200}), replace(SETTINGS, assignment_interval_ms=1_000))
     members = [Member(group, str(number)) for number in range(50)]
@@ -271,7 +271,7 @@ def test_regular_expressions_match_whole_names_and_follow_the_topics() -> None:
     assert group.group.due_regexes(group.now, group.image)
 
 
-def test_a_member_with_a_regular_expression_shares_topics_that_others_name() -> None:
+def test_regex_and_name_subscribers_share_a_topic() -> None:
     group = Coordinated(image_of({"t": 2}), replace(SETTINGS, assignment_interval_ms=0))
     named = Member(group, "a")
     named.beat()
@@ -291,7 +291,7 @@ STEPS = {"beat": 30, "settle": 15, "join": 3, "leave": 1, "die": 1, "topics": 1,
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_random_groups_never_share_a_partition_and_settle(seed: int) -> None:
+def test_random_groups_converge_without_assigning_a_partition_twice(seed: int) -> None:
     """Members join, leave, die, lose answers and change topics; a new coordinator replays the records now and then."""
     random = Random(seed)
     group = Coordinated(image_of({"t": 5, "u": 3}), replace(SETTINGS, assignment_interval_ms=random.choice([0, 1000])))

@@ -43,7 +43,7 @@ RECORDS = (
 
 
 @pytest.mark.parametrize("record", RECORDS, ids=lambda record: type(record).__name__)
-def test_records_are_read_as_they_were_written(record: ConsumerGroupRecord) -> None:
+def test_consumer_group_records_round_trip(record: ConsumerGroupRecord) -> None:
     key, value = encode(record)
     assert decode(key, value) == record
     tombstone = decode(key, None)

@@ -57,7 +57,7 @@ async def refusal_of(waiting: object) -> ErrorCode:
 
 
 @on_virtual_time
-async def test_members_that_start_together_cost_one_write() -> None:
+async def test_concurrent_joins_share_one_write() -> None:
     async with Consumers() as it:
         it.log.gate = asyncio.Event()
         first = asyncio.create_task(it.beat("first"))
@@ -86,7 +86,7 @@ async def test_next_coordinator_knows_the_members_and_their_partitions() -> None
 
 
 @on_virtual_time
-async def test_silent_member_leaves_the_group_even_if_the_log_refuses_at_first() -> None:
+async def test_removal_of_a_timed_out_member_is_retried_after_a_failed_write() -> None:
     async with Consumers() as it:
         await it.beat("a")
         it.log.refuses = [ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one left")]
@@ -125,7 +125,7 @@ async def test_member_cannot_commit_once_its_departure_is_under_way(in_transacti
 
 
 @on_virtual_time
-async def test_large_assignments_are_made_in_a_thread_while_members_come() -> None:
+async def test_large_assignments_are_computed_in_a_thread_while_members_join() -> None:
     async with Consumers(image=image_of({"t": 1000})) as it:
         answers = await asyncio.gather(*(it.beat(f"m{number}") for number in range(5)))
         assert all(answer.epoch > 0 for answer in answers), "a client cannot go on with epoch 0"
@@ -143,7 +143,7 @@ async def test_large_assignments_are_made_in_a_thread_while_members_come() -> No
 
 
 @on_virtual_time
-async def test_refused_write_changes_nothing() -> None:
+async def test_failed_write_leaves_group_state_unchanged() -> None:
     async with Consumers() as it:
         it.log.refuses = [ApiError(ErrorCode.NOT_ENOUGH_REPLICAS, "one left")]
         assert await refusal_of(it.beat("a")) is ErrorCode.COORDINATOR_NOT_AVAILABLE
@@ -165,7 +165,7 @@ async def test_regex_subscription_assigns_only_topics_authorized_for_member() ->
 
 
 @on_virtual_time
-async def test_offsets_belong_to_members_at_their_epoch() -> None:
+async def test_offset_commit_and_fetch_reject_a_wrong_member_epoch() -> None:
     async with Consumers() as it:
         answer = await it.beat("a")
         member = member_of("a", answer)
@@ -179,7 +179,7 @@ async def test_offsets_belong_to_members_at_their_epoch() -> None:
 
 
 @on_virtual_time
-async def test_group_ids_belong_to_one_protocol_while_there_are_members() -> None:
+async def test_incompatible_protocol_can_take_over_a_group_id_only_when_it_is_empty() -> None:
     async with Consumers() as it:
         joined = await it.stable()
         assert await refusal_of(it.beat("a")) is ErrorCode.GROUP_ID_NOT_FOUND
@@ -195,7 +195,7 @@ async def test_group_ids_belong_to_one_protocol_while_there_are_members() -> Non
 
 
 @on_virtual_time
-async def test_offsets_keep_a_group_when_a_classic_member_does_not_come_back() -> None:
+async def test_failed_classic_join_keeps_an_empty_group_that_has_offsets() -> None:
     async with Consumers() as it:
         answer = await it.beat("a")
         await it.commit(5, member_of("a", answer))

@@ -1,4 +1,4 @@
-"""Groups that read a topic have a position at the start of each partition that is added to it."""
+"""A group that consumes a topic gets an initial offset at the start of each added partition."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ async def positions(api: Asked) -> list[int]:
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("runs", [True, False])
-async def test_a_group_keeps_its_position_in_added_partitions(
+async def test_committing_group_starts_added_partitions_at_offset_zero(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: type[ClassicMember], runs: bool
 ) -> None:
     async with asked(tmp_path, group_initial_rebalance_delay_ms="0") as api:
@@ -92,7 +92,7 @@ async def test_a_group_keeps_its_position_in_added_partitions(
         assert await positions(api) == [7, NONE, 0, 0]
 
 
-async def test_a_group_that_never_commits_has_its_position_only_for_a_while(
+async def test_offsets_for_added_partitions_expire_if_the_group_never_commits(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with asked(tmp_path) as api:
@@ -105,7 +105,9 @@ async def test_a_group_that_never_commits_has_its_position_only_for_a_while(
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_a_restart_without_commits_repeats_no_added_partition(tmp_path: Path, kind: type[ClassicMember]) -> None:
+async def test_offsets_for_added_partitions_are_dropped_when_a_group_without_commits_empties(
+    tmp_path: Path, kind: type[ClassicMember]
+) -> None:
     async with asked(tmp_path, group_initial_rebalance_delay_ms="0") as api:
         await prepare(api)
         member = kind(api)
@@ -116,7 +118,7 @@ async def test_a_restart_without_commits_repeats_no_added_partition(tmp_path: Pa
         assert await positions(api) == [NONE] * 4
 
 
-async def test_a_group_that_comes_later_begins_where_its_consumers_say(tmp_path: Path) -> None:
+async def test_group_created_after_partitions_were_added_gets_no_offsets(tmp_path: Path) -> None:
     async with asked(tmp_path) as api:
         await prepare(api)
         await grow(api)
@@ -125,7 +127,7 @@ async def test_a_group_that_comes_later_begins_where_its_consumers_say(tmp_path:
 
 
 @pytest.mark.parametrize(("committed", "expected"), [((0, 1), [7, 7, 0, 0]), ((1,), [NONE, 7, NONE, NONE])])
-async def test_consumers_that_choose_their_partitions_get_positions_if_they_read_all(
+async def test_manual_assignment_gets_offsets_for_added_partitions_only_if_it_covered_the_topic(
     tmp_path: Path, committed: tuple[int, ...], expected: list[int]
 ) -> None:
     async with asked(tmp_path) as api:
@@ -134,7 +136,7 @@ async def test_consumers_that_choose_their_partitions_get_positions_if_they_read
         assert await positions(api) == expected
 
 
-def test_the_next_coordinator_gives_the_positions_if_the_former_one_was_dead() -> None:
+def test_added_partitions_get_offsets_after_coordinator_failover() -> None:
     async def scene(world: Simulation, cluster: SimulatedCluster) -> None:
         cluster.start()
         operator, consumer = Operator(world, cluster), Consumer(world, cluster)

@@ -1,4 +1,4 @@
-"""The coordinator over a log in memory: written first, answered then; restarts, lost leadership, deletion, expiry."""
+"""The group coordinator on an in-memory log: writes before responses, restarts, failover, deletion and expiry."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def refusal_of(work: object) -> ErrorCode:
 
 
 @on_virtual_time
-async def test_two_members_share_and_the_answers_wait_for_the_log() -> None:
+async def test_sync_group_responds_only_after_the_assignment_is_written() -> None:
     async with Coordinating() as it:
         first, second = await asyncio.gather(it.join(), it.join())
         assert (first.leader, second.leader) == (first.member_id, first.member_id)
@@ -74,7 +74,7 @@ async def test_member_ids_begin_with_the_client_id() -> None:
 
 
 @on_virtual_time
-async def test_a_restart_finds_groups_and_offsets_as_they_were() -> None:
+async def test_groups_and_offsets_survive_a_restart() -> None:
     log = FakeLog()
     async with Coordinating(log) as it:
         joined = await it.stable()
@@ -93,7 +93,7 @@ async def test_a_restart_finds_groups_and_offsets_as_they_were() -> None:
 
 
 @on_virtual_time
-async def test_coordinator_answers_load_in_progress_until_log_is_read() -> None:
+async def test_coordinator_returns_load_in_progress_while_loading() -> None:
     log = FakeLog()
     async with Coordinating(log) as it:
         joined = await it.stable()
@@ -113,7 +113,7 @@ async def test_coordinator_answers_load_in_progress_until_log_is_read() -> None:
 
 
 @on_virtual_time
-async def test_texts_are_refused_that_the_next_coordinator_could_not_read() -> None:
+async def test_heartbeat_rejects_strings_too_long_for_log_records() -> None:
     """Bytes that are no UTF-8 take three times as many in the log."""
     text, consumer = "\ufffd" * 20_000, ("m", 0, "client", "/127.0.0.1")
     topology = StreamsTopology(0, (StreamsSubtopology(text, ("t",)),))
@@ -156,7 +156,7 @@ async def test_a_log_that_cannot_be_read_is_tried_again() -> None:
 
 
 @on_virtual_time
-async def test_a_damaged_record_does_not_take_the_others_along() -> None:
+async def test_corrupt_records_do_not_prevent_coordinator_loading() -> None:
     log = FakeLog()
     log.partitions[0] = [(0, b"\x00\x01\xff", b"x"), (1, b"\x00\x2a", b""), (2, b"", None)]
     log.ends[0] = 3
@@ -181,7 +181,7 @@ async def test_resigned_coordinator_fails_pending_joins_and_commits() -> None:
 
 
 @on_virtual_time
-async def test_a_new_epoch_reads_the_log_again() -> None:
+async def test_new_leader_epoch_reloads_the_coordinator() -> None:
     async with Coordinating() as it:
         await it.commit(1)
         it.log.epoch += 1
@@ -217,7 +217,7 @@ async def test_assignment_that_cannot_be_written_is_sent_to_no_member() -> None:
 
 
 @on_virtual_time
-async def test_a_refused_commit_changes_nothing() -> None:
+async def test_failed_commit_keeps_the_previous_offset() -> None:
     async with Coordinating() as it:
         await it.commit(1)
         for raised, told in (
@@ -231,7 +231,7 @@ async def test_a_refused_commit_changes_nothing() -> None:
 
 
 @on_virtual_time
-async def test_a_commit_is_not_waited_for_longer_than_its_timeout() -> None:
+async def test_commit_timeout_returns_coordinator_not_available() -> None:
     async with Coordinating() as it:
         it.log.gate = asyncio.Event()
         assert await refusal_of(it.commit(1)) is ErrorCode.COORDINATOR_NOT_AVAILABLE
@@ -240,7 +240,7 @@ async def test_a_commit_is_not_waited_for_longer_than_its_timeout() -> None:
 
 
 @on_virtual_time
-async def test_later_commits_win_however_many_are_under_way() -> None:
+async def test_last_of_many_concurrent_commits_wins() -> None:
     log = FakeLog()
     async with Coordinating(log) as it:
         await asyncio.gather(*(it.commit(offset) for offset in range(100)))
@@ -251,7 +251,7 @@ async def test_later_commits_win_however_many_are_under_way() -> None:
 
 
 @on_virtual_time
-async def test_stable_offsets_include_commits_that_are_under_way() -> None:
+async def test_stable_offset_fetch_waits_for_in_flight_commits() -> None:
     async with Coordinating() as it:
         await it.commit(1)
         it.log.gate = asyncio.Event()
@@ -268,7 +268,7 @@ async def test_stable_offsets_include_commits_that_are_under_way() -> None:
 
 
 @on_virtual_time
-async def test_a_generation_of_no_group_cannot_commit() -> None:
+async def test_member_commit_to_an_unknown_group_returns_group_id_not_found() -> None:
     async with Coordinating() as it:
         committer, offsets = Committer("m", None, 3), {T0: CommittedOffset(1, -1, "", 0)}
         work = it.coordinator.commit("nowhere", committer, offsets, ErrorCode.GROUP_ID_NOT_FOUND)
@@ -286,7 +286,7 @@ async def test_session_timeouts_have_bounds() -> None:
 
 
 @on_virtual_time
-async def test_group_names_too_long_for_log_records_are_refused() -> None:
+async def test_group_id_too_long_for_a_log_record_returns_invalid_request() -> None:
     """Compact strings on the wire may be longer than those of the records."""
     long = "x" * 32_768
     async with Coordinating() as it:
@@ -298,7 +298,7 @@ async def test_group_names_too_long_for_log_records_are_refused() -> None:
 
 
 @on_virtual_time
-async def test_a_bug_costs_a_partition_a_second() -> None:
+async def test_coordinator_reloads_its_partition_after_an_internal_error() -> None:
     async with Coordinating() as it:
         await it.commit(1)
         it.led.shard(0)._shard.apply = None  # type: ignore[assignment, method-assign]
@@ -311,7 +311,7 @@ async def test_a_bug_costs_a_partition_a_second() -> None:
 
 
 @on_virtual_time
-async def test_a_silent_member_is_dropped_by_the_timer() -> None:
+async def test_member_is_removed_after_the_session_timeout() -> None:
     async with Coordinating() as it:
         joined = await it.stable()
         await asyncio.sleep(9)
@@ -339,7 +339,7 @@ async def test_failed_join_creates_no_group() -> None:
 
 
 @on_virtual_time
-async def test_leaving_a_group_that_does_not_exist() -> None:
+async def test_leaving_an_unknown_group_returns_unknown_member_id() -> None:
     async with Coordinating() as it:
         answer = await it.coordinator.leave("nowhere", (Leaving("m-1"), Leaving("", "i")))
         assert answer.error is ErrorCode.NONE
@@ -369,7 +369,7 @@ async def test_only_empty_groups_are_deleted_and_they_stay_deleted() -> None:
 
 
 @on_virtual_time
-async def test_a_commit_under_way_when_its_group_is_deleted_does_not_come_back() -> None:
+async def test_group_deletion_also_deletes_an_in_flight_commit() -> None:
     """Its record is in the log before the tombstones, so they must cover it."""
     log = FakeLog()
     async with Coordinating(log) as it:
@@ -409,7 +409,7 @@ async def test_a_member_that_joins_while_its_group_is_deleted_keeps_it_alive() -
 
 
 @on_virtual_time
-async def test_offsets_are_deleted_unless_their_topic_is_read() -> None:
+async def test_offset_delete_rejects_only_subscribed_topics() -> None:
     async with Coordinating() as it:
         joined = await it.stable(topics=["t"])
         await it.commit(1, joined, topic="t")
@@ -426,14 +426,14 @@ async def test_offsets_are_deleted_unless_their_topic_is_read() -> None:
 
 
 @on_virtual_time
-async def test_offsets_of_a_group_whose_topics_are_not_known_are_not_deleted() -> None:
+async def test_offset_delete_rejects_an_active_group_with_unknown_subscriptions() -> None:
     async with Coordinating() as it:
         await it.stable(protocol_type="connect")
         assert await refusal_of(it.coordinator.delete_offsets(GROUP, [T0])) is ErrorCode.NON_EMPTY_GROUP
 
 
 @on_virtual_time
-async def test_offsets_go_with_their_topic() -> None:
+async def test_topic_deletion_deletes_its_offsets() -> None:
     log = FakeLog()
     async with Coordinating(log) as it:
         for group_id in ("g1", "g2"):
@@ -447,14 +447,14 @@ async def test_offsets_go_with_their_topic() -> None:
 
 
 @on_virtual_time
-async def test_offsets_that_are_being_committed_go_with_their_topic() -> None:
+async def test_topic_deletion_also_deletes_an_in_flight_commit() -> None:
     async with Coordinating() as it:
         await asyncio.gather(it.commit(1, topic="gone"), it.coordinator.forget_topics({"gone": GONE}))
         assert await it.committed(topic="gone") is None
 
 
 @on_virtual_time
-async def test_offsets_of_a_topic_made_anew_stay_when_its_predecessor_is_forgotten() -> None:
+async def test_cleanup_of_a_deleted_topic_keeps_offsets_of_the_recreated_topic() -> None:
     async with Coordinating() as it:
         at = {T0: CommittedOffset(5, -1, "", 0, topic_id=ANEW)}
         await it.coordinator.commit(GROUP, Committer(), at, ErrorCode.ILLEGAL_GENERATION)
@@ -502,7 +502,7 @@ async def test_requests_are_served_while_many_offsets_are_deleted(cause: str) ->
 
 
 @on_virtual_time
-async def test_an_expiry_that_the_log_refuses_is_tried_again() -> None:
+async def test_offset_expiry_is_retried_after_a_failed_write() -> None:
     async with Coordinating(settings=SHORT) as it:
         await it.commit(1)
         it.log.refuses = [ApiError(ErrorCode.KAFKA_STORAGE_ERROR, "disk full")]
@@ -513,7 +513,7 @@ async def test_an_expiry_that_the_log_refuses_is_tried_again() -> None:
 
 
 @on_virtual_time
-async def test_the_log_stays_small_and_keeps_everything() -> None:
+async def test_snapshots_bound_the_log_size_and_preserve_group_state() -> None:
     log = FakeLog()
     settings: GroupSettings = replace(QUICK, topic=replace(QUICK.topic, snapshot_bytes=4_000))
     async with Coordinating(log, settings) as it:

@@ -1,4 +1,4 @@
-"""A pause at its coordinator: late commits, failovers, its end, and expiry."""
+"""Paused groups at the coordinator: offset resets, late commits, failover, resumption and expiry."""
 
 import asyncio
 from dataclasses import replace
@@ -49,7 +49,7 @@ class Pausing(Coordinating):
 
 
 @on_virtual_time
-async def test_a_move_waits_for_the_members_and_for_open_transactions():
+async def test_offset_reset_requires_revoked_partitions_and_no_open_transaction():
     async with Pausing() as it:
         member = await it.member(ALL)
         await it.pause()
@@ -68,7 +68,7 @@ async def test_a_move_waits_for_the_members_and_for_open_transactions():
 
 
 @on_virtual_time
-async def test_a_move_waits_for_the_end_of_the_generation_in_which_a_member_had_partitions():
+async def test_offset_reset_is_rejected_until_the_pausing_rebalance_completes():
     async with Pausing() as it:
         owner = await it.member(ALL)
         idle, owner = await asyncio.gather(it.join(""), it.join(owner.member_id))
@@ -85,7 +85,7 @@ async def test_a_move_waits_for_the_end_of_the_generation_in_which_a_member_had_
 
 
 @on_virtual_time
-async def test_no_late_commit_overwrites_a_move_until_the_member_has_partitions_again():
+async def test_commits_after_an_offset_reset_are_rejected_until_partitions_are_reassigned():
     async def all_are_refused(it):
         for late in (it.commit(50, member), it.commit_in_transaction(50, member), it.commit_in_transaction(50)):
             assert await refusal_of(late) is ErrorCode.ILLEGAL_GENERATION
@@ -109,7 +109,7 @@ async def test_no_late_commit_overwrites_a_move_until_the_member_has_partitions_
 
 
 @on_virtual_time
-async def test_a_pause_outlives_its_coordinator_and_its_members_and_ends_on_time():
+async def test_pause_survives_failover_and_member_changes_and_expires_on_time():
     log = FakeLog()
     async with Pausing(log) as it:
         member = await it.member(ALL)
@@ -126,7 +126,7 @@ async def test_a_pause_outlives_its_coordinator_and_its_members_and_ends_on_time
 
 
 @on_virtual_time
-async def test_a_live_move_excludes_another_and_leaves_the_pause_of_an_operator():
+async def test_live_offset_resets_are_exclusive_and_preserve_an_operator_pause():
     async with Pausing() as it:
         await it.paused_member(move_id="one", seconds=60)
         assert await refusal_of(it.pause(move_id="two")) is ErrorCode.NON_EMPTY_GROUP
@@ -140,7 +140,7 @@ async def test_a_live_move_excludes_another_and_leaves_the_pause_of_an_operator(
 
 
 @on_virtual_time
-async def test_the_retention_of_offsets_begins_with_the_resume():
+async def test_offset_retention_starts_when_the_group_is_resumed():
     async with Pausing(settings=replace(QUICK, offsets_retention_ms=60_000, retention_check_interval_ms=5000)) as it:
         await it.leave(await it.paused_member())
         await asyncio.sleep(300)
@@ -152,7 +152,7 @@ async def test_the_retention_of_offsets_begins_with_the_resume():
 
 
 @on_virtual_time
-async def test_a_deleted_group_takes_its_pause_along():
+async def test_group_deletion_removes_its_pause():
     async with Pausing() as it:
         await it.leave(await it.paused_member())
         assert await it.delete() is None
@@ -160,7 +160,7 @@ async def test_a_deleted_group_takes_its_pause_along():
 
 
 @on_virtual_time
-async def test_groups_without_assignments_of_partitions_are_refused():
+async def test_pause_rejects_manual_assignment_and_connect_groups():
     async with Pausing() as it:
         await it.commit(1)
         with raises_code(ErrorCode.INVALID_REQUEST, "group g", "assign()"):
@@ -171,7 +171,7 @@ async def test_groups_without_assignments_of_partitions_are_refused():
 
 
 @on_virtual_time
-async def test_a_cooperative_member_commits_after_its_empty_assignment_also_just_after_a_move():
+async def test_cooperative_member_can_commit_while_revoking_after_an_earlier_offset_reset():
     owning = ConsumerProtocolSubscription(topics=["t"], owned_partitions=[TopicPartition(topic="t", partitions=[0])])
     async with Pausing() as it:
         member = await it.paused_member()

@@ -70,7 +70,9 @@ async def test_retention_waits_up_to_its_limit(tmp_path: Path, monkeypatch: pyte
         assert await stage.start_after_retention() == 10
 
 
-async def test_a_filling_disk_wins_with_one_event(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_low_disk_space_overrides_the_retention_wait_and_emits_one_event(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with staged(tmp_path, monkeypatch) as stage:
         monkeypatch.setattr(retention_waits, "_FILLING", 1.1)
         monkeypatch.setattr(retention_waits, "_RELIEVED", 1.1)

@@ -1,4 +1,4 @@
-"""One partition's groups and offsets, as records and back."""
+"""Replay and snapshots of the groups and offsets in one `__consumer_offsets` partition."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def offset(group_id: str, partition: int, value: int | None) -> OffsetRecord:
     return OffsetRecord(group_id, "t", partition, None if value is None else CommittedOffset(value, -1, "", 100))
 
 
-def test_the_last_record_of_each_key_counts() -> None:
+def test_replay_keeps_the_last_record_of_each_key() -> None:
     shard = shard_of(
         GroupRecord("g", EMPTY), offset("g", 0, 1), offset("g", 0, 2), offset("g", 1, 5), offset("g", 1, None),
         GroupRecord("gone", EMPTY), GroupRecord("gone", None), offset("simple", 0, 7),
@@ -49,7 +49,7 @@ def test_the_last_record_of_each_key_counts() -> None:
     assert [(where.partition, committed.offset) for where, committed in shard.offsets("g")] == [(0, 2)]
 
 
-def test_a_snapshot_is_the_same_shard_again() -> None:
+def test_shard_snapshot_round_trips() -> None:
     records = [GroupRecord("g", EMPTY), *(offset("g", number, number) for number in range(50)), offset("s", 0, 7)]
     shard = shard_of(*records)
     again = Shard(DEFAULTS)
@@ -80,7 +80,7 @@ def test_offsets_deleted_during_snapshot_are_not_restored() -> None:
     assert list(chunks) == []
 
 
-def test_a_large_group_may_change_in_the_middle_of_its_snapshot() -> None:
+def test_snapshot_stays_consistent_if_the_group_changes_between_chunks() -> None:
     written: list[GroupsRecord] = [GroupEpochRecord("g", GroupEpoch(1, 0)), TargetEpochRecord("g", TargetEpoch(1, 5))]
     for number in range(300):
         written += [MemberRecord("g", f"m{number}", MemberDetails()), CurrentRecord("g", f"m{number}", at_epoch(1))]
@@ -158,7 +158,7 @@ def test_new_coordinator_restores_rebalance_history_from_log() -> None:
     assert [[who.client_id for who in each.who_left] for each in past] == [[], ["b"], ["a"]]
 
 
-def test_a_late_generation_of_a_classic_group_changes_nothing_in_its_successor() -> None:
+def test_late_classic_group_record_does_not_overwrite_the_consumer_group() -> None:
     """A compacted log may have the successor's newest epoch behind it."""
     member, epoch = MemberRecord("g", "m", MemberDetails()), GroupEpochRecord("g", GroupEpoch(2, 0))
     shard = shard_of(member, GroupRecord("g", EMPTY), epoch)
@@ -166,12 +166,12 @@ def test_a_late_generation_of_a_classic_group_changes_nothing_in_its_successor()
     assert set(shard.groups["g"].members) == {"m"}
 
 
-def test_a_late_generation_of_a_classic_group_does_not_outlive_its_deleted_successor() -> None:
+def test_consumer_group_tombstone_also_removes_a_late_classic_group_record() -> None:
     """Compaction has removed the successor, but not yet its tombstone."""
     assert not shard_of(GroupRecord("g", EMPTY), GroupEpochRecord("g", None)).groups
 
 
-def test_a_group_is_deleted_from_its_last_part_to_its_epoch() -> None:
+def test_group_tombstones_are_written_in_reverse_record_order() -> None:
     """Kafka refuses to load a log in which a member goes before its assignments."""
     parts = [
         GroupEpochRecord("g", GroupEpoch(1, 0)),

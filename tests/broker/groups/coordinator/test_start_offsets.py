@@ -1,4 +1,4 @@
-"""Member starts in the coordinator's log: their cost, both formats, recovery and cleanup."""
+"""Members' start offsets in the coordinator's log: write cost, both formats, recovery and cleanup."""
 
 from dataclasses import replace
 from uuid import UUID
@@ -69,7 +69,7 @@ async def saved_after_restart(log):
 
 @pytest.mark.parametrize(("partitions", "records"), [(1, 1), (100, 1), (2000, 1), (4001, 3)])
 @on_virtual_time
-async def test_a_brief_group_writes_packed_starts_and_one_tombstone(partitions, records):
+async def test_short_lived_group_writes_packed_start_offsets_and_one_tombstone(partitions, records):
     async with StartsCoordinator(partitions=partitions) as it:
         member = await it.stable()
         await it.save(dict.fromkeys(range(partitions), 2**40))
@@ -85,7 +85,7 @@ async def test_a_brief_group_writes_packed_starts_and_one_tombstone(partitions, 
 
 
 @on_virtual_time
-async def test_starts_in_many_topics_are_split_into_records():
+async def test_start_offsets_of_many_topics_are_split_into_records():
     async with StartsCoordinator() as it:
         await it.stable()
         it.shard.save_member_starts(GROUP, {(UUID(int=number), number): 5 for number in range(501)})
@@ -96,7 +96,7 @@ async def test_starts_in_many_topics_are_split_into_records():
 
 
 @on_virtual_time
-async def test_a_mixed_cluster_gets_only_per_partition_records():
+async def test_mixed_version_cluster_writes_start_offsets_in_the_old_format():
     async with StartsCoordinator(partitions=600, mixed=True) as it:
         member = await it.stable()
         await it.save(dict.fromkeys(range(600), 5))
@@ -125,7 +125,7 @@ async def log_with_both_formats():
 
 
 @on_virtual_time
-async def test_starts_of_both_formats_survive_a_restart_and_a_snapshot():
+async def test_start_offsets_of_both_formats_survive_a_restart_and_a_snapshot():
     log, _ = await log_with_both_formats()
     async with StartsCoordinator(log) as restarted:
         snapshot = await log_of(restarted.shard.snapshot())
@@ -138,7 +138,7 @@ async def test_starts_of_both_formats_survive_a_restart_and_a_snapshot():
 
 
 @on_virtual_time
-async def test_a_snapshot_does_not_restore_starts_that_expire_between_its_chunks():
+async def test_snapshot_does_not_restore_start_offsets_that_expire_between_chunks():
     async with StartsCoordinator(partitions=5000) as it:
         member = await it.stable()
         await it.save(dict.fromkeys(range(5000), 5))
@@ -151,7 +151,7 @@ async def test_a_snapshot_does_not_restore_starts_that_expire_between_its_chunks
 
 
 @on_virtual_time
-async def test_expiry_deletes_the_starts_of_committed_partitions_and_of_empty_groups():
+async def test_expiry_deletes_start_offsets_of_committed_partitions_and_empty_groups():
     log, member = await log_with_both_formats()
     async with StartsCoordinator(log) as it:
         await it.commit(25, member, partition=1)
@@ -164,7 +164,7 @@ async def test_expiry_deletes_the_starts_of_committed_partitions_and_of_empty_gr
 
 
 @on_virtual_time
-async def test_one_expiry_deletes_all_starts_of_a_deleted_topic():
+async def test_one_expiry_deletes_all_start_offsets_of_a_deleted_topic():
     async with StartsCoordinator(partitions=1200) as it:
         await it.stable()
         await it.save(dict.fromkeys(range(1200), 5))
@@ -174,7 +174,7 @@ async def test_one_expiry_deletes_all_starts_of_a_deleted_topic():
 
 
 @on_virtual_time
-async def test_deleting_a_group_deletes_its_starts():
+async def test_group_deletion_deletes_its_start_offsets():
     log, member = await log_with_both_formats()
     async with StartsCoordinator(log) as it:
         await it.leave(member)
@@ -184,7 +184,7 @@ async def test_deleting_a_group_deletes_its_starts():
 
 
 @on_virtual_time
-async def test_starts_expire_if_an_older_release_has_deleted_their_group():
+async def test_start_offsets_expire_if_an_older_release_deleted_their_group():
     log, _ = await log_with_both_formats()
     log.partitions[0] = [row for row in log.partitions[0] if StoredRecord.version_of(row[1]) == MEMBER_STARTS_KEY]
     async with StartsCoordinator(log) as it:
@@ -194,7 +194,7 @@ async def test_starts_expire_if_an_older_release_has_deleted_their_group():
 
 
 @on_virtual_time
-async def test_a_backup_has_no_starts():
+async def test_backup_omits_start_offsets():
     log, _ = await log_with_both_formats()
     async with StartsCoordinator(log) as it:
         assert [StoredRecord.version_of(key) for key, _ in _live_records(it.shard)] == [2]
@@ -211,27 +211,27 @@ SHELL = "sprawl.broker.groups.coordinator.coordinator_shard:GroupCoordinatorShar
 STARTS = "sprawl.broker.groups.coordinator.start_offsets:GroupStartOffsets"
 FORMAT = "sprawl.broker.groups.member_starts"
 PLANTED_BUGS = {
-    test_a_mixed_cluster_gets_only_per_partition_records: [
+    test_mixed_version_cluster_writes_start_offsets_in_the_old_format: [
         Mutant("older-broker-ignored", f"{FORMAT}:can_pack_starts", "return not", "return True or"),
         Mutant("snapshot-always-packed", f"{SHELL}.snapshot", "can_pack_starts(self._image())", "True"),
     ],
-    test_starts_of_both_formats_survive_a_restart_and_a_snapshot: [
+    test_start_offsets_of_both_formats_survive_a_restart_and_a_snapshot: [
         Mutant("older-format-not-replayed", f"{SHARD}.replay", "self.apply_saved(record)", "pass"),
         Mutant("snapshot-drops-starts", f"{SHARD}._member_start_parts", "tuple(self._member_starts)", "()"),
         Mutant("generation-not-stored", f"{FORMAT}:encode_start_changes", "generation=generation,", ""),
     ],
-    test_expiry_deletes_the_starts_of_committed_partitions_and_of_empty_groups: [
+    test_expiry_deletes_start_offsets_of_committed_partitions_and_empty_groups: [
         Mutant("tombstone-ignored", f"{SHARD}.apply_member_starts", "starts.clear()", "pass"),
         Mutant("deletion-not-stored", f"{FORMAT}:encode_start_changes", "deleted[topic_id].append(index)", "pass"),
         Mutant("running-group-loses-starts", f"{STARTS}.expiry", "self._group.is_empty", "True"),
     ],
-    test_one_expiry_deletes_all_starts_of_a_deleted_topic: [
+    test_one_expiry_deletes_all_start_offsets_of_a_deleted_topic: [
         Mutant("expiry-stops-early", f"{SHELL}._write_in_steps", "sum(map(_change_count, existing))", "len(existing)"),
     ],
-    test_deleting_a_group_deletes_its_starts: [
+    test_group_deletion_deletes_its_start_offsets: [
         Mutant("starts-outlive-the-group", f"{SHELL}.delete_group", "self.pauses.starts(group_id).deletion()", "()"),
     ],
-    test_starts_expire_if_an_older_release_has_deleted_their_group: [
+    test_start_offsets_expire_if_an_older_release_deleted_their_group: [
         Mutant("orphaned-starts-stay", f"{SHARD}.group_ids", ", self._member_starts", ""),
     ],
 }
