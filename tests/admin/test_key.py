@@ -93,7 +93,7 @@ def test_a_missing_key_names_its_other_forms(cluster: Cluster) -> None:
     assert "AAAAKg== (int) or AAAAAAAAACo= (long)" in ask(cluster, "get", "counts", "42").stderr
     assert ask(cluster, "get", "counts", "--base64", "AAAAKg==").stdout == "v\n"
     assert "with AAAAAIAAAAA= (long)" in ask(cluster, "get", "counts", str(2**31)).stderr
-    assert "whitespace and field order" in ask(cluster, "get", "counts", '{"id":1}').stderr
+    assert "whitespace and field order" in ask(cluster, "get", "counts", "[1]").stderr
 
 
 def test_a_key_without_one_of_its_partitions_ends_with_8(routing: str) -> None:

@@ -108,7 +108,10 @@ def encoding_hint(key: str) -> str:
             for name, size in (("int", 4), ("long", 8))
             if -(256**size) <= 2 * number < 256**size
         ]
-        return f" If keys are binary numbers, use --base64 with {' or '.join(forms)}."
-    if key.startswith(("{", "[")):
-        return " A JSON key without a schema must match exactly, including whitespace and field order."
+        return (
+            f" If keys are binary numbers, use --base64 with {' or '.join(forms)}."
+            f' If they have fields, give the key as JSON, such as {{"id":{number}}}.'
+        )
+    if key.startswith("["):
+        return " A JSON array without a schema must match exactly, including whitespace and field order."
     return ""

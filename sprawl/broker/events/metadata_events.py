@@ -163,7 +163,7 @@ def _why_elected(step: Step, before: PartitionImage, after: PartitionImage) -> s
     if new in before.lost and old == NO_LEADER:
         return f"the replica on broker {new} was repaired, or an operator accepted its loss"
     if old == NO_LEADER:
-        return f"broker {new} rejoined with all acknowledged records"
+        return f"broker {new} rejoined, and its replica was eligible to lead"
     gone = _why_gone(step.before.brokers.get(old), step.after.brokers.get(old))
     if gone:
         return f"leader broker {old}: {gone}" + ("" if new != NO_LEADER else "; no other replica can lead")

@@ -64,7 +64,7 @@ def test_a_leader_without_successor_is_told_and_so_is_its_return() -> None:
     assert found[1].more["after"] == -1
     found, _ = told(image, brokers.unfence(image, 1, image.brokers[1].epoch, rules_of))
     assert kinds(found) == [("unfenced", "node 1"), ("leader", "t-0")]
-    assert found[1].reason == "broker 1 rejoined with all acknowledged records"
+    assert found[1].reason == "broker 1 rejoined, and its replica was eligible to lead"
 
 
 def test_controlled_shutdown_logs_leaving_and_fenced_events() -> None:
