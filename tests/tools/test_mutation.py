@@ -28,10 +28,15 @@ def test_limit():
     with pytest.raises(ValueError):
         check(20, [])
 """
+OTHER_IMPORT_HOOK = """
+import importlib.machinery, sys
+sys.meta_path.insert(0, importlib.machinery.PathFinder)
+"""
 RUN = """
-import pathlib, sys
+import os, pathlib, sys
 from tools.mutation import __main__ as tool, sample
-tool.draw = lambda *_: list(sample.mutations_of(pathlib.Path(sys.argv[1], "limits.py")))
+os.chdir(sys.argv[1])
+tool.draw = lambda *_: list(sample.mutations_of(pathlib.Path("limits.py")))
 tool.main([sys.argv[1], "--disable-plugin-autoload", "-p", "timeout"])
 """
 
@@ -39,6 +44,7 @@ tool.main([sys.argv[1], "--disable-plugin-autoload", "-p", "timeout"])
 @pytest.mark.long
 def test_undetected_mutations_survive_and_an_endless_loop_is_killed(tmp_path):
     (tmp_path / "limits.py").write_text(SOURCE)
+    (tmp_path / "conftest.py").write_text(OTHER_IMPORT_HOOK)
     (tmp_path / "test_limits.py").write_text(TESTS)
 
     result = subprocess.run([sys.executable, "-c", RUN, tmp_path], capture_output=True, text=True, check=False)

@@ -6,6 +6,7 @@ survivor with `--only`. Brokers in other processes are not mutated.
 
 from __future__ import annotations
 
+import importlib
 import random
 import sys
 from typing import Annotated, Final
@@ -33,6 +34,9 @@ def main(
 
     switches = MutationSwitches(mutations)
     sys.meta_path.insert(0, switches)
+    for mutation in mutations.values():  # before pytest's plugins add import hooks that would take precedence
+        importlib.import_module(".".join(mutation.path.with_suffix("").parts))
+
     runner = MutationRunner(switches, mutations)
     markers = "not needs and not release" + ("" if long else " and not long")
     options = ["-qq", "--tb=no", "--assert=plain", "--timeout=0", "-o", "console_output_style=classic", "-m", markers]
