@@ -60,15 +60,24 @@ class FetchRequests:
         self._forgotten: dict[FetchKey, None] = {}
         """Partitions to remove from the leader's session."""
 
-    def fetch_from(self, key: FetchKey, offset: int, leader_epoch: int, last_fetched_epoch: int, start: int) -> None:
+    def fetch_from(
+        self,
+        key: FetchKey,
+        offset: int,
+        leader_epoch: int,
+        last_fetched_epoch: int,
+        start: int,
+        max_bytes: int | None = None,
+    ) -> None:
         """Sets a partition's fetch position. `start` is this replica's log start (`Replica.start_for_leader`)."""
+        limit = self._pace.partition_max_bytes
         position = FetchPartition(
             partition=key[1],
             current_leader_epoch=leader_epoch,
             fetch_offset=offset,
             last_fetched_epoch=last_fetched_epoch,
             log_start_offset=start,
-            partition_max_bytes=self._pace.partition_max_bytes,
+            partition_max_bytes=limit if max_bytes is None else min(limit, max_bytes),
         )
         before = self.positions.get(key)
         if before is not None and before == position:

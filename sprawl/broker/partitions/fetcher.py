@@ -212,7 +212,8 @@ class ReplicaFetcher:
                 continue
 
             end = log_.log_end_offset
-            self._requests.fetch_from(key, end, replica.leader_epoch, log_.last_epoch, replica.start_for_leader)
+            limit = self._throttle.max_fetch_bytes(partition)
+            self._requests.fetch_from(key, end, replica.leader_epoch, log_.last_epoch, replica.start_for_leader, limit)
             if log_.durable_offset < end:
                 undurable.append((partition, end))
         return undurable

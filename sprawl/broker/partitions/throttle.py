@@ -77,6 +77,11 @@ class ReplicationThrottle:
         budget = self._budget_of(partition)
         return budget is not None and budget.exhausted(self._now())
 
+    def max_fetch_bytes(self, partition: Partition) -> int | None:
+        """Returns one second's worth of a throttled partition, so that a single fetch cannot bypass the rate."""
+        budget = self._budget_of(partition)
+        return None if budget is None else max(budget.rate(), 1)
+
     def record_fetched(self, partition: Partition, size: int) -> None:
         budget = self._budget_of(partition)
         if size and budget is not None:
