@@ -22,7 +22,7 @@ def test_every_feature_folder_is_listed():
 def test_feature_is_disabled_without_the_features_that_it_requires():
     without_tables = [package for package in PACKAGES if package != "sprawl.features.tables"]
     wired = {manifest.wiring.rpartition(":")[2] for manifest in manifests_of(without_tables)}
-    assert wired == {"IntelligenceFeature", "ValidationFeature", "DelaysFeature", "LinksFeature"}
+    assert wired == {"IntelligenceFeature", "ValidationFeature", "DelaysFeature", "LinksFeature", "ConnectFeature"}
 
 
 def source_without(package: str, directory: Path) -> Path:
