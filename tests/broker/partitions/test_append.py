@@ -140,3 +140,50 @@ async def test_imported_batch_gets_corrected_max_timestamp(tmp_path: Path) -> No
         led.append_imported(buffer, batches)
         header = read_header((await led.log.reader.read(0, 1 << 20, 3)).buffers[0])
         assert (header.max_timestamp, check_crc(buffer, 0, header)) == (TIMES[1], True)
+
+
+def imported(offset=0, **settings):
+    return bytes(sent(base_offset=offset, **settings))
+
+
+@pytest.mark.parametrize(
+    ("records", "code", "cause"),
+    [
+        (None, ErrorCode.INVALID_RECORD, "no records"),
+        (imported()[:-1], ErrorCode.INVALID_RECORD, "bytes"),
+        (imported(1), ErrorCode.OFFSET_OUT_OF_RANGE, "cannot continue at offset 1"),
+        (imported() + imported(2), ErrorCode.INVALID_RECORD, "does not follow"),
+        (imported() + imported(4), ErrorCode.INVALID_RECORD, "does not follow"),
+        (imported(producer_id=0, producer_epoch=0, base_sequence=0), ErrorCode.INVALID_RECORD, "producer ID"),
+        (bytes(changed(sent(), record_count=4)), ErrorCode.INVALID_RECORD, "record count"),
+        (imported()[:-1] + b"x", ErrorCode.CORRUPT_MESSAGE, "checksum"),
+    ],
+    ids=["empty", "truncated", "after the end", "overlap", "gap", "producer ID", "record count", "checksum"],
+)
+async def test_invalid_import_is_rejected(tmp_path, records, code, cause):
+    async with partition(tmp_path) as led:
+        with pytest.raises(ApiError, match=cause) as error:
+            check_import(records, led)
+        assert error.value.code is code
+
+
+@pytest.mark.parametrize(
+    ("records", "version", "code"),
+    [
+        (None, 12, ErrorCode.INVALID_RECORD),
+        (sent(compression=Codec.ZSTD), 6, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE),
+        (sent(TIMES * 200), 12, ErrorCode.RECORD_LIST_TOO_LARGE),
+    ],
+    ids=["empty", "zstd before version 7", "larger than a segment"],
+)
+async def test_invalid_produce_request_is_rejected(tmp_path, records, version, code):
+    async with partition(tmp_path, internal_segment_bytes="3000") as led:
+        with raises_code(code):
+            unguarded.check_produce(records, led, version, NOW, ValidationBudget())
+
+
+async def test_delay_topic_rejects_a_batch_that_decompresses_beyond_its_limit(tmp_path):
+    batch = build_batch([Record(0, NOW, None, bytes(1 << 19))] * 65, compression=Codec.ZSTD)
+    async with partition(tmp_path, sprawl_deliver_to="target") as led:
+        with pytest.raises(ApiError, match="a delay topic accepts at most"):
+            produce(led, batch)

@@ -3,8 +3,8 @@ from __future__ import annotations
 import pytest
 
 from sprawl.base.config.topics import TopicConfig
-from sprawl.broker.partitions.delayed_records import check_delays, delayed_records
-from sprawl_protocol.errors import ErrorCode, RecordsRefused
+from sprawl.broker.partitions.delayed_records import check_delays, check_deliverable, delayed_records
+from sprawl_protocol.errors import ErrorCode, ProtocolError, RecordsRefused
 from sprawl_protocol.records import HEADER_SIZE, Record, build_batch, read_header
 
 NOW = 1_790_000_000_000
@@ -94,3 +94,23 @@ def test_tombstones_and_moved_records_need_no_delay_header() -> None:
     check_delays(batch[HEADER_SIZE:], read_header(batch), TopicConfig.of({"cleanup.policy": "compact"}))
     with pytest.raises(RecordsRefused, match="record 1 .* no header"):
         check_delays(batch[HEADER_SIZE:], read_header(batch), TopicConfig.of({}))
+
+
+@pytest.mark.parametrize(
+    ("target", "code"),
+    [
+        ({"cleanup.policy": "compact"}, ErrorCode.INVALID_RECORD),
+        ({"max.message.bytes": "900"}, ErrorCode.MESSAGE_TOO_LARGE),
+    ],
+)
+def test_record_that_the_target_would_reject_is_not_accepted(target, code):
+    batch = build_batch([Record(0, NOW, b"key", b"small"), Record(0, NOW, None, bytes(1000))])
+    with pytest.raises(RecordsRefused) as error:
+        check_deliverable(batch[HEADER_SIZE:], read_header(batch), "target", TopicConfig.of(target))
+    assert (error.value.code, error.value.wrong) == (code, (1,))
+
+
+def test_batch_that_ends_inside_a_record_is_rejected():
+    batch = build_batch([Record(0, NOW, b"key", b"value")])
+    with pytest.raises(ProtocolError):
+        list(delayed_records(bytes(batch[HEADER_SIZE:][:3]), read_header(batch), 0))

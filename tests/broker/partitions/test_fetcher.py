@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -344,3 +345,50 @@ async def test_fetch_errors_from_stale_metadata_are_not_logged_as_warnings(
         async with following(found, sender):
             await asyncio.wait_for(sender.asked, 30)
     assert [each.levelname for each in caplog.records if error in each.getMessage()] == [level]
+
+
+@pytest.mark.parametrize(
+    "response",
+    [
+        {"records": single_records(1)[:-1] + b"y", "high_watermark": 2},
+        {"error": ErrorCode.OFFSET_OUT_OF_RANGE, "log_start_offset": -1},
+        {"error": ErrorCode.OFFSET_OUT_OF_RANGE, "log_start_offset": 1},
+        {"error": ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE},
+    ],
+    ids=["wrong checksum", "unknown log start", "log start at the fetch offset", "unknown tier end"],
+)
+async def test_follower_keeps_its_log_and_retries_after_an_unusable_response(tmp_path, response):
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        send(found)
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        async with following(found, Sender(**response)) as sender:
+            assert await asyncio.wait_for(sender.asked, 30) == 1
+        assert await offsets(found.log) == [0]
+
+
+async def test_follower_does_not_restart_at_the_tier_end_while_the_bucket_lacks_its_records(tmp_path):
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        await send(found, all_replicas=False).wait()
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        found.unified_log.remote_log = Mock(resume_point_now=lambda: Mock(offset=9), can_replace=lambda *_: False)
+        async with following(found, Sender(error=ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE)) as sender:
+            assert await asyncio.wait_for(sender.asked, 30) == 1
+        assert await offsets(found.log) == [0]
+
+
+async def test_failed_fetcher_is_replaced_with_all_its_partitions(tmp_path):
+    clock = RealRuntime().clock
+    throttle = ReplicationThrottle(1, lambda: 1 << 30, clock.monotonic)
+    leader = Leader()
+    peers = iter([Mock(request=Mock(side_effect=RuntimeError("a bug"))), leader])
+    fetchers = ReplicaFetchers(
+        1,
+        lambda node: ReplicaFetcher(
+            1, node, next(peers), clock, lambda: 7, throttle, ReplicaFetchSettings(), ProduceWindow()
+        ),
+    )
+    async with partition(tmp_path, (1, 2), (1, 2)) as found:
+        found.follow(image(4, (1, 2), (1, 2), leader=2))
+        fetchers.update(found)
+        assert await asyncio.wait_for(leader.asked, 30) == 0
+        await fetchers.stop()

@@ -13,6 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from sprawl.base.runtime.clock import Clock
+from sprawl.broker.partitions.leader_proof import LeaderProof, prove_all
 from sprawl.broker.partitions.partition import Partition
 from sprawl.broker.partitions.replica import Replica, ReplicaEvents
 from sprawl.broker.partitions.waiting import Appended, Commit
@@ -435,3 +436,65 @@ async def test_new_leader_detects_duplicates_of_the_previous_leaders_last_batche
                 offset_of(sequence, epoch)
             assert refusal.value.code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
         assert led.log.log_end_offset == 20
+
+
+def import_batch(led, offset=0):
+    view = memoryview(build_batch([Record(0, 1_000, b"key", b"value")], base_offset=offset))
+    return led.append_imported(view, [(0, read_header(view))])
+
+
+@pytest.mark.parametrize("write", [append, import_batch])
+@pytest.mark.parametrize(
+    ("change", "cause"),
+    [
+        (lambda replica: replica.set_doubt(True), ErrorCode.NOT_LEADER_OR_FOLLOWER),
+        (lambda replica: replica.hold_producers(True), ErrorCode.LEADER_NOT_AVAILABLE),
+        (lambda replica: replica.lead(image(3, (1, 2), (1,), epoch=1)), ErrorCode.NOT_ENOUGH_REPLICAS),
+    ],
+    ids=["in doubt", "moving to another cluster", "under min ISR"],
+)
+async def test_leader_that_may_not_write_appends_nothing(tmp_path, write, change, cause):
+    async with partition(tmp_path, (1, 2), (1, 2), min_insync_replicas="2") as led:
+        change(led.replica)
+        with raises_code(cause):
+            write(led)
+        assert led.log.log_end_offset == 0
+
+
+async def test_leader_rejects_acks_all_while_the_controller_counts_too_few_in_sync_replicas(tmp_path):
+    async with partition(tmp_path, (1, 2), (1, 2), min_insync_replicas="1") as led:
+        led.lead(replace(image(3, (1, 2), (1,), epoch=1), eligible_leader_replicas=(2,)))
+        with pytest.raises(ApiError, match="fewer than the controller requires"):
+            send(led)
+
+
+async def test_import_is_rejected_if_the_log_has_grown_since_its_validation(tmp_path):
+    async with partition(tmp_path) as led:
+        send(led)
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR):
+            import_batch(led, offset=0)
+        assert led.log.log_end_offset == 1
+
+
+async def test_incomplete_log_is_not_served_to_consumers(tmp_path):
+    async with partition(tmp_path) as led:
+        await led.log.damage.mark_incomplete(0, "a segment is missing")
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR):
+            led.replica.reject_if_end_is_lost()
+        with raises_code(ErrorCode.NOT_LEADER_OR_FOLLOWER):
+            led.reject_unless_readable()
+
+
+async def test_failed_log_is_never_reported_as_durable(tmp_path):
+    async with partition(tmp_path) as led:
+        led.log.failed = "I/O error"
+        with raises_code(ErrorCode.KAFKA_STORAGE_ERROR):
+            await led.replica.until_durable()
+
+
+async def test_proof_of_leadership_does_not_span_leader_epochs(tmp_path):
+    async with partition(tmp_path) as led:
+        stale = LeaderProof(led.replica)
+        led.lead(image(5))
+        error, success = await prove_all([stale, LeaderProof(led.replica)])
+        assert (error.code, success) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, None)

@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -102,3 +103,16 @@ async def test_opening_partitions_is_retried_when_file_descriptors_run_out(
                 await asyncio.sleep(0.01)
         assert partitions.open_error(TOPIC_ID, 0) is None
         await partitions.stop()
+
+
+async def test_failure_to_apply_metadata_is_reported_to_the_broker(tmp_path, monkeypatch):
+    disk = Disk(tmp_path / "data")
+    async with disk.manager() as logs:
+        partitions = unguarded.partition_manager(1, logs, disk.runtime.clock, lambda *_: config(), frozenset())
+        empty = MetadataImage("cluster", offset=1)
+        await partitions.start(empty)
+        monkeypatch.setattr(Partition, "lead", Mock(side_effect=RuntimeError("a bug")))
+
+        partitions.image_changed(empty, IMAGE)
+        with pytest.raises(OSError, match="cannot apply metadata changes"):
+            await asyncio.wait_for(partitions.until_failed(), 10)

@@ -18,9 +18,10 @@ from sprawl.broker.partitions.segment_repair import SegmentRepair
 from sprawl.storage.cleanup.scrubber import Scrubber, ScrubSettings
 from sprawl.storage.log.reading import LogRead
 from sprawl_protocol.errors import ApiError
-from sprawl_protocol.records import Record, build_batch, headers
+from sprawl_protocol.records import Record, build_batch, headers, stamp
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tests import unguarded
+from tests.protocol.crafting import changed
 from tests.storage.cleanup.test_compaction import compact
 from tests.storage.conftest import Disk, append
 from tests.storage.transaction_model import History
@@ -198,3 +199,23 @@ async def test_repair_is_rejected_if_the_source_lacks_an_abort_marker(tmp_path, 
     async with AsyncExitStack() as stack:
         replica = await opened(stack, one)
         assert await SegmentRepair(Other(await opened(stack, two))).patch(replica) == has_marker
+
+
+@pytest.mark.parametrize(
+    ("shift", "count", "epoch", "fits"),
+    [(0, 2, 0, True), (0, 2, 1, False), (-1, 3, 0, False), (0, 500, 0, False), (500, 2, 0, False)],
+    ids=["same batch", "other epoch", "starts earlier", "ends after the segment", "starts after the segment"],
+)
+async def test_patch_must_have_the_offsets_and_epoch_of_the_damaged_batch(tmp_path, shift, count, epoch, fits):
+    class Source:
+        async def read(self, partition, offset, max_bytes):
+            batch = bytearray(
+                changed(build_batch([Record(0, 1000, b"key", bytes(100))] * 2), last_offset_delta=count - 1)
+            )
+            stamp(batch, 0, offset + shift, epoch)
+            return LogRead([memoryview(batch)], len(batch), offset + shift + count)
+
+    disk = await filled(tmp_path)
+    harm(disk.segments[1], flipped(500))
+    async with AsyncExitStack() as stack:
+        assert await SegmentRepair(Source()).patch(await opened(stack, disk)) == fits
